@@ -1,5 +1,17 @@
-"""Lets a message wait in the member's line (``waiting/line.py``) until its rows are in memory,
-while the member serves others. This module does no I/O, so the simulator runs it too."""
+"""Lets a message wait until its rows are in memory, while the member serves other messages.
+
+A *cold* row is one that is only on the disk. Three parts work together, and this module connects
+them:
+
+1. The *working set* caches the rows in use. At a cold row it starts a *fetch* on another thread,
+and raises ``WouldBlock``, which ends the core's step.
+2. The member's waiting *line* keeps the message of that step, and calls ``fetch`` here for the
+condition on which it waits.
+3. When the fetch ends, the gate wakes the message, and the line repeats its step.
+
+A record's *head* is its versions without their values. This module does no I/O, so the simulator
+runs it too.
+"""
 
 from __future__ import annotations
 
@@ -22,18 +34,18 @@ EXPIRY_SECONDS: Final = 1.0
 
 
 class _ForRow(e.WaitCondition):
-    """The wait for the fetch of a row."""
+    """The wait for the fetch of a row. It also ends if the core no longer uses its store."""
 
     def __init__(self, state: NodeState, *, is_fetching: bool) -> None:
         self._state = state
         self.is_fetching = is_fetching
 
     def may_go(self) -> bool:
-        return not (self.is_fetching and needs.core_reads(self._state))
+        return not (self.is_fetching and needs.core_uses_store(self._state))
 
 
 class ColdReadGate:
-    """The ``ColdRows`` of one member's line. It attaches itself to that, and to the executor."""
+    """The gate of one member. It attaches itself to the line, the executor and the working set."""
 
     def __init__(
         self, state: NodeState, executor: Executor, line: WaitingLine, rows: DiskWorkingSet
@@ -44,20 +56,24 @@ class ColdReadGate:
         self._expires_at = 0.0
         line.disk = self
         executor.rows = rows
+        # The rows of these types of messages are read before their step, by ``require``.
         executor.checked = needs.CHECKED
+        # The steps of these types just run, and are repeated after a cold row.
         executor.retried = needs.RETRIED
-        executor.watched = {*executor.watched, e.Tick}
+        executor.watched = {*executor.watched, e.Tick}  # so that the line calls ``on_tick``
         rows.pinned = self._pinned
         rows.on_wait = partial(state.counters.update, ["blocking_reads"])
 
     def is_cold(self, name: bytes, writes: bool) -> bool:
         """Whether a call for this name would wait for the disk. If so, its fetch begins."""
         key, owners = self._state.ring.locate(name)
-        is_read_here = self._state.node_id in owners and needs.core_reads(self._state)
+        is_read_here = self._state.node_id in owners and needs.core_uses_store(self._state)
         return is_read_here and self._rows.is_cold(key, head=writes)
 
     def _pinned(self) -> Iterator[bytes]:
-        """Those of running operations come first, because their steps cannot be repeated."""
+        """The rows that the working set has to keep: those of running operations, of waiting
+        messages, and of unfinished writes. Operations come first, because their steps cannot be
+        repeated."""
         state = self._state
         for operation in state.requests.operations.values():
             yield from needs.with_hints(state, needs.keys_of(state, operation.request))
@@ -72,23 +88,29 @@ class ColdReadGate:
             self._rows.expire()
 
     def require(self, message: Any) -> None:
-        if needs.core_reads(self._state):
+        """Raise ``WouldBlock`` unless the rows that the core will read for this message are in
+        memory."""
+        if needs.core_uses_store(self._state):
             self._rows.require(needs.keys_of(self._state, message, owned=True))
 
     def fetch(self, waiter: WaitingMessage, miss: WouldBlock) -> e.WaitCondition:
-        return self._await(waiter, *miss.args)
+        """The condition on which a message waits after this miss."""
+        return self._wait_for_row(waiter, *miss.args)
 
-    def _await(
+    def _wait_for_row(
         self, waiter: WaitingMessage, fetch: DiskFetch | None, row: bytes = b"", head: bool = False
     ) -> e.WaitCondition:
-        """Wait for the fetch of a row. Without one, the line's next sweep tries again."""
+        """Takes the arguments of a ``WouldBlock``. ``fetch`` is None if too many are under way: the
+        line then tries the message again after a while."""
         waiter.missed.append(row)
         wait = _ForRow(self._state, is_fetching=fetch is not None)
         if fetch is not None:
             fetch.waiters.append(partial(self._on_fetched, waiter.number, wait))
         # The other rows of a batch are probably cold too. Writes need few of their values.
-        if len(keys := waiter.keys) > 1 and row >= END_OF_DATA:
-            self._rows.prefetch([hint_row(split_hint_row(row)[0], key) for key in keys])
+        keys = waiter.keys
+        if len(keys) > 1 and row >= END_OF_DATA:  # a hint, which is kept for another member
+            target = split_hint_row(row)[0]
+            self._rows.prefetch([hint_row(target, key) for key in keys])
         elif len(keys) > 1 and (head or not waiter.writes):
             self._rows.prefetch(keys, heads=head)
         return wait

@@ -1,7 +1,8 @@
 """A pool of threads that wait for the disk in place of the event loop.
 
-Their results share one queue with the polls of ``working_set/row_fetch.py``, and the loop works
-through it in short rounds.
+``start`` gives it a read, and a callback for the loop. The callbacks of finished reads, and those
+given to ``soon``, share one queue. The loop works through it in short rounds, so that other calls
+are served in between. Threads are started on demand, and end when they are idle.
 """
 
 from __future__ import annotations
@@ -41,11 +42,12 @@ class ReadPool:
         self._due: deque[_Action] = deque()
         self._is_scheduled = False  # a race may add a round, but never loses one
         self._lock = threading.Lock()  # for the attributes below
-        self._threads = self._unfinished = 0
+        self._threads = 0
+        self._unfinished = 0  # the jobs that wait or run
         self._is_starting = self._is_closed = False
 
     def start(self, work: _Action, then: _Action) -> None:
-        """``fetches.StartJob``."""
+        """Run ``work`` on a thread that may wait, and afterwards ``then`` on the event loop."""
         with self._lock:
             self._unfinished += 1
         if self._threads < self._unfinished:
@@ -57,7 +59,7 @@ class ReadPool:
             self._loop.call_soon(self._run, work, then)
 
     def soon(self, action: _Action) -> None:
-        """``fetches.Soon``."""
+        """Run an action on the event loop, after all that are queued already."""
         self._due.append(action)
         if not self._is_scheduled:
             self._is_scheduled = True

@@ -264,6 +264,7 @@ class CommitQueue(StoreView):
     def _outcomes(self, writes: list[Write], error: str) -> list[After]:
         """Count a batch that was applied or refused. Returns the effects to release."""
         self.commits += 1
+        # ``_gaps`` caches the key ranges that have no rows, and this batch may have filled some.
         self._gaps.learner = None
         if self._gaps.known:
             self._gaps.split(self.staged)
@@ -291,14 +292,14 @@ class CommitQueue(StoreView):
             self.extender.on_refused()
         # A nearly full disk takes some writes and refuses others. So only its 1st, 2nd, 4th, 8th...
         # refusal is logged.
-        self._refusals += lacks_space(error)
-        if error != self.last_error and not (lacks_space(error) and self._refusals.bit_count() > 1):
+        is_full = lacks_space(error)
+        if is_full:
+            self._refusals += 1
+        if error != self.last_error and not (is_full and self._refusals.bit_count() > 1):
             log.error("a write to the local store failed: %s", error)
         self.last_error = error
         return [
-            it._replace(reason=str(error), no_room=lacks_space(error))
-            if type(it) is WriteFailed
-            else it
+            it._replace(reason=str(error), no_room=is_full) if type(it) is WriteFailed else it
             for write in writes
             if (it := write.otherwise) is not None
         ]
@@ -325,7 +326,7 @@ class CommitQueue(StoreView):
         It counts as no commit, and leaves ``last_error`` as it is."""
         if self.idle and not self._closed:
             self._busy = True
-            self._probes = self._probes + 1
+            self._probes += 1
             self._start((partial(_failure, look), partial(self._end_job, None)))
 
     def flush_soon(self) -> None:

@@ -210,7 +210,8 @@ class _CommitThreadState:
         self.result = ""
         self.pipe = self.readable, self._writable = os.pipe()
         os.set_blocking(self.readable, False)
-        self.sync_seconds, self.ended = 2 * QUICK_SECONDS, 0.0  # an unknown disk counts as slow
+        self.sync_seconds = 2 * QUICK_SECONDS  # an unknown disk counts as slow
+        self.ended = 0.0
         self.watched: MayBlock | None = None
         self._writing = threading.Lock()
         self._is_closed = False

@@ -1,5 +1,7 @@
 """A negative cache of key ranges, so that walks pass a run of deleted rows only once.
 
+A *walk* reads the rows of a range in either direction, and yields ``None`` for a deleted one.
+
 An engine keeps a marker for each deleted row until a compaction drops it, and each poll of a queue
 would pass them all. A *gap* is a range in which a walk has found no row, at some cost. Later walks
 skip it. Gaps are kept in memory, and only the event loop uses them.
@@ -43,30 +45,43 @@ class Gaps:
         """Walk the parts of a range between its gaps with ``read``, and note new gaps."""
         token = self.learner = object()
         timer = self.timer
-        while (low := start) < (high := end):
-            if not (near := self._overlapping(start, end)):
+        while start < end:
+            # Read the part from ``low`` to ``high``, up to the next gap. The rest of the range,
+            # from ``start`` to ``end``, lies beyond that gap.
+            low = start
+            high = end
+            gap_starts = self._overlapping(start, end)
+            if not gap_starts:
                 start = end
             elif reverse:
-                low = self.known[end := near[-1]][0]
+                end = gap_starts[-1]
+                low, _ = self.known[end]
             else:
-                start = self.known[high := near[0]][0]
+                high = gap_starts[0]
+                start, _ = self.known[high]
             if low >= high:
                 continue
             # From here on, ``low`` or ``high`` follows the walk, to where the next gap may begin.
             cost = 0.0
             since = timer() if timer else 0.0
             for key, row in read(low, high, reverse=reverse):
-                cost += (timer() - since) / MARKER_SECONDS if timer else row is None
+                if timer:
+                    cost += (timer() - since) / MARKER_SECONDS
+                elif row is None:  # a deletion marker
+                    cost += 1
                 after = key + b"\0"
                 if row is not None and cost >= COST_MIN:
-                    self._learn(token, *((after, high) if reverse else (low, key)), cost)
+                    before_row = (after, high) if reverse else (low, key)
+                    self._learn(token, *before_row, cost)
                 # A marker is noted at once, because the caller may stop at any key.
                 passed = (key, high) if reverse else (low, after)
                 if row is not None or self._learn(token, *passed, cost):
-                    low, high, cost = (low, key, 0) if reverse else (after, high, 0)
+                    low, high = (low, key) if reverse else (after, high)
+                    cost = 0
                 yield key, row
                 since = timer() if timer else 0.0
-            cost += (timer() - since) / MARKER_SECONDS if timer else 0
+            if timer:
+                cost += (timer() - since) / MARKER_SECONDS
             self._learn(token, low, high, cost)
 
     def split(self, keys: Iterable[bytes]) -> None:
@@ -77,12 +92,15 @@ class Gaps:
     def forget(self, start: bytes, end: bytes) -> None:
         """This range may have rows now."""
         while near := self._overlapping(start, end):
-            high, cost = self._pop(low := near[0])
+            low = near[0]
+            high, cost = self._pop(low)
             self._add(low, start, cost / 2)
             self._add(end, high, cost / 2)
 
     def _overlapping(self, start: bytes, end: bytes) -> list[bytes]:
-        at = bisect_right(starts := self._starts, start)
+        """The starts of the gaps that overlap this range, in order."""
+        starts = self._starts
+        at = bisect_right(starts, start)
         if at and self.known[starts[at - 1]][0] > start:
             at -= 1
         return starts[at : bisect_left(starts, end, at)]
@@ -97,10 +115,11 @@ class Gaps:
                 high, more = self._pop(low)
                 start = min(start, low)
                 end = max(end, high)
-                cost = cost + more
+                cost += more
         return self._add(start, end, cost)
 
     def _add(self, start: bytes, end: bytes, cost: float) -> bool:
+        """Keep a gap if it is worth that. Returns whether it is."""
         if is_useful := start < end and cost >= COST_MIN:
             self.known[start] = end, cost
             insort(self._starts, start)

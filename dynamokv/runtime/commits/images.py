@@ -1,8 +1,10 @@
-"""Copy-on-write: the atomic rows of one member as they were between two batches, the *cut*.
+"""Copy-on-write for a backup: keeps the atomic rows of one member as they were at one instant
+between two batches of writes, the *cut*.
 
-Before a batch first changes an atomic row after the cut, the store gets a copy of it: its *image*.
-The commit queue calls ``keep`` for that, and ``snapshots.py`` reads for a backup. Both may wait for
-the disk, so they run off the event loop, and beside each other.
+Before a batch first changes an atomic row after the cut, the store gets a copy of it: its *image*,
+whose key is a prefix and the row's key. ``keep`` is called before each batch, and ``records`` and
+``heads`` read for the backup. All may wait for the disk, so they run off the event loop, and beside
+each other.
 
 Rules:
     - A missing row gets an empty image, or a key that is created after the cut would show.
@@ -97,13 +99,14 @@ class Images:
 
     Args:
         partitions: those that the snapshot has.
-        clears: the marks of the ring's clears at the cut. Later ones do not count.
+        clears: the ring's clear marks at the cut, which hide the keys of cleared caches.
         directory: that of the store, if it has one.
 
     Attributes:
         prefix: of the keys of its images.
         is_cut: the batch that was under way at the pause has ended. It belongs to the snapshot.
         size_bytes: of its images, with their keys.
+        loss: why the snapshot has ended; false while it has not.
     """
 
     def __init__(
@@ -203,6 +206,7 @@ class Images:
         for key, row in self._present(keys):
             image = self._engine.get(self.prefix + key) if self.size_bytes else None
             record = (row or b"") if image is None else image
+            # Values that a clear mark hides are shown as expired.
             found[key] = record and as_saved(self._clears, key, record)
             page.add(key, max(record, row or b"", key=len))
             if page.is_full:
@@ -214,7 +218,8 @@ class Images:
         are read in a scan. Otherwise a backup would push the application's rows out."""
         engine = self._engine
         for _, group in groupby(keys, row_keys.partition_of):
-            left = deque(run := [*group])
+            run = [*group]
+            left = deque(run)
             if isinstance(engine, LSMEngine) and len(run) > 1 and run == sorted(run):
                 skipped = 0
                 for key, row in engine.scan(run[0], run[-1] + b"\0"):
@@ -237,8 +242,10 @@ class Images:
         # Only the value of a row says whether a clear has deleted it.
         read = partial(rows_in, self._engine, whole=bool(self._clears))
         for partition in partitions:
-            first = max(start, row_keys.ordinary_range(partition)[1])
-            if first >= (end := row_keys.partition_range(partition)[1]):
+            _, atomic_start = row_keys.ordinary_range(partition)  # atomic rows follow the others
+            _, end = row_keys.partition_range(partition)
+            first = max(start, atomic_start)
+            if first >= end:
                 continue
             rows, until = of_rows.take(read(first, end), end)
             images, until = of_images.take(read(prefix + first, prefix + until), prefix + until)

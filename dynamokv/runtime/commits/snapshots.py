@@ -4,7 +4,15 @@ A backup pauses the commit queues of all members, and resumes them when all have
 pauses share an instant, and each member's ``Images`` show its rows as a power cut at that instant
 would have left them. To the protocol core, the pause looks like a slow fsync.
 
+An *image* is a copy of a row, which is made before its first change after that instant, the *cut*.
+
 The runtime passes each ``SnapshotRequest`` to ``serve``. All of this file runs on the event loop.
+A backup takes these steps:
+
+``PAUSE``, ``RESUME``    open a snapshot, and let the commits go on
+``FINGERPRINTS``         a hash of each partition at the cut, by which a backup compares owners
+``HEADS``, ``RECORDS``   a page of rows without their values; the whole records of some keys
+``END``                  close the snapshot. One that ends for any other reason is *lost*
 
 Rules:
     - A paused member begins no batch. Otherwise a backup could have a write without an earlier one.
@@ -65,7 +73,8 @@ SWEEP_SECONDS: Final = 0.005
 SWEEP_RETRY_SECONDS: Final = 10.0
 """Time for the writes between two pages of deleted images, and after a page that has failed."""
 
-_FIT: Final = (eligibility.JUST_STARTED, eligibility.REFUSING, *eligibility.PROPOSE)
+_UNFIT_REASONS: Final = (eligibility.JUST_STARTED, eligibility.REFUSING, *eligibility.PROPOSE)
+"""The reasons for which this member's copy does not count for a snapshot."""
 
 
 class Snapshot:
@@ -118,7 +127,7 @@ class Snapshots:
         self._losses: dict[bytes, SnapshotLoss] = {}
         self._pauses_end = inf  # the limit of the pauses that overlap now
         self._is_closed = False
-        queue.is_paused = self._is_paused
+        queue.is_paused = self._review_pauses
 
     def serve(self, origin: Origin, request: SnapshotRequest) -> None:
         """Take a step of a backup, and answer it."""
@@ -151,7 +160,7 @@ class Snapshots:
         state = self._state
         queue = self._queue
         now = self._now()
-        if not self._is_paused():
+        if not self._review_pauses():
             self._pauses_end = now + PAUSE_MS_MAX / 1000
         until = min(now + request.pause_ms / 1000, self._pauses_end)
         snapshot = Snapshot(state, queue.engine, self.directory, until)
@@ -164,13 +173,15 @@ class Snapshots:
             if len(self._open) > OPEN_MAX:
                 oldest = min(self._open.values(), key=lambda it: it.asked_at)
                 self._end(oldest, SnapshotLoss.ABANDONED)
+            # ``at_rest`` runs it as soon as no batch is at the disk.
             queue.at_rest(partial(self._cut, snapshot))
             self._later(until - now, partial(self._end_pause, snapshot))
         return snapshot
 
-    def _is_paused(self) -> bool:
-        """Whether no batch may begin. It looks at the clock, because timers do not run in a long
-        round of the application's loop."""
+    def _review_pauses(self) -> bool:
+        """End the snapshots whose pause has run out, and return whether any still lets no batch
+        begin. It looks at the clock, because timers do not run in a long round of the application's
+        loop."""
         is_paused = False
         for snapshot in [*self._open.values()]:
             if snapshot.paused_until is not None and self._now() >= snapshot.paused_until:
@@ -215,7 +226,7 @@ class Snapshots:
             if error:
                 log.warning("cannot read rows for a backup: %s", error)
                 snapshot.images.lose(SnapshotLoss.DISK_ERROR)
-            self._answer(origin, snapshot, (), following, rows.items())
+            self._answer(origin, snapshot, following=following, rows=rows.items())
 
         self._queue.read_aside(read, on_end)
 
@@ -230,9 +241,18 @@ class Snapshots:
         if not self._review(snapshot):
             self._refuse(origin, snapshot.images.loss)
             return
-        is_busy = self._state.load.background_rate.share < 1
-        found = [*fingerprints], following, [key for key, _ in rows], [row for _, row in rows]
-        reply = SnapshotReply(origin.id, 0, snapshot.id, snapshot.ring_version, is_busy, *found)
+        is_busy = self._state.load.background_rate.share < 1  # it throttles background work
+        reply = SnapshotReply(
+            id=origin.id,
+            loss=0,
+            snapshot=snapshot.id,
+            ring_version=snapshot.ring_version,
+            busy=is_busy,
+            fingerprints=[*fingerprints],
+            following=following,
+            keys=[key for key, _ in rows],
+            records=[row for _, row in rows],
+        )
         self._perform([answer(origin, reply)])
 
     def _refuse(self, origin: Origin, loss: SnapshotLoss) -> None:
@@ -252,6 +272,7 @@ class Snapshots:
     # --- the end ----------------------------------------------------------------------------------
 
     def _watch(self, snapshot: Snapshot) -> None:
+        """Check a snapshot now, and then periodically while it is open."""
         if self._review(snapshot):
             self._pin()
             self._later(REVIEW_SECONDS, partial(self._watch, snapshot))
@@ -267,7 +288,7 @@ class Snapshots:
         """End a snapshot that is in trouble. Returns whether it is still open."""
         health = self._state.health
         images = snapshot.images
-        if health.why_not(_FIT, snapshot.partitions):
+        if health.why_not(_UNFIT_REASONS, snapshot.partitions):
             images.lose(SnapshotLoss.UNFIT)
         if health.memory_full and images.size_bytes:
             images.lose(SnapshotLoss.NO_ROOM)

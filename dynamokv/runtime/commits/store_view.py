@@ -71,8 +71,9 @@ class StoreView:
         self._heads = heads_of(engine)
         # Bound methods, without a wrapper: every read at every replica calls one.
         self.visible = self.cached = engine.get
-        self.visible_head, self._walk = self._heads.get, self._heads.walk
-        self._gaps = Gaps()
+        self.visible_head = self._heads.get
+        self._walk = self._heads.walk
+        self._gaps = Gaps()  # the ranges that are known to have no rows, which walks skip
         self.quarantined: Callable[[], Sequence[Range]] = (
             engine.quarantined if isinstance(engine, Quarantines) else tuple
         )

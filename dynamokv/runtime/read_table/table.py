@@ -1,11 +1,15 @@
-"""The table of copies in memory: one thread writes it, and any thread or process reads it.
+"""The read table: a hash table in shared memory, with the values that can be read without a call.
 
-::
+One thread of the member writes it, and any thread or process of the host reads it. A *copy* is the
+record of a key, and a *name* is a key with its bucket. Copies are valid only while the member holds
+read leases, so the *gate* says until when the table may be read. Its layout is::
 
     table = gate | run | clock | counters of hits | uses | index | log
     gate  = end by the monotonic clock | end by the wall clock | seed | rate-limited
-            | slots of uses | checksum
-    uses  = when copies were got (``wire.messages.uses``), noted only for eviction and for loans
+            | number of slots in uses | checksum
+    run   = a random stamp of this start of the member
+    clock = the member's monotonic time, for a worker to compare with its own
+    uses  = by hash of the name: when and how often it was read; only for eviction and for loans
     index = buckets of ``WAYS`` slots
     slot  = tag | checksum | start and end of the entry | serial number
     entry = name | copy
@@ -85,18 +89,19 @@ _SLOT: Final = Struct("=QQIIQ")
 _FREE: Final = bytes(_SLOT.size)
 _BUCKET_BYTES: Final = WAYS * _SLOT.size
 _SERIALS: Final = Struct("=" + "24xQ" * WAYS)
+"""Reads the serial numbers of all slots in a bucket."""
 
 _pack_tag: Final = _WORD.pack
 _unpack_slot: Final = Struct("=8xQII").unpack_from
 
 
 class TableReader:
-    """``ports.CopyReader`` for the callers of one process. While the member has a rate limit, it
-    finds nothing, so that the member counts each call.
+    """The table as the callers of one process read it. While the member has a rate limit, it finds
+    nothing, so that the member counts each call.
 
     Args:
-        stamp: the run of the member that started last (``files.py``), if another process may
-            start one.
+        stamp: a mapped file with the stamp of the latest run, if another process may start one.
+            Once that differs from the table's, the table is outdated.
         lag: seconds by which this process's monotonic clock may be behind the member's.
     """
 
@@ -106,7 +111,7 @@ class TableReader:
         self._memory = memory
         self._buckets = len(memory) // INDEX_SHARE // _BUCKET_BYTES
         self._lag = lag
-        self._gate = b"", -inf, 0, 0, 0
+        self._gate = b"", -inf, 0, 0, 0  # the last result of ``_read_gate``; at first closed
         self._index_at = _USES_AT + len(memory) // USES_SHARE // _LINE_BYTES * _LINE_BYTES
         self._uses = memoryview(memory)[_USES_AT : self._index_at].cast("I")
         counter_at = _COUNTERS_AT + os.getpid() % COUNTERS * _LINE_BYTES
@@ -121,6 +126,7 @@ class TableReader:
         type(self).__init__(self, mmap(-1, _SPARE_BYTES, access=ACCESS_COPY))
 
     def get(self, name: bytes) -> bytes | None:
+        """The copy of a name; None if there is none, or the gate is closed."""
         memory = self._memory
         gate, until, until_ns, seed, slots = self._gate
         if memory[:_GATE_BYTES] != gate:
@@ -146,6 +152,8 @@ class TableReader:
         return entry[length:]
 
     def _read_gate(self) -> tuple[bytes, float, int, int, int]:
+        """The gate's bytes, its end by the monotonic clock and by the wall clock (in nanoseconds),
+        the seed, and the number of slots for uses. A closed gate has ended at ``-inf``."""
         gate = self._memory[:_GATE_BYTES]
         _memory_barrier()
         until, until_ms, seed, is_limited, slots = _GATE.unpack_from(gate)
@@ -156,7 +164,7 @@ class TableReader:
 
 
 class ReadTable(TableReader):
-    """``ports.CopyTable`` in this memory, which is all zeros. Only the member's loop may use it.
+    """The writer's side of a table, in memory that is all zeros. Only the member's loop may use it.
 
     Args:
         run: the stamp of the member's run, if workers will read the table.
@@ -172,7 +180,7 @@ class ReadTable(TableReader):
         self._serial = 0
         # Random, so that nobody can choose keys of one bucket.
         self._seed = int.from_bytes(os.urandom(7))
-        self._until = -inf, 0
+        self._until = -inf, 0  # as in ``open_until``
         self.is_limited = False
         self._slots = 0
         memory[_RUN_AT : _RUN_AT + len(run)] = run
@@ -186,6 +194,7 @@ class ReadTable(TableReader):
         return sum(self._counters)
 
     def has(self, name: bytes) -> bool:
+        """Whether ``get`` would find a copy. It counts as no hit and no use."""
         _, until, until_ns, seed, _ = self._read_gate()
         memory = self._memory
         tag = xxh3_64_intdigest(name, seed)
@@ -208,7 +217,7 @@ class ReadTable(TableReader):
         tag = xxh3_64_intdigest(name, self._seed)
         bucket = self._index_at + tag % self._buckets * _BUCKET_BYTES
         serials = _SERIALS.unpack_from(memory, bucket)
-        slot = bucket + serials.index(min(serials)) * _SLOT.size
+        slot = bucket + serials.index(min(serials)) * _SLOT.size  # a free one, or the oldest
         self._serial += 1
         checksum = xxh3_64_intdigest(entry, tag ^ len(name))
         memory[slot : slot + _SLOT.size] = _SLOT.pack(tag, checksum, start, end, self._serial)
@@ -228,14 +237,18 @@ class ReadTable(TableReader):
         self._write_gate()
 
     def open_until(self, monotonic: float, wall_ms: int) -> None:
+        """Let copies be read while both clocks are before these times."""
         self._until = monotonic, wall_ms
         self._write_gate()
 
     def note_uses(self, slots: int) -> None:
+        """Let readers note their reads from now on, in at least this many slots if they fit."""
         self._slots = max(self._slots, min(slots, len(self._uses)))
         self._write_gate()
 
     def last_use(self, name: bytes) -> int:
+        """The time of the last read of a name, with a count of its reads in the low bits. This
+        resets the count."""
         use = slot_of(name, self._slots or 1)
         if (stamp := self._uses[use]) & COUNT_MASK:
             self._uses[use] = stamp & ~COUNT_MASK

@@ -4,13 +4,23 @@ Each of those is a ``WaitCondition``, which only says whether a message may go. 
 timeouts and cancellation. To the core, a message has only spent longer in the network. This module
 does no I/O, so the simulator runs it too.
 
+A message enters in one of three ways:
+
+- ``holds``: before its step, because it has to stay behind another, or its rows are *cold* (only on
+  the disk).
+- ``on_miss``: its step has met a cold row.
+- ``_on_defer``: the core has returned a ``Defer`` effect, for lack of memory or room.
+
+Whenever a wait may be over, its message becomes a *candidate*. ``_deliver_due`` gives those to the
+core whose turn it is, the oldest first.
+
 Rules:
     - The puts and deletes of one key reach the core in their order of arrival. Each keeps its place
       until the core has taken it, whatever it waits for meanwhile. Atomic writes need no place,
-      because their caller sends one at a time (``calls/write_order.py``).
+      because their caller sends one at a time.
     - A message that waits for the disk also holds up all others for its rows, except that a read of
       cached rows overtakes other reads. So does one that it holds up, unless that is a later put.
-    - A barrier (``protocol/coordinator/lost_write.py``) stays behind all earlier writes. Lease
+    - A barrier, whose answer shows that all earlier writes are durable, stays behind these. Lease
       grants, tombstone rounds and high-water marks stay behind those of their sender that wait for
       the disk.
     - Waiting counts towards a request's timeout, and is bounded in bytes. A request that is refused
@@ -74,10 +84,11 @@ class WaitingMessage:
 
     Attributes:
         number: of its arrival.
-        event: ``None`` if the rate limits have yet to see it.
+        peer, ticket: its sender. That is ``LOCAL`` for a call of this process, which has a ticket.
+        event: makes the event that repeats it; ``None`` if the rate limits have yet to see it.
         keys: its rows. ``names``: its keys, if it is a put or a delete.
-        waits: all that it has met. The last one is open.
-        resources: that of its open wait, if the core has deferred it.
+        waits: all conditions for which it has waited. It still waits for the last one.
+        resources: what that one is short of, if the core has deferred the message.
         missed: the cold rows at which its attempts have ended.
         is_cold: it waits for the disk, or behind a message that does.
     """
@@ -105,7 +116,7 @@ class WaitingMessage:
 
 
 class ColdRows(Protocol):
-    """What the line needs of ``cold_reads.gate``."""
+    """What the line needs of the part that fetches rows from the disk."""
 
     def require(self, message: Any) -> None:
         """Raise ``WouldBlock`` unless the rows of a message are in memory."""
@@ -160,14 +171,17 @@ class WaitingLine:
         self.waiters: dict[int, WaitingMessage] = {}
         self._numbers = count()
         self._by_ticket: dict[int, WaitingMessage] = {}
-        self._calls = _Queues()  # puts and deletes, by name
-        self._cold, self._cold_writes = _Queues(), _Queues()  # by row
-        self._bytes: Counter[bool] = Counter()  # by ``is_cold``
+        self._puts = _Queues()  # puts and deletes, by name
+        self._cold = _Queues()  # by row, the messages that are ``is_cold``
+        self._cold_writes = _Queues()  # the writes among them
+        self._bytes_by_cold: Counter[bool] = Counter()
         self._barriers: set[int] = set()
         self._deferred = _Queues()  # by resource
         self._candidates: list[int] = []  # a heap of those whose turn may have come
         self._timers: set[Callable[[], None]] = set()
-        executor.line, executor.held = self, self.waiters
+        executor.line = self
+        executor.held = self.waiters
+        # These events reach the core through ``step``.
         executor.watched = {e.Request, e.Received, e.StandIn, e.Forget, e.Stop}
         executor.handle(e.Defer, self._on_defer)
 
@@ -177,7 +191,7 @@ class WaitingLine:
         """Whether the core must not get this message now. If so, it is delivered or refused from
         here. ``ticket`` counts only for a request of this process."""
         if self.waiters and type(message) in needs.ORDERED:
-            if self._calls and not self._calls.keys().isdisjoint(needs.names_written(message)):
+            if self._puts and not self._puts.keys().isdisjoint(needs.names_written(message)):
                 self._add(peer, ticket, message, event, is_cold=False)
                 return True
             if self._is_behind(peer, message):
@@ -203,8 +217,14 @@ class WaitingLine:
             self._before(event)
             return core.step(event)
         sender, message = event
-        peer, ticket = {e.Request: (e.LOCAL, sender), e.Received: (sender, 0)}.get(kind, sender)
-        if self.holds(peer, ticket, message, again := partial(kind, sender)):
+        if kind is e.Request:
+            peer, ticket = e.LOCAL, sender
+        elif kind is e.Received:
+            peer, ticket = sender, 0
+        else:  # ``StandIn`` names both
+            peer, ticket = sender
+        again = partial(kind, sender)
+        if self.holds(peer, ticket, message, again):
             return []
         try:
             return self._attempt(message, core.step, event)
@@ -219,7 +239,8 @@ class WaitingLine:
             self._later(0, self._deliver_due)
         elif type(event) is e.Stop:
             while self.waiters:
-                self._remove(waiter := next(reversed(self.waiters.values())))
+                waiter = next(reversed(self.waiters.values()))
+                self._remove(waiter)
                 self._refuse(waiter, None)
         elif type(event) is e.Tick:
             self.disk.on_tick()
@@ -258,12 +279,13 @@ class WaitingLine:
     def _on_defer(self, defer: e.Defer) -> None:
         (peer, ticket), message, _ = defer
         if waiter := self._add(peer, ticket, message, None, is_cold=False):
-            self._await(waiter, defer)
+            self._begin_deferral(waiter, defer)
         else:
             defer.wait.end()
 
-    def _await(self, waiter: WaitingMessage, defer: e.Defer) -> None:
-        """The core may have unwrapped the message, which another member has passed on."""
+    def _begin_deferral(self, waiter: WaitingMessage, defer: e.Defer) -> None:
+        """Let a message wait as the core has asked. The core may have unwrapped it, if another
+        member had passed it on, so its sender and its content are taken from the effect."""
         (waiter.peer, waiter.ticket), waiter.message, wait = defer
         waiter.event = _again(*defer.origin)
         waiter.waits.append(wait)
@@ -291,12 +313,12 @@ class WaitingLine:
             budget_ms=getattr(message, "budget_ms", 0) or inf,
         )
         bytes_max = FOR_DISK_BYTES_MAX if is_cold else self._state.settings.in_flight_bytes_max
-        if self._bytes[is_cold] >= bytes_max and (is_cold or peer != e.LOCAL):
+        if self._bytes_by_cold[is_cold] >= bytes_max and (is_cold or peer != e.LOCAL):
             self._refuse(waiter, _FOR_DISK if is_cold else _FOR_MEMORY)
             return None
         self.waiters[waiter.number] = waiter
-        self._bytes[False] += waiter.charged_bytes
-        self._calls.join(waiter.number, waiter.names)
+        self._bytes_by_cold[False] += waiter.charged_bytes
+        self._puts.join(waiter.number, waiter.names)
         self._set_cold(waiter, is_cold=is_cold)
         if peer == e.LOCAL:
             self._by_ticket[ticket] = waiter
@@ -309,9 +331,9 @@ class WaitingLine:
         """Let it join or leave the queues of its rows."""
         if is_cold == waiter.is_cold:
             return
-        self._bytes[not is_cold] -= waiter.charged_bytes
+        self._bytes_by_cold[not is_cold] -= waiter.charged_bytes
         waiter.is_cold = is_cold
-        self._bytes[is_cold] += waiter.charged_bytes
+        self._bytes_by_cold[is_cold] += waiter.charged_bytes
         for queues in (self._cold, self._cold_writes) if waiter.writes else (self._cold,):
             if is_cold:
                 queues.join(waiter.number, waiter.keys)
@@ -340,7 +362,7 @@ class WaitingLine:
         if number in self._barriers and self._follows_write(number, waiter.peer, waiter.message):
             return False
         return (
-            self._calls.is_first(number, waiter.names)
+            self._puts.is_first(number, waiter.names)
             and (not waiter.is_cold or self._cold.is_first(number, waiter.keys))
             and (not waiter.waits or waiter.waits[-1].may_go())
         )
@@ -353,7 +375,7 @@ class WaitingLine:
         except WouldBlock as miss:
             self._set_cold(waiter, is_cold=True)
             # A member that has withdrawn soon forwards its own calls. Peers ask another one.
-            if needs.core_reads(self._state) or waiter.peer == e.LOCAL:
+            if needs.core_uses_store(self._state) or waiter.peer == e.LOCAL:
                 waiter.waits.append(self.disk.fetch(waiter, miss))
                 return
             effects = None
@@ -368,7 +390,7 @@ class WaitingLine:
             return
         if defer := next((it for it in effects if type(it) is e.Defer), None):
             effects.remove(defer)
-            self._await(waiter, defer)
+            self._begin_deferral(waiter, defer)
         else:
             self._remove(waiter)
         self._executor.perform(effects)
@@ -399,14 +421,15 @@ class WaitingLine:
         waiter.resources = ()
 
     def _remove(self, waiter: WaitingMessage) -> None:
-        del self.waiters[number := waiter.number]
+        number = waiter.number
+        del self.waiters[number]
         self._set_cold(waiter, is_cold=False)
-        self._bytes[False] -= waiter.charged_bytes
+        self._bytes_by_cold[False] -= waiter.charged_bytes
         self._barriers.discard(number)
         self._end_deferral(waiter)
         if waiter.peer == e.LOCAL:
             self._by_ticket.pop(waiter.ticket, None)
-        self._consider(*self._calls.leave(number, waiter.names))
+        self._consider(*self._puts.leave(number, waiter.names))
         if waiter.writes:
             self._consider(*self._barriers)
         for wait in waiter.waits:
@@ -438,6 +461,7 @@ class WaitingLine:
             self._later(seconds, action)
 
     def _poll(self) -> None:
+        """Ask the first deferred message of each resource whether it may go."""
         self._timers.remove(self._poll)
         self._consider(*[next(iter(it)) for it in self._deferred.values()])
         self._deliver_due()
@@ -445,6 +469,7 @@ class WaitingLine:
             self._soon(POLL_SECONDS, self._poll)
 
     def _sweep(self) -> None:
+        """Refuse the messages whose time is over, and try all others again."""
         self._timers.remove(self._sweep)
         for waiter in [*self.waiters.values()]:
             if waiter.number in self.waiters and self._is_late(waiter):

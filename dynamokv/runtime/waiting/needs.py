@@ -1,4 +1,10 @@
-"""The read set of a message: which rows the core will read for it, and what it may not overtake."""
+"""Says for each type of message which rows the core will read for it, and which earlier messages it
+may not overtake.
+
+A member's messages may wait in a line, for example for a *cold* row: one that is only on the disk.
+The line asks here what to fetch, and whom to keep behind whom. A message names its keys either by
+*names*, as applications do, or by row *keys*, as replicas do.
+"""
 
 from __future__ import annotations
 
@@ -14,24 +20,25 @@ from dynamokv.wire.schema import Trait, having, is_write
 _BY_NAMES: Final = having(Trait.BY_NAMES) - {m.Publish}
 _BY_KEYS: Final = having(Trait.BY_KEYS)
 _READS: Final = frozenset({m.GetRequest, m.ListRange, m.Fetch, m.FetchRange, m.FetchHints})
-_NAMING: Final = _BY_NAMES | _BY_KEYS | {m.Touch}
+_WITH_KEYS: Final = _BY_NAMES | _BY_KEYS | {m.Touch}
 
 RETRIED: Final = _READS | {m.PutRequest, m.Replicate, regions.Relay, m.Hint, m.Renewal}
-"""Their handlers read all that they need before they change anything. So they just run, and are
-repeated after a miss."""
+"""Messages whose handlers read all that they need before they change anything. So they just run,
+and are repeated if they meet a cold row."""
 
-CHECKED: Final = _NAMING - RETRIED - {read_leases.Invalidate, blocks.ChangesFetched}
-"""Their handlers read in the middle of their work, as Paxos does. So their rows are read first."""
+CHECKED: Final = _WITH_KEYS - RETRIED - {read_leases.Invalidate, blocks.ChangesFetched}
+"""Messages whose handlers read in the middle of their work, as Paxos does. So their rows are read
+before they run."""
 
 ABOUT_KEYS: Final = frozenset({read_leases.WritesSettled, read_leases.DropCopies})
-"""They refer to earlier writes of their keys, and stay behind these."""
+"""Messages that refer to earlier writes of their keys, and stay behind these."""
 
 ABOUT_WRITES: Final = frozenset(
     {marks.Mark, rounds.Round, rounds.BusyRound, read_leases.LeaseGranted, read_leases.AskSummary}
 )
-"""They refer to all earlier writes of their sender, and stay behind these."""
+"""Messages that refer to all earlier writes of their sender, and stay behind these."""
 
-ORDERED: Final = _NAMING | ABOUT_KEYS | ABOUT_WRITES
+ORDERED: Final = _WITH_KEYS | ABOUT_KEYS | ABOUT_WRITES
 """The messages that may have to stay behind others."""
 
 
@@ -53,7 +60,7 @@ def is_barrier(write: Any, keys: Sequence[bytes]) -> bool:
     return type(write) in ABOUT_WRITES or any(map(is_barrier_row, keys))
 
 
-def core_reads(state: NodeState) -> bool:
+def core_uses_store(state: NodeState) -> bool:
     """Whether the core would use its store. If not, it refuses or forwards at once."""
     health = state.health
     return not (health.closing or health.refusal or health.stalled)
@@ -66,7 +73,7 @@ def keys_of(state: NodeState, message: Any, *, owned: bool = False) -> Sequence[
     if kind in _BY_KEYS or kind in ABOUT_KEYS:
         keys: Sequence[bytes] = message.keys
         return keys
-    if kind not in _NAMING or ring.topology is None:
+    if kind not in _WITH_KEYS or ring.topology is None:
         return ()
     located = map(ring.locate, (message.name,) if kind is m.Touch else message.names)
     return [key for key, owners in located if not owned or state.node_id in owners]
@@ -75,5 +82,6 @@ def keys_of(state: NodeState, message: Any, *, owned: bool = False) -> Sequence[
 def with_hints(state: NodeState, keys: Sequence[bytes]) -> list[bytes]:
     """These rows, and those of the hints that this member may have of them."""
     hints = state.hints
+    # Until the stored hints have been counted after a start, any member may have some.
     targets = hints.by_target if hints.counted else [*hints.by_target, *state.ring.member_ids]
     return [*keys, *[hint_row(target, key) for target in targets for key in keys]]

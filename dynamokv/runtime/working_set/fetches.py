@@ -1,4 +1,9 @@
-"""Fetches: the reads that the event loop does not wait for, and who needs them."""
+"""Tracks a member's *fetches*: reads from the disk that other threads do, so that the event loop
+need not wait.
+
+Whoever needs the result appends a callback to the fetch's ``waiters``. This module starts no
+threads itself, so the simulator runs it too.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +70,8 @@ class Fetches:
 
         def end() -> None:
             nonlocal threads
-            if (threads := threads - 1) <= 0:
+            threads -= 1
+            if threads <= 0:  # the last one has finished
                 del self._running[fetch.number]
                 waiters = fetch.waiters
                 fetch.waiters = []

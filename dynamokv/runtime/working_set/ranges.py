@@ -2,6 +2,10 @@
 
 A miss ends the scan with ``WouldBlock``. Its task later begins another one at the same key, which
 finds the fetched rows. These follow all writes since their fetch began, so they equal the store.
+
+A scan *misses* at a row that is only on the disk. It yields whole records (the kind ``values``), or
+only their versions (``heads``). A *walk* yields heads in either direction, and also deleted keys,
+with ``None`` as their row.
 """
 
 from __future__ import annotations
@@ -38,7 +42,13 @@ _KEY: Final = itemgetter(0)
 
 @dataclass(slots=True, eq=False)
 class _FetchedRange:
-    """The rows with start <= key < end. Until they have arrived, that is the whole wanted range."""
+    """The rows with start <= key < end. Until they have arrived, that is the whole wanted range.
+
+    Attributes:
+        fetch: while it is under way. It ends with ``rows``, in key order, or with an ``error``.
+        written: the writes since the fetch began, which ``between`` merges into the rows.
+        is_old: the next ``expire`` drops it.
+    """
 
     kind: ScanKind
     start: bytes
@@ -73,7 +83,8 @@ class _FetchedRange:
 
 
 class FetchedRanges:
-    """The fetched ranges of one member. ``may_wait`` is asked at each miss."""
+    """The fetched ranges of one member. ``may_wait`` is asked at each miss: if it says so, the scan
+    waits for the disk in place of raising ``WouldBlock``."""
 
     def __init__(self, fetches: Fetches, may_wait: Callable[[], bool]) -> None:
         self._fetches = fetches
@@ -87,6 +98,8 @@ class FetchedRanges:
     def _rows(
         self, kind: ScanKind, scan: OpenScan, start: bytes, end: bytes, rows: Iterator[Row] | None
     ) -> Iterator[Row]:
+        """Yield each part of the range from a fetched range if there is one, and else from the
+        store, until that misses. ``rows``: the store's scan, if it is open already."""
         is_reverse = kind == "reverse walk"
         while start < end:
             if (known := self._find(kind, start, end)) is None:
@@ -95,7 +108,7 @@ class FetchedRanges:
                     for row in without_waiting(rows or scan(start, end)):
                         yield row
                 except WouldBlock:
-                    if row is not None:
+                    if row is not None:  # go on behind the last row that was yielded
                         start, end = (start, row[0]) if is_reverse else (row[0] + b"\0", end)
                 else:
                     return
@@ -110,7 +123,7 @@ class FetchedRanges:
                 yield from scan(start, end)
                 return
             yield from known.between(start, end)
-            (start, end) = (start, known.start) if is_reverse else (known.end, end)
+            start, end = (start, known.start) if is_reverse else (known.end, end)
             rows = None
 
     def _find(self, kind: ScanKind, start: bytes, end: bytes) -> _FetchedRange | None:
@@ -136,10 +149,12 @@ class FetchedRanges:
             it.error = outcome
             return
         # After some rows, an error is left to the next fetch: the reader may not get that far.
-        if outcome is not True and it.kind == "reverse walk":
-            it.start = rows[-1][0]
-        elif outcome is not True:
-            it.end = rows[-1][0] + b"\0"
+        if outcome is not True:  # the fetch has not reached the end, so shrink the range
+            last_key, _ = rows[-1]
+            if it.kind == "reverse walk":
+                it.start = last_key
+            else:
+                it.end = last_key + b"\0"
         self._trim()
         it.rows = rows[::-1] if it.kind == "reverse walk" else rows
         it.size_bytes += sum(len(row or b"") + ROW_BYTES for _, row in rows)
@@ -166,7 +181,7 @@ class FetchedRanges:
 
     def _trim(self) -> None:
         fetched = self.fetched
-        size_bytes = sum([it.size_bytes for it in self.fetched])
+        size_bytes = sum([it.size_bytes for it in fetched])
         while len(fetched) > RANGES_MAX or (size_bytes > RANGES_BYTES_MAX and len(fetched) > 1):
             size_bytes -= fetched.pop(0).size_bytes
 

@@ -1,11 +1,14 @@
-"""The fetch of some rows: the event loop polls for them, and leaves the late ones to threads.
+"""Fetches some rows from the disk: the event loop polls for them, and leaves the late ones to
+threads.
 
-On most kernels, a miss starts the read (``storage/page_cache.py``). A busy loop comes back so late
-that the bytes are there, and a thread would only compete with it for the GIL. An idle loop comes
-back too early, but then a thread delays nobody.
+A look-up that may not wait raises ``PageMiss`` if the kernel's page cache lacks some bytes of a
+file. On most kernels, that miss also starts their read. A busy loop comes back so late that the
+bytes are there, and a thread would only compete with it for the GIL. An idle loop comes back too
+early, but then a thread delays nobody.
 
 So there is one rule, and no timer: a look-up is repeated on the loop for as long as each attempt
-gets further, as from the index to the block.
+misses at a new offset, as first in a table's index and then in its block. If it misses at the same
+offset twice, its row is *late*.
 """
 
 from __future__ import annotations
@@ -40,7 +43,8 @@ class RowFetch:
         self._fetch = fetch
         self._read = read
         self._late: deque[bytes] = deque()
-        self._polled = self._found_bytes = self._missed_bytes = self.misses = 0
+        self._polled = 0  # the rows that the loop still polls for
+        self._found_bytes = self._missed_bytes = self.misses = 0
         self.found: dict[bytes, Any] = {}
 
     def poll(self, keys: Sequence[bytes], missed: tuple[int, ...]) -> None:
@@ -55,6 +59,7 @@ class RowFetch:
         self._fetches.run(self._fetch, self._work, min(len(self._late), AHEAD_THREADS))
 
     def _attempt(self, key: bytes, missed: tuple[int, ...]) -> None:
+        """Look a row up on the loop, without waiting. After the last one, start the threads."""
         if self._found_bytes < AHEAD_BYTES and (missed or self._missed_bytes < AHEAD_BYTES):
             try:
                 this_thread.may_wait = False

@@ -4,6 +4,9 @@ A row enters when it is read or written. It is *pinned* while a request that nam
 under way, so the later steps of that request find it. This module does no I/O itself, and the
 simulator runs it too.
 
+A read *misses* if its row is only on the disk. Another thread then *fetches* it. The *head* of a
+record is its first ``ROW_HEAD_BYTES``, which list its versions without their values.
+
 Rules:
     - A read that misses starts a fetch, and raises ``WouldBlock`` if its step ``may_retry``. In any
       other step it would leave work half done, so it waits for the disk. That is counted, and the
@@ -53,6 +56,7 @@ AHEAD_ROWS: Final = 256
 _TREES: Final = row_keys.TREE_ROWS, row_keys.END_OF_TREES
 _HINTS: Final = row_keys.HINTS, row_keys.END_OF_HINTS
 _OWN: Final = (row_keys.BALLOTS, row_keys.TREE_ROWS), (row_keys.END_OF_HINTS, b"\xff\xff\xff")
+"""The key ranges of the member's own rows, apart from its saved Merkle trees and its hints."""
 
 
 class StoreReads(NamedTuple):
@@ -66,9 +70,10 @@ class StoreReads(NamedTuple):
 
 
 class DiskWorkingSet:
-    """``ports.WorkingSet`` of a store on a disk. Only the event loop calls it, unless noted.
+    """The working set of a store on a disk. Only the event loop calls it, unless noted.
 
     Attributes:
+        may_retry: the present step has changed nothing yet, so it can be repeated after a miss.
         pinned: the rows of all requests, the most needed first.
         on_wait: called before the event loop waits for the disk after all.
         writing: the rows of the batch under way, which the store may show at any moment.
@@ -92,13 +97,15 @@ class DiskWorkingSet:
         self._heads: dict[bytes, bytes] = {}  # those that may be cut off
         self._errors: dict[bytes, Exception] = {}
         self._fetching: dict[bytes, DiskFetch] = {}
-        self._own: dict[bytes, bytes | None] = {}
+        self._own: dict[bytes, bytes | None] = {}  # the member's own rows
         self._own_ranges: list[Range] = []
         self._may_have_hints = True
-        # What background tasks have asked for in vain: in this second, and in the last one.
+        # The rows that background tasks have missed, which stay pinned until these ask again: those
+        # of this second, and those of the last one.
         self._wanted: tuple[dict[bytes, None], dict[bytes, None]] = {}, {}
-        self._calls: dict[Hashable, DiskFetch] = {}
-        # Of ``cached``. Its caller makes a request next, which need not miss the row again.
+        self._calls: dict[Hashable, DiskFetch] = {}  # those of ``off_loop``
+        # The last key that ``cached`` has missed, and the file offset. Its caller makes a request
+        # next, which need not miss the row again.
         self._latest_miss: tuple[bytes | None, tuple[int, ...]] = None, ()
         self.added_bytes = self.extra_reads = 0
         self.added_bytes_max = LOOSE_BYTES
@@ -163,6 +170,8 @@ class DiskWorkingSet:
         raise WouldBlock(self._fetching.get(key) or self._fetch([key], head, missed), key, head)
 
     def _may_wait(self) -> bool:
+        """Whether a miss has to wait for the disk, because its step cannot be repeated. That is
+        counted."""
         if not self.may_retry:
             self.on_wait()
         return not self.may_retry
@@ -180,6 +189,7 @@ class DiskWorkingSet:
             this_thread.may_wait = could_wait
 
     def require(self, keys: Sequence[bytes], *, heads: bool = False) -> None:
+        """Raise ``WouldBlock`` unless these rows are in memory, and fetch those that are not."""
         could_retry = self.may_retry
         self.may_retry = True
         room = PINNED_BYTES_MAX // 2
@@ -200,6 +210,8 @@ class DiskWorkingSet:
             self.may_retry = could_retry
 
     def has(self, keys: Sequence[bytes], *, heads: bool = False) -> bool:
+        """Whether these rows are in memory. If not, they are fetched, and kept for a later
+        attempt."""
         try:
             self.require(keys, heads=heads)
         except WouldBlock:
@@ -220,6 +232,7 @@ class DiskWorkingSet:
         return next(filter(None, map(self._fetching.get, reversed(keys))), None)
 
     def prefetch(self, keys: Iterable[bytes], *, heads: bool = False) -> None:
+        """Begin to fetch those of these rows that are neither here nor being fetched."""
         missing: dict[bytes, None] = {}
         under_way: set[DiskFetch] = set()
         for key in keys:
@@ -290,6 +303,7 @@ class DiskWorkingSet:
         return SnapshotScan(self.fetches, scan(start, end), scan(start, end))
 
     def attempt(self, step: Callable[..., T], *arguments: Any) -> T:
+        """Call a function that can be repeated, so that its misses raise ``WouldBlock``."""
         could_retry = self.may_retry
         self.may_retry = True
         try:
@@ -298,6 +312,8 @@ class DiskWorkingSet:
             self.may_retry &= could_retry
 
     def off_loop(self, read: Callable[..., T], *arguments: Hashable) -> T:
+        """Call a function on another thread. Raises ``WouldBlock`` until a repeated call finds its
+        result."""
         call = read, arguments
         fetch = self._calls.get(call) or self.fetches.begin(partial(read, *arguments), tuple)
         if fetch is None or not fetch.is_done:
@@ -379,7 +395,8 @@ class DiskWorkingSet:
             if key in rows:
                 row = rows.pop(key)
                 if room > 0 or len(row or b"") < SMALL_BYTES:
-                    self._rows[key], room = row, room - len(row or b"")
+                    self._rows[key] = row
+                    room -= len(row or b"")
             if key in heads:
                 self._heads[key] = heads[key]
             if key in errors:
