@@ -1,4 +1,12 @@
-"""The hot keys and the slow log of a member, its workers, and the clients that report to it.
+"""What a member tells the command ``top``: the hot keys and the slow calls of its own process, of
+its workers, and of the clients that report to it.
+
+An *asker* is one run of ``top``, which sends an ``Inspect`` again and again. While there is one,
+the member samples keys: it sets *taps*, which wrap methods that calls pass through. *Reporters* are
+workers and clients. They send their slow calls, and samples of the reads that their own caches have
+answered (*local* reads). A ``Blame`` says what a slow call has waited for, and at which members.
+
+The base class collects this process's own slow calls in ``_unreported``, and its ``_local_reads``.
 
 Rules:
     - A request counts at the member where it enters the ring, and a local read in its own process.
@@ -60,7 +68,7 @@ class MemberObserver(CallObserver):
         # By route, and whether it is a client: when it last spoke, and what sends to it.
         self._reporters = OrderedDict[tuple[bytes, bool], tuple[float, Callable[[Any], None]]]()
         self._slow: deque[tuple[wire.SlowCall, Blame]] = deque(maxlen=SLOW_CALLS_MAX)
-        self._logged = 0
+        self._logged = 0  # all slow calls so far, of which ``_slow`` has the latest
         self._topics = {
             **stored.topics(runtime.core),
             wire.InspectTopic.ACTIVITY: self._activity,
@@ -79,12 +87,12 @@ class MemberObserver(CallObserver):
     ) -> None:
         """Take the report of a worker, or of a client."""
         if isinstance(report, wire.SlowCall):
+            ring = self._runtime.state.ring
             if not of_client:
                 self._unreported.append(report)
-            elif self._runtime.state.ring.owners:
-                state = self._runtime.state
-                owners = state.ring.owners[partition_of(state.ring.locate(report.name)[0])]
-                self._log(report, Blame("ring", owners))
+            elif ring.owners:
+                row_key, _ = ring.locate(report.name)
+                self._log(report, Blame("ring", ring.owners[partition_of(row_key)]))
             return
         self._reporters[route, of_client] = self._runtime.loop.time(), partial(send, route)
         self._reporters.move_to_end((route, of_client))
@@ -94,6 +102,7 @@ class MemberObserver(CallObserver):
             asker.counts["local"].add(*report)
 
     def _on_message(self, effect: Observe) -> None:
+        """The core passes on what only the runtime can answer: questions, backups, and reports."""
         origin, message = effect
         if type(message) is wire.Inspect:
             state = self._runtime.core.state
@@ -107,12 +116,12 @@ class MemberObserver(CallObserver):
         self._runtime.executor.perform([Send(peer, message)])
 
     def _tick(self) -> None:
+        """Sample the waits, find the causes of new slow calls, and forget askers that have gone."""
         self._runtime.background.intervals["waits"] = self._waits.sample()
         # If slow calls fill their queue, most are dropped anyway, and the process has no time.
         waiting = len(self._unreported)
-        for _ in range(
-            1 if waiting > SLOW_CALLS_MAX - BLAMES_PER_SAMPLE else min(waiting, BLAMES_PER_SAMPLE)
-        ):
+        is_flooded = waiting > SLOW_CALLS_MAX - BLAMES_PER_SAMPLE
+        for _ in range(1 if is_flooded else min(waiting, BLAMES_PER_SAMPLE)):
             call = self._unreported.popleft()
             self._log(call, self._blame(call))
         if self._askers:
@@ -142,14 +151,17 @@ class MemberObserver(CallObserver):
     # --- hot keys ---------------------------------------------------------------------------------
 
     def _activity(self, request: wire.Inspect) -> dict[str, Any]:
+        """Answer an asker, whose id is the request's ``subject``: what is new since it last
+        asked."""
         if request.subject not in self._askers and len(self._askers) >= ASKERS_MAX:
             raise ValueError(f"{ASKERS_MAX} others run top already: end one of them")
         self._share_samples()
         now = self._runtime.loop.time()
-        asker = self._askers.get(request.subject) or _Asker(now, 0)
+        asker = self._askers.get(request.subject) or _Asker(until=now, slow_calls=0)
         self._askers[request.subject] = _Asker(now + LOOK_SECONDS, self._logged)
         self._keep_sampling(now)
-        known = max(0, len(self._slow) - (self._logged - asker.slow_calls))
+        untold = self._logged - asker.slow_calls
+        known = max(0, len(self._slow) - untold)
         return {
             "counts": {kind: counts.hottest() for kind, counts in asker.counts.items()},
             "slow_calls": [*self._slow][known:],
@@ -162,6 +174,8 @@ class MemberObserver(CallObserver):
                 asker.counts[kind].add(*taken)
 
     def _keep_sampling(self, now: float) -> None:
+        """Tap each way by which a key is read or written, and ask the reporters to go on
+        sampling."""
         runtime = self._runtime
         self._tap_local_reads(runtime.table)
         self._taps.set(runtime.state, "read_here", self._local_reads.add_hit)
@@ -184,6 +198,7 @@ class MemberObserver(CallObserver):
     def _count(self, request: Any) -> None:
         if type(request) is m.AtomicBatch:
             for name, call in zip(request.names, request.calls, strict=True):
+                # The first byte of an encoded call is its action.
                 self._samples["reads" if call[0] == READ else "writes"].add(name)
             return
         sample = self._samples["writes" if is_write(request) else "reads"]

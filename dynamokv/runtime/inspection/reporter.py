@@ -1,4 +1,8 @@
-"""What a worker or client reports to one member: its slow calls, and on request its local reads.
+"""What a worker or client reports to one member, for the command ``top``: its slow calls, and on
+request a sample of its *local reads*, which its own caches have answered.
+
+The base class collects both. It samples only while it has *taps*: wrappers around the caches'
+look-up methods.
 
 Rules:
     - The reporter speaks first. A member does not know the releases of its workers and clients, so
@@ -62,6 +66,7 @@ class CallReporter(CallObserver):
             self._greets_at = -inf
         if self._member and (self._unreported or now >= self._greets_at):
             self._greets_at = now + GREETING_SECONDS
+            # An empty sample is the greeting.
             self._send([ReadSample(total=0, names=[], counts=[]), *self._take_slow()])
 
     def _choose_member(self) -> bytes:
@@ -71,6 +76,7 @@ class CallReporter(CallObserver):
         return able[int(state.rng.random() * len(able))] if able else b""
 
     def _on_asked(self, asked: Observe) -> None:
+        """The member has sent ``SampleReads``: go on sampling, and send the sample so far."""
         runtime = self._runtime
         if asked.origin.peer == self._member and not runtime.closed:
             self._samples_until = runtime.loop.time() + asked.message.duration_ms / 1000

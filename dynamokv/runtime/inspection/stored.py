@@ -1,4 +1,13 @@
-"""What a member's own store holds: of one key, and the sizes of a page of rows.
+"""Answers the questions of ``explain`` and ``buckets`` from a member's own store: what it holds of
+one key, and the sizes of a page of rows.
+
+Each question is an ``Inspect`` with a *topic*, and its answer is a document of plain data. A row
+holds one of these:
+
+- an ordinary value with its siblings. Its first bytes show whether it is a set, or may be evicted;
+- a counter, whose siblings are its *parts*;
+- an atomic value, the *register*. A transaction may *hold* it by an *intent*, and a large one only
+  names its *parts*, which are other rows. An *item* is an atomic key of an ordered bucket.
 
 Rules:
     - Rows are read past the coordinator and the table of copies. So nothing is repaired, and no key
@@ -53,7 +62,7 @@ Topics: TypeAlias = Mapping[int, Callable[[Inspect], dict[str, Any]]]
 def topics(core: MemberNode) -> Topics:
     """The questions that need only the core, so that a simulated member answers them too."""
     return {
-        InspectTopic.KEY: partial(_key, core),
+        InspectTopic.KEY: partial(_describe_key, core),
         InspectTopic.SIZES: partial(_sizes, core.state),
         InspectTopic.ITEM_SIZES: partial(_sizes, core.state),
         InspectTopic.ROW_COUNTS: partial(_row_counts, core.state),
@@ -68,7 +77,8 @@ def serve(
     try:
         reply = state.reader.working_set.attempt(reply_to, state, known, origin.id, request)
     except WouldBlock as miss:
-        if (fetch := miss.args[0]) is not None and state.node_id not in state.peers.stalled:
+        fetch = miss.args[0]  # the read of the missing row; None if too many are under way
+        if fetch is not None and state.node_id not in state.peers.stalled:
             fetch.waiters.append(partial(serve, state, known, asked, perform))
             return
         reply = m.Failed.because(origin.id, m.FailedCode.READ_FAILED, "has a stalled disk")
@@ -91,7 +101,9 @@ def reply_to(state: NodeState, known: Topics, id: int, request: Inspect) -> m.Me
     return m.StatusReply(id, codec.encode(document))
 
 
-def _key(core: MemberNode, request: Inspect) -> dict[str, Any]:
+def _describe_key(core: MemberNode, request: Inspect) -> dict[str, Any]:
+    """This member's copy of the key that is the request's ``subject``, and whether it is read
+    locally."""
     if not row_keys.is_any_name(request.subject):
         raise ValueError("the question names no key")
     state = core.state
@@ -101,12 +113,12 @@ def _key(core: MemberNode, request: Inspect) -> dict[str, Any]:
     versions = _versions(state, key, record) if record else []
     unfit = state.health.why_not(eligibility.COUNT, (partition,))
     read = local_read_of(core, request.subject)
-    held = versions[0]["state"] if versions else "missing"
+    copy_state = versions[0]["state"] if versions else "missing"
     if versions and _key_kind(key) is KeyKind.COUNTER:
-        held = _counter_state(record, state.clock.wall_ms())
-    if held in ("expired", "cleared") and row_keys.is_atomic_row(key) and len(owners) > 1:
+        copy_state = _counter_state(record, state.clock.wall_ms())
+    if copy_state in ("expired", "cleared") and row_keys.is_atomic_row(key) and len(owners) > 1:
         read = {"local": False, "why": "a majority has to decide that the value has ended"}
-    if held == "held":
+    if copy_state == "held":
         read = {"local": False, "why": "it waits for the transaction that holds the key"}
     clock = records.context_of(record) if record else {}
     return {
@@ -116,7 +128,7 @@ def _key(core: MemberNode, request: Inspect) -> dict[str, Any]:
         "hints": _hints(state, key),
         "hinted": [*state.hints.by_target],
         "copy": {
-            "state": held,
+            "state": copy_state,
             "vector_clock": {
                 "floor" if actor == FLOOR else actor.hex(): time for actor, time in clock.items()
             },
@@ -142,7 +154,9 @@ def _versions(state: NodeState, key: bytes, record: bytes) -> list[dict[str, Any
     content = register.content
     dot = versions[0].dot
     dot = dot._replace(time=register.version or dot.time)
-    found = _described(Version(dot, content[1:], not content, register.expires_ms), now_ms)
+    # The content is a byte for its kind, and then the value. A deleted key has none.
+    version = Version(dot, content[1:], tombstone=not content, expires_ms=register.expires_ms)
+    found = _described(version, now_ms)
     if intent := intent_in(content):
         held = {"state": "held", "written": intent.began_ms / 1000}
         return [found | held | {"evictable": False, "primary": intent.primary}]
@@ -155,7 +169,9 @@ def _versions(state: NodeState, key: bytes, record: bytes) -> list[dict[str, Any
 def _counter_state(record: bytes, now_ms: int) -> str:
     """The ``state`` of a whole counter. A deleted one may have a live part: its reset."""
     parts = CounterParts.of(record)
-    return "value" if parts.count(now_ms) else "expired" if parts.sums(parts.shares) else "deleted"
+    if parts.count(now_ms):
+        return "value"
+    return "expired" if parts.sums(parts.shares) else "deleted"
 
 
 def _described(version: Version, now_ms: int) -> dict[str, Any]:
@@ -179,7 +195,7 @@ def _hints(state: NodeState, key: bytes) -> dict[bytes, float]:
 
 def _sizes(state: NodeState, request: Inspect) -> dict[str, Any]:
     """The name, the bytes and the ``RowKind`` of each row, and where the next page begins."""
-    partition = int.from_bytes(request.subject[:2])
+    partition = int.from_bytes(request.subject[:2])  # the subject is the row key to begin at
     first, end = row_keys.partition_range(min(partition, len(state.ring.owners)))
     if not state.ring.is_owner_of(partition):
         raise ValueError("does not own the partition any more")
@@ -189,19 +205,19 @@ def _sizes(state: NodeState, request: Inspect) -> dict[str, Any]:
     now_ms = state.clock.wall_ms()
     start = max(first, request.subject)
     items_only = request.topic == InspectTopic.ITEM_SIZES
-    scan = _item_rows(state, start) if items_only else _rows(state, start, end)
+    scan = _item_rows(state, start) if items_only else _rows_of_range(state, start, end)
     count = ITEM_PAGE_ROWS if items_only else PAGE_ROWS
     page = state.read_budget.page(InspectTopic(request.topic), scan, count, PAGE_BYTES)
     for key, record in page.rows:
         if not record or (items_only and _key_kind(key) is not KeyKind.ITEM):
             continue
-        kind, in_parts = _kind_of(state, key, record, now_ms)
+        kind, in_parts = _row_kind(state, key, record, now_ms)
         size = len(key) + records.size_of(record) + in_parts
         rows.append((key[row_keys.ROW_PREFIX_BYTES :], size, int(kind)))
     return {"rows": rows, "following": page.following}
 
 
-def _rows(state: NodeState, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+def _rows_of_range(state: NodeState, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
     """The rows of a range. One that the engine has deleted may come with an empty record."""
     for key, row in state.reader.walk_heads(start, end, reverse=False):
         if row and len(row) < records.size_of(row) and not _shows_its_kind(key, row):
@@ -210,7 +226,7 @@ def _rows(state: NodeState, start: bytes, end: bytes) -> Iterator[tuple[bytes, b
 
 
 def _shows_its_kind(key: bytes, head: bytes) -> bool:
-    """Whether the beginning of a record is enough for ``_kind_of``: it has its one value's tag."""
+    """Whether the beginning of a record is enough for ``_row_kind``: it has its one value's tag."""
     start = records.only_value(head) or b""
     has_tag = len(start) >= max(len(SET_HEADER), len(evictable.HEADER))
     return has_tag and not row_keys.is_atomic_row(key) and _key_kind(key) is not KeyKind.COUNTER
@@ -220,11 +236,11 @@ def _item_rows(state: NodeState, start: bytes) -> Iterator[tuple[bytes, bytes]]:
     """A skip scan of the rest of a partition: the first row of each bucket, and then its items.
     That first row counts towards the page, so that a page of many buckets is bounded too."""
     end = row_keys.partition_range(row_keys.partition_of(start))[1]
-    rows = _rows(state, min(start, end), end)
+    rows = _rows_of_range(state, min(start, end), end)
     while row := next(rows, None):
         yield row
         if row[0] < (items := row_keys.bucket_prefix(row[0]) + ITEMS):
-            rows = _rows(state, items, end)
+            rows = _rows_of_range(state, items, end)
 
 
 def _row_counts(state: NodeState, _: Inspect) -> dict[str, Any]:
@@ -236,7 +252,7 @@ def _key_kind(key: bytes) -> KeyKind:
     return kind_of(key[row_keys.ROW_PREFIX_BYTES :])
 
 
-def _kind_of(state: NodeState, key: bytes, record: bytes, now_ms: int) -> tuple[RowKind, int]:
+def _row_kind(state: NodeState, key: bytes, record: bytes, now_ms: int) -> tuple[RowKind, int]:
     """What a row holds, and the bytes of its parts if it is a large entry."""
     if _key_kind(key) is KeyKind.COUNTER:
         return RowKind.KEPT if CounterParts.of(record).count(now_ms) else RowKind.DEAD, 0
@@ -258,6 +274,7 @@ def _kind_of(state: NodeState, key: bytes, record: bytes, now_ms: int) -> tuple[
 
 
 def _bytes_of_parts(record: bytes) -> int:
-    """The names of an earlier release's parts do not tell their sizes."""
+    """The size of the parts of a large value; 0 for any other. It is read from their names, or
+    estimated if an earlier release has named them."""
     parts = parts_of(record)
     return (sum(parts_beside(parts[0]).values()) or len(parts) * PART_BYTES) if parts else 0

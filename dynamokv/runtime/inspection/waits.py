@@ -1,4 +1,9 @@
-"""Wait sampling: a timer notes what the requests of a member wait for, so requests pay nothing.
+"""Wait sampling: finds out why a call was slow, at no cost to the calls themselves.
+
+A timer calls ``sample``, which notes what the member's requests wait for at that moment: the disk,
+a peer, a lease holder, room in the store, the queue of calls, or the member's start. A wait that
+lasts becomes a *span* in a log. Later, ``blame`` looks up the spans of a slow call by its key and
+its time.
 
 Rules:
     - A wait is logged once two samples in a row have seen it. So fast requests leave no trace.
@@ -57,7 +62,7 @@ class Blame(NamedTuple):
 
 @dataclass(slots=True)
 class _WaitSpan:
-    """``names``: their checksums; none if any request may have waited."""
+    """One wait. ``names``: the checksums of the keys that have waited; none if any may have."""
 
     blame: Blame
     since: float
@@ -65,6 +70,7 @@ class _WaitSpan:
     names: Sequence[int] = ()
 
     def within(self, since: float, until: float) -> float:
+        """Its seconds within this time."""
         return max(0.0, min(until, self.until) - max(since, self.since))
 
 
@@ -79,10 +85,11 @@ class WaitLog:
         self._runtime = runtime
         self._spans: deque[_WaitSpan] = deque(maxlen=SPANS_MAX)
         self._stalls: deque[_WaitSpan] = deque(maxlen=SPANS_MAX)
+        # The waits of the last sample, each with its span; None if it was seen only once.
         self._seen: dict[Hashable, _WaitSpan | None] = {}
         self._started = self._sampled = self._worked = time.time()
-        self._work = (0, 0)
-        self._commit_level = 0.0
+        self._calls = self._commits = 0  # the totals at the last sample
+        self._commit_level = 0.0  # rises by one with each commit, and falls by one each second
         self._interval = SAMPLE_SECONDS
         self._cpu = _cpu_of_others()
 
@@ -101,7 +108,8 @@ class WaitLog:
         before = self._seen
         self._seen = {}
         for identity, blame, message in _waits(self._runtime):
-            span = before.get(key := (identity, blame))
+            key = identity, blame
+            span = before.get(key)
             if span is None and key in before:
                 span = _WaitSpan(blame, last - SAMPLE_SECONDS / 2, now, _checksums(message))
                 self._spans.append(span)
@@ -114,21 +122,22 @@ class WaitLog:
         return self._interval
 
     def _note_work(self, now: float, seconds: float) -> None:
-        """Work is a call of this host other than a watch's poll, a wait, or commits that overflow a
-        leaky bucket. Those of the disk count from the last write, so that collecting tombstones a
-        minute later is no work."""
-        (made, commits) = self._work
-        committer = self._runtime.committer
-        calls = self._runtime.calls
-        self._work = calls.last_ticket - calls.polls_made, committer.commits
-        level = max(0.0, self._commit_level - seconds) + self._work[1] - commits
+        """Note in ``_worked`` when the member last had work: a call of this host other than a
+        watch's poll, a wait, or more commits than background jobs make. Work of the disk is dated
+        at the last write, so that collecting tombstones a minute later does not count."""
+        runtime = self._runtime
+        calls = runtime.calls.last_ticket - runtime.calls.polls_made
+        commits = runtime.committer.commits
+        level = max(0.0, self._commit_level - seconds) + commits - self._commits
         self._commit_level = min(level, IDLE_COMMITS)
         causes = {span.blame.cause for span in self._seen.values() if span}
-        if self._work[0] != made or causes - {"disk"}:
+        if calls != self._calls or causes - {"disk"}:
             self._worked = now
         elif causes or level > IDLE_COMMITS:
-            written = wall_ms_of(self._runtime.core.state.hybrid.last) / 1000
+            written = wall_ms_of(runtime.core.state.hybrid.last) / 1000
             self._worked = max(self._worked, min(now, written))
+        self._calls = calls
+        self._commits = commits
 
     def blame(self, name: bytes, since: float, until: float) -> Blame | None:
         """What a request for this name waited for longest in this time, if that is known."""
@@ -169,13 +178,15 @@ def _cpu_of_others() -> float:
 
 
 def _checksums(message: Any) -> Sequence[int]:
+    """Those of the names in a message, or in its row keys."""
     names = names_of(message) or (key[ROW_PREFIX_BYTES:] for key in getattr(message, "keys", ()))
     return array("L", map(crc32, islice(names, NAMES_MAX)))
 
 
 def _waits(runtime: MemberRuntime) -> Iterator[_Sighting]:
+    """All that the member waits for now, from each place in which a request can wait."""
     core = runtime.core
-    state = runtime.core.state
+    state = core.state
     here = (state.node_id,)
     for id, operation in islice(core.pending.operations.items(), REQUESTS_MAX):
         if names_of(operation.request) and (awaited := _awaited(state, operation)):
@@ -200,7 +211,7 @@ def _waits(runtime: MemberRuntime) -> Iterator[_Sighting]:
 
 def _awaited(state: ExtendedState, operation: Any) -> tuple[bytes, ...]:
     """The members whose answers the caller of an operation waits for, this one included."""
-    if isinstance(operation, FastOperation):
+    if isinstance(operation, FastOperation):  # ``yes``: those that have answered
         return tuple([it for it in operation.asked if it not in operation.yes])
     if operation.replied:
         return ()

@@ -1,9 +1,10 @@
-"""Advice on ``n``, for ``status``: what keeps copies from adding safety, or else what more copies
-would gain and cost.
+"""The field ``advice`` of a member's status: it warns if the replication factor ``n`` gives less
+safety than it seems to, or else suggests a larger ``n`` if that would make reads faster.
 
 A member reads locally only the keys that it owns, or has borrowed. More copies save it reads from
 other hosts, but it has to store more of the ring's writes. One member judges that by its own recent
-traffic (``leases/traffic.py``), and assumes that the others have the like.
+``Traffic``, and assumes that the others have the like. That counts keys: the ``reads`` and
+``writes`` of its host's callers, the reads that were ``not_owned``, and all that it has ``stored``.
 
 Rules:
     - The saved reads have to be many, both in number and as a share of all reads.
@@ -11,7 +12,7 @@ Rules:
       costs about as much as a read from other hosts. Workload B of YCSB passes, and A does not.
     - Only the callers of the member's own host count. A client owns no keys, whatever ``n`` is.
     - All data has to fit on each member, and ``change-n`` must be possible now.
-    - It advises no copy that the ring would leave out (``ring/extra_copies.py``).
+    - It advises no copy that the ring would not place.
 """
 
 from __future__ import annotations
@@ -45,6 +46,7 @@ def advice(core: MemberNode) -> str:
 
 
 def _too_few_voters(record: RingRecord) -> list[str]:
+    """A warning if the keys survive more crashes than the voters, which decide on membership."""
     copies = max(map(len, record.owners))
     text = (
         f"keys survive {(copies - 1) // 2} crashes, but the {record.voters_max} voters do not, and "
@@ -58,19 +60,20 @@ def _to_raise_n(core: MemberNode, record: RingRecord) -> str:
     """What a larger ``n`` would gain and cost, and how to get it; empty if that would not pay."""
     state = core.state
     traffic = core.read_leases.recent_traffic()
-    rooms = core.life.changes.rooms.known
+    rooms = core.life.changes.rooms.known  # by member, the size of its store and its limit
     if traffic.not_owned < SAVED_MIN or any(record.moves):
         return ""
-    home = home_of(record, state.node_id)
-    members = len(takers_of(home))
-    n = min(members, placed_n(home._replace(n=limits.REPLICAS_MAX // max(1, len(record.regions)))))
+    region = home_of(record, state.node_id)
+    members = len(takers_of(region))  # those that stay, and may own partitions
+    n_allowed = limits.REPLICAS_MAX // max(1, len(record.regions))
+    n = min(members, placed_n(region._replace(n=n_allowed)))  # the most that the ring would place
     owned = sum(state.node_id in it for it in record.owners) / record.partitions
     if n <= record.n or n < limits.SAFE_COPIES or not owned:
         return ""
     saved = saved_reads(traffic, members, owned, n / members)
     if not saved or not state.features.all_had(Feature.RELEASE_0_8):
         return ""
-    if lacking_for_all(record, rooms):
+    if lacking_for_all(record, rooms):  # some member has no room for all data
         return ""
     size = partition_bytes(rooms) * record.partitions * n / members
     return (

@@ -2,6 +2,11 @@
 
 A read is *local* if it sends no message to another host. ``local_reads`` is about the callers of
 one member and its workers, or of one client. ``read_leases`` is always about a member.
+
+An owner of a key reads it locally as the *holder* of read leases from the other owners, once its
+copy is *settled*: known to have missed no write. Any other process does so as a *borrower*, under a
+*loan* from such a holder. A holder or borrower that has delayed writes is *paused*: for a while, it
+gets no lease or loan.
 """
 
 from __future__ import annotations
@@ -39,7 +44,7 @@ def local_reads(core: MemberNode) -> dict[str, Any]:
     """The reads of a member and its workers."""
     leases = core.read_leases
     why_not = _why_no_leases(core) or _why_no_loans(core)
-    hits = read_counters(core)["local_reads"]
+    hits = leases.local.hits
     return _reads(hits, leases.local.misses, leases.borrower, why_not)
 
 
@@ -60,7 +65,7 @@ def with_own_reads(document: Mapping[str, Any], process: RunningProcess) -> dict
 def local_read_of(core: MemberNode, name: bytes) -> dict[str, Any]:
     """Whether a quorum read of one key is ``local`` at this member now, and ``why``."""
     state = core.state
-    copies = core.state.leases.copies
+    copies = state.leases.copies
     key, owners = state.ring.locate(name)
     if [*owners] == [state.node_id]:
         return {"local": True, "why": "this member is the only owner"}
@@ -119,15 +124,18 @@ def read_leases(core: MemberNode) -> dict[str, Any]:
     now = state.clock.monotonic()
     grants = state.leases.grants
     counted = read_counters(core)
-    waits, waited_us = (state.counters.get(name, 0) for name in ("held_answers", "held_answers_us"))
+    waits = state.counters.get("held_answers", 0)  # answers that have waited for a holder
+    waited_us = state.counters.get("held_answers_us", 0)
+    copies = state.leases.copies
+    # ``NEWCOMERS`` is one entry that stands for all borrowers without a loan.
     loans = [
         it for it in state.leases.loans.running.values() if it.run != NEWCOMERS and it.until > now
     ]
     paused = [run for run, (end, _) in state.leases.loans.pauses.items() if end > now]
-    unsettled = state.leases.copies.settled.unsettled if state.leases.copies.partitions else {}
+    unsettled = copies.settled.unsettled if copies.partitions else {}
     return {
         "held_from": sorted(peer.hex() for peer in holder.grantors) if holder else [],
-        "without": sorted(peer.hex() for peer in state.leases.copies.without),
+        "without": sorted(peer.hex() for peer in copies.without),
         "why_not": _why_no_leases(core),
         "settled_share": _settled_share(state),
         "unsettled_keys": sum(key < END_OF_DATA and not is_lock_row(key) for key in unsettled),
@@ -149,6 +157,9 @@ def _settled_share(state: ExtendedState) -> float:
     """Of the branches of this member's partitions: those whose keys its store may answer."""
     settled = state.leases.copies.settled
     owned = sum(state.node_id in it for it in state.ring.owners)
+    # Each partition has a bit set of its Merkle tree's ``FAN_OUT`` branches. A branch counts if it
+    # equals those of the other owners (``current``), and no Paxos round can change it
+    # (``decided``).
     branches = (bits & settled.decided.get(at, 0) for at, bits in settled.current.items())
     return sum(map(int.bit_count, branches)) / (FAN_OUT * owned) if owned else 0.0
 

@@ -146,7 +146,7 @@ def _replication_lag(core: MemberNode) -> float:
     """Seconds by which a copy is behind, as far as this member knows: the age of recent writes when
     they arrived here, or of the oldest write that another owner still lacks."""
     state = core.state
-    now_ms = core.state.clock.wall_ms()
+    now_ms = state.clock.wall_ms()
     recent = [age for at, age in state.store.lags_ms if abs(now_ms - at) <= LAG_SECONDS * 1000]
     return max(percentile(recent, 0.99) / 1000, core.anti_entropy.lag_of())
 
@@ -212,6 +212,6 @@ def document(runtime: MemberRuntime, config: NodeConfig) -> bytes:
 
 
 def document_of(status: Status, levels: list[int], metrics: dict[str, Any]) -> bytes:
-    """Encode the answer; ``api.calls`` decodes it. ``levels``: the consistency levels at which the
+    """Encode the answer; its asker decodes it. ``levels``: the consistency levels at which the
     member can serve."""
     return codec.encode({"status": status, "healthy_at": levels, "metrics": metrics})

@@ -23,8 +23,9 @@ def adds_extra_copies(record: RingRecord) -> bool:
     pairs = zip(record.owners, record.moves, strict=True)
     moves = {(owners, move.next_owners) for owners, move in pairs if move is not None}
     return (
-        record.safe_n <= record.replicas < record.n
+        record.safe_n <= record.replicas < record.n  # ``replicas``: the fewest that a key has
         and all(member.state is MemberState.UP for member in record.members)
+        # Each move adds owners to a partition that has ``safe_n`` for each of its regions.
         and all(
             len(following) > len(owners) >= record.safe_n * len(record.by_region(following))
             for owners, following in moves
@@ -33,7 +34,7 @@ def adds_extra_copies(record: RingRecord) -> bool:
 
 
 def safe_n(status: Status) -> int:
-    """``RingRecord.safe_n``, from the status of any release."""
+    """The copies below which some are missing, from the status of any release."""
     return min(status.get("n", 0), limits.SAFE_COPIES)
 
 

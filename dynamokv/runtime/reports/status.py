@@ -84,9 +84,9 @@ def _member(
     """A member's state in this one's failure detector, and what it has reported about itself."""
     state = core.state
     reach = core.reach
-    vitals = core.reach.vitals
+    vitals = reach.vitals  # what the members have reported of themselves
     node_id = member.node_id
-    is_self = member.node_id == state.node_id
+    is_self = node_id == state.node_id
     verdict, why, since = reach.member_status(node_id)
     if node_id in state.peers.displaced:
         verdict = MemberVerdict.DOWN
@@ -192,7 +192,11 @@ def _judge(
     core: MemberNode, level: int, sound: bool, disk_error: str, storage: Mapping[str, Stat]
 ) -> judgement.MemberHealth:
     """The core's judgement, with the faults that only the runtime knows."""
-    fault, full_disk = ("", str(disk_error)) if lacks_space(disk_error) else (str(disk_error), "")
+    fault = full_disk = ""
+    if lacks_space(disk_error):
+        full_disk = str(disk_error)
+    else:
+        fault = str(disk_error)
     if not sound:
         fault = fault or "a background job has failed"
     if storage.get("quarantined"):
@@ -226,17 +230,18 @@ def status_of(
     disk_error: str,
     storage: Mapping[str, Stat],
 ) -> tuple[Status, list[int]]:
-    """A member's status, and the levels that it reaches now, for clients with another default."""
+    """A member's status, and the consistency levels that it can reach now, for clients with another
+    default. ``sound``: no background job is failing."""
     level = config.consistency
-    faults = _store_faults(core.state, disk_error)
-    verdict = _CLOSED if phase == "closed" else _judge(core, level, sound, faults[1], storage)
-    found = _document(core, config, phase, _Findings(verdict, *faults, storage))
+    full, disk_error = _store_faults(core.state, disk_error)
+    verdict = _CLOSED if phase == "closed" else _judge(core, level, sound, disk_error, storage)
+    found = _document(core, config, phase, _Findings(verdict, full, disk_error, storage))
     return with_degraded(found), list(verdict.healthy_at)
 
 
 def _document(core: MemberNode, config: NodeConfig, phase: str, found: _Findings) -> Status:
     state = core.state
-    topology = core.state.ring.topology
+    topology = state.ring.topology
     verdict, full, disk_error, storage = found
     return {
         "node_id": state.node_id.hex(),
@@ -292,7 +297,7 @@ def _document(core: MemberNode, config: NodeConfig, phase: str, found: _Findings
         "read_leases": read_leases(core),
         "advice": advice(core),
         "filling": filling(core.life),
-        "cannot_give": core.state.trees.unreadable.text(),
+        "cannot_give": state.trees.unreadable.text(),
         "away": core.life.changes.removals.status(),
         "storage": dict(storage),
         "degraded": False,
