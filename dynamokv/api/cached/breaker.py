@@ -47,8 +47,9 @@ class Breaker:
     """The breaker of one handle in one process. Any thread may use it."""
 
     def __init__(self) -> None:
-        self._connecting: ConnectionState | None = None
-        self._probing: Scheduler | None = None
+        # The breaker is open while either is set.
+        self._connecting: ConnectionState | None = None  # an attempt to connect, in the background
+        self._probing: Scheduler | None = None  # runs the probe
         self._next_warning = -math.inf
 
     @staticmethod
@@ -57,7 +58,8 @@ class Breaker:
         return _breakers.get(session) or _breakers.setdefault(session, Breaker())
 
     def admits(self, session: Access) -> bool:
-        """Whether a call should ask the ring."""
+        """Whether a call should ask the ring. If an attempt to connect has timed out, this begins
+        the next one."""
         if (scheduler := self._probing) is not None:
             return scheduler.closed  # then the call raises
         if (attempt := self._connecting) is not None and not attempt.is_waited_for:

@@ -1,4 +1,8 @@
-"""The callers of one process that wait for the same claim. They share one watch.
+"""Waits for the result of a cached function that another caller is computing.
+
+Meanwhile the result's key holds that caller's *claim*, which is renewed now and then. So waiting
+means watching the key for another version. The callers of one process that have seen the same
+version share one watch.
 
 Rules:
     - The watch ends at the claim's next renewal at the latest. So a caller that stops waiting has
@@ -45,7 +49,7 @@ class _Wait:
         self._name = key, seen
         scope = scope._replace(budget_ms=min(scope.budget_ms, SILENCE_MS_MAX))
         self._watcher = AtomicWatcher(scheduler, scope, key)
-        self._watcher.wait(StateMark(1, seen), None, self)
+        self._watcher.wait(StateMark(values=1, version=seen), None, self)
 
     def add(self, future: Future, seconds: float) -> None:
         self._waiting[future] = None
@@ -57,6 +61,7 @@ class _Wait:
         return False
 
     def set_result(self, result: object, /) -> None:
+        """The watcher reports a new state or an error. Wake all callers."""
         del self._watcher.scheduler.parts[_Wait][self._name]
         self._watcher.close()
         for future in list(self._waiting):

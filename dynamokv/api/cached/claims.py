@@ -65,7 +65,7 @@ class ResultClaim:
         self._version = _NO_SUCH_VERSION
         self._renewed = scope.clock.monotonic()
         self._result = b""
-        self._may_stand = True
+        self._may_stand = True  # the key may hold this claim
         self._has_ended = False
         self._task = Task(scheduler, self._keep())
 

@@ -210,6 +210,8 @@ class CacheDecorator:
             return result  # it is never cached
 
     def _delete(self, store: BaseStore, stem: str, longer: list[str] | None) -> Call[None]:
+        """Delete the results of one call in all its variants: the key ``stem``, and the ``longer``
+        keys that begin with it. None: those have to be found by a listing."""
         yield from atomic_calls.delete(self._scope, stem)
         if longer is None:
             yield from self._delete_all(stem)
@@ -220,6 +222,7 @@ class CacheDecorator:
     def _delete_all(self, start: str) -> Call[None]:
         """Delete the keys in which one or two digests follow ``start``."""
         # The name of another function may begin with this prefix.
+        # So only keys count whose rest is as long as one or two digests in hexadecimal.
         lengths = 2 * DIGEST_BYTES, 4 * DIGEST_BYTES
         prefix = start.encode(errors="surrogatepass")
         return clear_cache(self._session, self._scope, prefix, lengths)

@@ -1,10 +1,14 @@
-"""Whether a name stands for one function or class, so that a key can hold the name in its place.
+"""Whether a name stands for one function or class, so that a cache key can hold just the name.
 
 Python lets many definitions have one qualified name: a second ``def`` in a module, a ``def`` in a
-loop or a factory, one function under different decorators.
+loop or in a *factory* (a function that defines functions), one function under different decorators.
+They must not return each other's cached results.
+
+A *form* is a text that stands for a value in a key, and is the same in every process.
 
 Rules:
-    - A function that shows by itself that it may be one of several is refused in every process.
+    - A lambda, or a closure over variables of its factory, may be one of several functions with its
+      name. So it is refused in every process.
     - Any other is compared with the earlier ones of its name in this process, on all handles,
       because two handles may lead to the same ring.
     - The same definition may run again, as in an application factory or a module that is reloaded.
@@ -71,18 +75,20 @@ class Definition:
         self.code = _code_form(inner.__code__) if _is_interactive(inner) else ""
         self.classes = Classes()
         self.is_nested = "<locals>" in self.name
+        # The parameters whose defaults differ from those of an earlier function of this name.
         self._rebound: set[str] = set()
-        self._implied: dict[str, str | None] = {}
+        self._implied: dict[str, str | None] = {}  # remembers the results of ``default_form``
         cells = dict(zip(inner.__code__.co_freevars, inner.__closure__ or (), strict=True))
-        self._itself = cells.get(inner.__code__.co_name)
+        # The closure cell by which a nested function refers to itself.
+        self._own_cell = cells.get(inner.__code__.co_name)
         # ``super()`` uses the class too, but needs an argument that is, or has, that class.
-        self._owner = None if "super" in names_in(inner.__code__) else cells.get("__class__")
-        self._read = _only_read(inner.__code__) if self._itself else set()
+        self._class_cell = None if "super" in names_in(inner.__code__) else cells.get("__class__")
+        self._read_attributes = _only_read(inner.__code__) if self._own_cell else set()
         self._first_forms: dict[str, str] | None = None
         place = namespace, self.name, self.code
         earlier = _definitions.setdefault(place, self)
         if earlier is not self:
-            self._follow(earlier)
+            self._compare_with(earlier)
             if _is_rerun(earlier.inner, inner):
                 _definitions[place] = self
 
@@ -102,7 +108,7 @@ class Definition:
 
     def owners(self) -> list[type]:
         """The class that the function uses as ``__class__``, if there is one."""
-        owners: list[type] = (parts(self._owner) or []) if self._owner else []
+        owners: list[type] = (parts(self._class_cell) or []) if self._class_cell else []
         try:
             for kind in owners:
                 self.classes.check(kind)
@@ -114,26 +120,31 @@ class Definition:
         """The attributes of a nested function that refers to itself, as a key holds them. Its
         factory may set them after it is decorated. Those that its code only reads count as they are
         now. The others, such as a counter of its calls, count as they were at the first call."""
-        if self._itself is None:
+        if self._own_cell is None:
             return ""
-        holder = (parts(self._itself) or [None])[0]
+        holder = (parts(self._own_cell) or [None])[0]
         forms = {}
         for name, value in list(getattr(holder, "__dict__", {}).items()):
-            if name not in _OF_CACHED and (name in self._read or self._first_forms is None):
+            if name not in _OF_CACHED and (
+                name in self._read_attributes or self._first_forms is None
+            ):
                 try:
                     forms[name] = canonical(value)
                 except NoStableForm as error:
-                    if name in self._read:
+                    if name in self._read_attributes:
                         _refuse(
                             f"{self.name} reads its attribute {name!r}, which cannot be part of a "
                             f"cache key, because {error}"
                         )
         if self._first_forms is None:
-            self._first_forms = {name: it for name, it in forms.items() if name not in self._read}
+            self._first_forms = {
+                name: it for name, it in forms.items() if name not in self._read_attributes
+            }
         forms |= self._first_forms
         return ascii(sorted(forms.items())) if forms else ""
 
-    def _follow(self, earlier: Definition) -> None:
+    def _compare_with(self, earlier: Definition) -> None:
+        """Raise ``UsageError`` unless an earlier function of this name behaves alike."""
         old = earlier.inner
         new = self.inner
         is_rerun = _is_rerun(old, new)

@@ -127,8 +127,8 @@ def is_proxy(value: object) -> bool:
 
 @lru_cache(maxsize=1024)
 def is_pure_python(kind: type) -> bool:
-    """Whether all state of an instance is in its attributes, and none in a base written in C.
-    Like pickle, this goes by the size of an instance."""
+    """Whether all state of an instance is in its attributes, and none in a base written in C. Like
+    pickle, this goes by the size of an instance."""
     slots = [it for base in kind.__mro__ if "__slots__" in vars(base) for it in vars(base).values()]
     pointers = sum([type(it) is MemberDescriptorType for it in slots])
     pointers += (kind.__dictoffset__ > 0) + (kind.__weakrefoffset__ > 0)

@@ -1,14 +1,22 @@
 """Cache keys: a digest of a function's name and of the canonical forms of its arguments.
 
+A *form* is a text that stands for a value, and is the same in every process. A key is::
+
+    shop.price:<digest of name and arguments><digest of spelling and details>
+    └──────────────── the *stem* ───────────┘└──────── usually absent ──────┘
+
+Calls that are probably the same share a stem, and are invalidated together. They still get
+different results if they differ in one of these:
+
+    *spelling*  ``f(1)`` or ``f(x=1)``, under a decorator that could tell the two apart
+    *details*   the cached properties of arguments; the values that a factory has bound in a class
+                or a decorator; defaults that a decorator may bring into effect
+
 Rules:
     - A key is the same in all processes and releases.
-    - If a key cannot hold all that tells two functions (``definitions``) or two arguments
-      (``forms``) apart, the call is refused, and the error names ``name=`` or ``key=``.
-    - These two options are taken at their word.
-    - Calls that are probably the same share a *stem*. If they differ in their spelling
-      (``parameters``) or in a *detail*, a second digest follows the stem. So they have different
-      results, and are invalidated together. The details are the cached properties of arguments,
-      what a factory has bound (``bindings``), and defaults that a decorator may bring into effect.
+    - If a key cannot hold all that tells two functions or two arguments apart, the call is refused,
+      and the error names ``name=`` or ``key=``.
+    - What these two options say is trusted, and not checked.
     - A detail seldom matters. If a key cannot hold one, the call runs without the cache.
 """
 
@@ -78,9 +86,9 @@ class Keys:
         except ValueError as error:
             raise_interrupt(error)
             raise UsageError(f"{self.name} has no signature: wrap it in a function") from None
-        self._decorators = ""
-        self._names: set[str] = set()
-        self._defaults: dict[str, object] = {}
+        self._decorators = ""  # the form of the values that its decorators hold
+        self._names: set[str] = set()  # the globals and attributes that its code names
+        self._defaults: dict[str, object] = {}  # those that are details
         if self._definition:
             inner = self._definition.inner
             self._decorators = bindings.of_decorators(function, inner)
@@ -145,7 +153,8 @@ class Keys:
             ) from error
 
     def _stem(self, values: dict[str, Any], *, fits: bool) -> tuple[str, bool]:
-        """The stem, and whether the call can have details."""
+        """The stem, and whether the call can have details. ``fits``: the arguments fit the
+        signature."""
         classes: list[type] = []
         forms = self._forms(values, classes, whole=False)
         if not fits:  # Nothing tells which position is which keyword.
@@ -156,7 +165,7 @@ class Keys:
             self._decorators
             or self._defaults
             or any(map(has_cached_properties, classes))
-            or any(it.form or self._lacks(it) for _, it in self._bindings(classes))
+            or any(it.form or self._formless_members(it) for _, it in self._bindings(classes))
         )
 
     def _details(self, values: dict[str, Any], *, fits: bool) -> str:
@@ -172,7 +181,7 @@ class Keys:
         }
         details += self._forms(hidden, classes, whole=True)
         for kind, bound in self._bindings(classes):
-            if missing := self._lacks(bound):
+            if missing := self._formless_members(bound):
                 raise UsageError(
                     f"classes called {kind.__qualname__} may differ in {min(missing)!r}, which "
                     "cannot be part of a cache key. Pass cached() a name= that differs whenever "
@@ -182,16 +191,18 @@ class Keys:
                 details.append(kind.__qualname__ + bound.form)
         return self._decorators + (ascii(details) if details else "")
 
-    def _lacks(self, bound: bindings.Bindings) -> frozenset[str]:
+    def _formless_members(self, bound: bindings.Bindings) -> frozenset[str]:
         """The members of a class that may be used, and that neither a key nor ``name=`` holds."""
         return bound.missing & (bound.used | self._names) if self._definition else frozenset()
 
     def _bindings(self, classes: list[type]) -> list[tuple[type, bindings.Bindings]]:
-        """Those of the function's own class, and of these classes."""
+        """What factories have bound in the function's own class, and in these classes."""
         owners = self._definition.owners() if self._definition else []
         return [(it, bindings.of_class(it)) for it in owners + classes]
 
     def _forms(self, values: dict[str, Any], classes: list[type], *, whole: bool) -> list[str]:
+        """``name=form`` for each value. The classes that they name are added to ``classes``.
+        ``whole``: with the values of cached properties."""
         forms = []
         for name, value in values.items():
             known = len(classes)

@@ -1,5 +1,11 @@
 """One call of a cached function: it finds the result, waits for it, or computes and stores it.
 
+The call's atomic key holds one of three things:
+
+    a result    the call returns it
+    a *claim*   another caller is computing, so the call waits for a change, and looks again
+    nothing     the call writes a claim of its own, computes, and replaces the claim by the result
+
 Rules:
     - A miss returns the result as it is read back. Otherwise a program could work until its first
       hit, or only during an outage.
@@ -9,9 +15,11 @@ Rules:
     - A caller that stops waiting runs the function without a claim, and so stores nothing.
     - A call is closed twice. An exception from a signal handler may cut one closing short, and the
       claim would then be renewed forever.
-    - A ring that sheds load, or has answered this call before, is asked again after a failure. The
-      stampede may be the cause, and every caller that gave up would compute. A full ring is not.
-    - A result over 1 MiB is a large entry. One that is too large for that is returned as it is.
+    - After a failure, the ring is asked again if it sheds load, or has answered this call before. A
+      stampede may be the cause, and every caller that gave up would compute. A ring that has no
+      room is not asked again.
+    - A result over 1 MiB is stored in parts (``api/large/``). One that is too large even for that
+      is returned, and not cached.
     - Only a result may be evicted, which is as if it had expired. A claim is an integer, and an
       invalidation is a delete. So nothing that keeps a stale result away can be evicted.
 """
@@ -40,6 +48,7 @@ from dynamokv.api.plumbing.tracing import traced
 from dynamokv.api.serializers.values import decode_value, encode_value
 from dynamokv.errors import Overloaded, QuorumError, SerializationError, ValueTooLarge
 from dynamokv.records import evictable
+from dynamokv.util.backoff import Backoff
 from dynamokv.wire.messages.atomic import VALUE, Action
 
 NESTED_WAIT: Final = 6
@@ -83,7 +92,7 @@ class Lookup:
         self._key = key
         self._claim_ttl_ms = claim_ttl_ms
         self._claim: ResultClaim | None = None
-        self._pause = 0.0
+        self._pause = 0.0  # before the next attempt
         self._was_answered = False
         self._value: Any = _MISSING
         self._awaited: set[bytes] = set()
@@ -93,7 +102,7 @@ class Lookup:
 
     def call(self, compute: Callable[[], Any]) -> Any:
         """The result, on this thread."""
-        if self._is_in_table():
+        if self._take_from_read_table():
             return self._value
         with contextlib.closing(self), contextlib.closing(self):
             if self._breaker.admits(self._session):
@@ -109,7 +118,7 @@ class Lookup:
 
     async def call_async(self, compute: Callable[[], Awaitable[Any]]) -> Any:
         """The result, in this task."""
-        if self._is_in_table():
+        if self._take_from_read_table():
             return self._value
         with contextlib.closing(self), contextlib.closing(self):
             if self._breaker.admits(self._session):
@@ -128,8 +137,8 @@ class Lookup:
         if self._claim is not None:
             self._claim.end()
 
-    def _is_in_table(self) -> bool:
-        """Take the result from the table of copies, if it is there. ``_attempt`` does the rest."""
+    def _take_from_read_table(self) -> bool:
+        """Take the result from local memory, and return whether it was there."""
         scope = self._scope
         content = content_here(self._session, scope, scope.name(self._key))
         if content and content[:1] in _RESULTS:
@@ -142,18 +151,21 @@ class Lookup:
 
     def _find(self) -> Call[None]:
         """Look for the result, and again after each wait for another caller's claim."""
+        self._backoff = Backoff(*BACKOFF_SECONDS)
         while seen := (yield from self._attempt_patiently()):
             yield from self._wait(seen)
 
     def _wait(self, seen: int) -> Call[None]:
-        """If the watch fails, the next attempt comes after a pause, and finds out why."""
+        """Wait until the key has another version than ``seen``. If the watch fails, the next
+        attempt comes after a pause, and finds out why."""
         scheduler = self._session.scheduler()
         seconds = self._seconds_left()
         begin = partial(await_change, scheduler, self._scope, self._key, seen, seconds)
         if (yield Until(scheduler, begin)):
             self._pause = 0.0
+            self._backoff.reset()
         else:
-            self._back_off()
+            self._pause = self._backoff.take()
 
     def _seconds_left(self) -> float:
         return self._deadline - self._scope.clock.monotonic()
@@ -176,21 +188,19 @@ class Lookup:
                 patience_ms = self._scope.budget_ms if isinstance(failure, Overloaded) else 0
             if lacks_room(failure) or now() >= min(began + patience_ms / 1000, self._deadline):
                 raise failure
-            self._back_off()
-
-    def _back_off(self) -> None:
-        first, longest = BACKOFF_SECONDS
-        self._pause = min(2 * self._pause or first, longest)
+            self._pause = self._backoff.take()
 
     def _attempt(self) -> Call[int | None]:
-        """Take the result or the claim, or return the version of another caller's claim."""
+        """One look at the key. Returns the version of another caller's claim to wait for, or None
+        if this call has the result, or is to compute it."""
         found = yield from ask(self._scope, self._key, None, Action.READ)
         self._was_answered = True
         while not is_claim(found.content):
+            # The result is stored in parts, so fetch those.
             if found.content[:1] in heads.KINDS:
                 found = yield from LargeEntries(self._session, self._scope).whole(self._key, found)
                 continue
-            if found.content and self._accepts(found.content):
+            if found.content and self._take_stored(found.content):
                 return None
             self.close()
             scheduler = self._session.scheduler()
@@ -202,7 +212,7 @@ class Lookup:
         has_waited_enough = len(self._awaited) > CLAIMS_AWAITED_MAX or self._seconds_left() <= 0
         return None if has_waited_enough or found.content in _own_claims.get() else found.version
 
-    def _accepts(self, content: bytes) -> bool:
+    def _take_stored(self, content: bytes) -> bool:
         """Take a stored result, unless its type or its serializer has changed since."""
         try:
             self._value = decode_value(content[1:], self._scope.serializer)

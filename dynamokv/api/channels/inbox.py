@@ -1,8 +1,12 @@
 """The inbox of one subscriber: the scheduler puts messages in, and any thread takes them out.
 
+Two kinds of caller wait here, each with a future: *getters* for a message, and *adders* until the
+ring has confirmed the subscriptions to their channels.
+
 Rules:
     - A full inbox drops its oldest message, so the scheduler never waits for the application.
-    - After a possible loss the next message is marked, and so is the next one of that channel.
+    - After a possible loss, the next message is *marked* as following one, and so is the next
+      message of that channel. The application sees this as ``Message.missed``.
     - A caller that waits is only woken, and takes its message itself. So a call that is cancelled
       or interrupted loses nothing.
     - "No message" is an answer only while the ring confirms all channels. Silence is an error.
@@ -37,52 +41,52 @@ SILENT: Final = "the owners of a channel have not confirmed the subscription for
 
 
 class InboxChannel:
-    """One channel of an inbox, as its ``keys.Listener``.
+    """One channel of an inbox, which listens to the subscription of its process.
 
     Attributes:
-        claims: the calls that have added it, and have not failed.
+        add_calls: the calls that have added it, and have not failed.
         is_wanted: the application has not removed it.
-        stands: it has been confirmed once.
-        error: why the ring has ended its subscription, until it stands again.
+        is_confirmed: it has been confirmed once.
+        error: why the ring has ended its subscription, until it is confirmed again.
         has_gap: messages may be missing before the next one that is put in.
         has_dropped: some are missing before the next one that is taken out.
-        adders: the calls that wait for it to stand. Only the scheduler uses them.
+        adders: the calls that wait for its confirmation. Only the scheduler uses them.
     """
 
     def __init__(self, inbox: Inbox, name: bytes, channel: Key) -> None:
         self.name = name
         self.channel = channel
-        self.claims = 0
+        self.add_calls = 0
         self.is_wanted = True
-        self.is_listening = self.stands = self.has_gap = self.has_dropped = False
+        self.is_listening = self.is_confirmed = self.has_gap = self.has_dropped = False
         self.error: DynamoKVError | None = None
         self.adders: dict[Future, None] = {}
         self._inbox = inbox
         self._subscription: FeedSubscription | None = None
 
     def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
-        """``keys.Listener``."""
+        """The subscription reports a record."""
         self._subscription = subscription
         if record == GAP:
             self._inbox.note_gap(self)
         elif record != SUBSCRIBED:
             self._inbox.put(self, record)
-        elif not self.stands or self.error:
-            self.stands = True
+        elif not self.is_confirmed or self.error:
+            self.is_confirmed = True
             self.error = None
-            self._inbox.on_standing(self)
+            self._inbox.on_confirmed(self)
 
     def on_silence(self, seconds: float, why: str) -> None:
-        """``keys.Listener``."""
+        """The ring has confirmed nothing for these seconds."""
         if seconds >= self._inbox.patience:
             self._inbox.fail(self, self._silent(seconds, why))
 
     def on_error(self, error: DynamoKVError) -> None:
-        """``keys.Listener``."""
+        """The subscription has ended."""
         self.is_listening = False
         self.error = error
         self._subscription = None
-        if self.stands:
+        if self.is_confirmed:
             self._inbox.note_gap(self)
         self._inbox.fail(self, error)
 
@@ -116,17 +120,20 @@ class Inbox:
         self._sources = {
             name: InboxChannel(self, name, channel) for name, channel in inherited.items()
         }
+        # Each message as its channel, its record, and whether it is marked.
         self._queue: deque[tuple[InboxChannel, bytes, bool]] = deque()
         self._bytes = 0
+        # The first two are as in ``InboxChannel``, but for the messages of any channel.
         self._has_gap = self._has_dropped = self._is_closed = False
         # Only the scheduler uses these.
         self._getters: dict[Future, Timer | None] = {}
         self._adders: dict[Future, set[InboxChannel]] = {}
-        self._troubled: dict[InboxChannel, None] = {}
+        self._troubled: dict[InboxChannel, None] = {}  # they have failed, or were silent
+        # The channels that the next getter subscribes to again.
         self._lapsed = list(self._sources.values())
         for source in self._lapsed:
-            source.claims = 1
-            source.stands = source.has_gap = True
+            source.add_calls = 1
+            source.is_confirmed = source.has_gap = True
 
     # --- on any thread ----------------------------------------------------------------------------
 
@@ -136,11 +143,11 @@ class Inbox:
         return {name: source.channel for name, source in self._sources.copy().items()}
 
     def add(self, channels: dict[bytes, Key], future: Future) -> Action:
-        """Subscribe, and tell the future when all of these stand. Returns what gives up waiting,
-        and removes those that no other call has asked for."""
+        """Subscribe, and tell the future when all of these are confirmed. Returns what gives up
+        waiting, and removes those that no other call has asked for."""
         with self._mutex:
             for name, channel in channels.items():
-                self._sources.setdefault(name, InboxChannel(self, name, channel)).claims += 1
+                self._sources.setdefault(name, InboxChannel(self, name, channel)).add_calls += 1
             sources = [self._sources[name] for name in channels]
         self.scheduler.post(partial(self._add, sources, future))
         return partial(self._give_up_adding, sources)
@@ -193,8 +200,8 @@ class Inbox:
     def _give_up_adding(self, sources: list[InboxChannel]) -> None:
         with self._mutex:
             for source in sources:
-                source.claims -= 1
-        self.remove([it.name for it in sources if it.is_wanted and not it.claims])
+                source.add_calls -= 1
+        self.remove([it.name for it in sources if it.is_wanted and not it.add_calls])
 
     # --- on the scheduler -------------------------------------------------------------------------
 
@@ -214,8 +221,8 @@ class Inbox:
         """Messages of a channel may have been lost."""
         self._has_gap = source.has_gap = True
 
-    def on_standing(self, source: InboxChannel) -> None:
-        """A subscription stands, or is no longer wanted."""
+    def on_confirmed(self, source: InboxChannel) -> None:
+        """A subscription is confirmed, or is no longer wanted."""
         for future in list(source.adders):
             del source.adders[future]
             self._adders[future].remove(source)
@@ -226,7 +233,7 @@ class Inbox:
         """Give an error to the callers that depend on this channel."""
         for future in list(source.adders):
             self._end_adding(future, error)
-        if source.stands:
+        if source.is_confirmed:
             self._troubled[source] = None
             if not source.is_listening:
                 self._lapsed.append(source)
@@ -236,7 +243,7 @@ class Inbox:
     def _add(self, sources: list[InboxChannel], future: Future) -> None:
         if not self._admits(future):
             return
-        awaited = {it for it in sources if it.is_wanted and (it.error or not it.stands)}
+        awaited = {it for it in sources if it.is_wanted and (it.error or not it.is_confirmed)}
         if not awaited:
             settle(future, result=True)
             return
@@ -298,7 +305,7 @@ class Inbox:
             if source.is_listening:
                 Channels.of(self.scheduler, self._now).unlisten(source.name, source)
             self._troubled.pop(source, None)
-            self.on_standing(source)
+            self.on_confirmed(source)
 
     def _close(self) -> None:
         self._is_closed = True

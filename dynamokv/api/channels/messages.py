@@ -45,6 +45,7 @@ class BaseSubscription(BaseFeed, Generic[V]):
 
     def __init__(self, store: BaseStore, channels: Iterable[Key]) -> None:
         self._store = store
+        # The channels that an asyncio subscription has yet to subscribe to.
         self._unstarted = self._named(channels)
 
     @property

@@ -1,7 +1,8 @@
-"""The channels that one process is subscribed to. All listeners of a channel share a subscription,
-as those of a key do, so each message reaches the process once.
+"""Removes duplicates and finds gaps in the messages of the channels that a process subscribes to.
 
-Everything here runs on the scheduler of the process.
+Each publisher numbers its messages by its clock, and each message also names the number of the
+previous one. So they form a chain. All listeners of a channel share a subscription, so each message
+is checked once. Everything here runs on the scheduler of the process.
 
 Rules:
     - A message whose number is not above its publisher's last one is a repetition, or has been
@@ -38,7 +39,7 @@ class _Channel(SharedName):
         self, name: bytes, subscriptions: Subscriptions, on_unused: Callable[[SharedName], None]
     ) -> None:
         super().__init__(name, subscriptions, on_unused)
-        self._last: OrderedDict[int, int] = OrderedDict()
+        self._last: OrderedDict[int, int] = OrderedDict()  # the last number, by publisher
         self._began = subscriptions.now()
 
     def on_record(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
@@ -50,6 +51,7 @@ class _Channel(SharedName):
             self.on_record(subscription, wire.GAP, b"")
 
     def _note(self, record: bytes, seal: bytes) -> bool:
+        """Whether a record is news to the earlier listeners: all but a further confirmation."""
         return record != wire.SUBSCRIBED
 
     def _in_order(self, record: bytes) -> Iterator[bytes]:
@@ -59,12 +61,12 @@ class _Channel(SharedName):
         self._last[publisher] = max(number, last or 0)
         if len(self._last) > PUBLISHERS_MAX:
             self._last.popitem(last=False)
+        # The top bit says that another owner may have taken the previous message.
         went_elsewhere = previous >= wire.ELSEWHERE
-        previous = previous % wire.ELSEWHERE
+        previous %= wire.ELSEWHERE
         if last is None:
-            if went_elsewhere and self._has_begun_before(
-                (number - previous) / wire.NUMBERS_PER_SECOND
-            ):
+            previous_age = (number - previous) / wire.NUMBERS_PER_SECOND
+            if went_elsewhere and self._has_begun_before(previous_age):
                 yield wire.GAP
         elif previous > last or number < last:
             yield wire.GAP

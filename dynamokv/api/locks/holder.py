@@ -57,6 +57,7 @@ class Holder(Handle, abc.ABC):
         self._queues: dict[Scheduler, deque[Lease]] = {}
         # The threads or tasks that run ``on_lost``, and the lease that each acts on.
         self._handlers: dict[object, Lease] = {}
+        # The owners whose lost lease another caller has released. Their own release does nothing.
         self._released_for: WeakSet[object] = WeakSet()
 
     @property

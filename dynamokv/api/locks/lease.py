@@ -2,7 +2,13 @@
 
 A lease is an atomic key that expires. It is taken by a write that expects no value, and is renewed
 and deleted by writes that expect the holder's version. So no holder can free the lease of another.
-``waiters`` says when to try to take it.
+``waiters.py`` says when to try to take it.
+
+One task on the scheduler runs the whole life of a ``Lease``::
+
+    _wait ──taken──> _renew ──released──> _give_back
+      │                 └──lost──> waits for the release ──> _give_back
+      └──timeout, or released while it waits
 
 Rules:
     - The holder counts ``ttl`` from before it first sent a write, and stops a margin early. So it
@@ -32,6 +38,7 @@ from dynamokv.errors import ClosedError, DynamoKVError, Indeterminate, InvalidKe
 from dynamokv.records.keys import LEASE_BUCKET
 from dynamokv.runtime.threads.thread import CLOSED
 from dynamokv.util import forks
+from dynamokv.util.backoff import Backoff
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
 from dynamokv.wire.messages import atomic
@@ -147,7 +154,7 @@ class Lease:
         # While the lease is held: the last write that the ring confirmed, and the version it made.
         self._confirmed: _Write | None = None
         self._version = 0
-        self._uncertain: _Write | None = None
+        self._uncertain: _Write | None = None  # a renewal whose outcome is unknown
         self._lost = False
 
     # --- from any thread --------------------------------------------------------------------------
@@ -201,6 +208,7 @@ class Lease:
 
     @property
     def _end(self) -> float:
+        """When this process has to stop using the lease; ``-inf`` while it has none."""
         confirmed = self._confirmed
         return -math.inf if confirmed is None else confirmed.sent + self._ttl * (1 - MARGIN)
 
@@ -302,6 +310,7 @@ class Lease:
         """The caller's timeout is over. Any reason but another holder is logged."""
         if self._active:
             silent = self._now() - self._waiters.asked >= REPLY_SECONDS / 2
+            # If an earlier caller of this lock object has taken the lock, the ring is not to blame.
             error = None if self._queue[0].token else self._waiters.error
             if error or silent:
                 log.warning(NOT_ACQUIRED, self._name, error or "no reply")
@@ -453,11 +462,11 @@ class Lease:
         done = yield from _with_token(call, write.token, again=again)
         return done.version if done.applied else 0
 
-    def _backoff(self, pause: float, longest: float) -> Iterator[float]:
+    def _backoff(self, first: float, longest: float) -> Iterator[float]:
         """Exponential backoff with jitter."""
+        backoff = Backoff(min(first, longest), longest)
         while True:
-            yield min(pause, longest) * (1 + self.scheduler.rng.random()) / 2
-            pause = min(2 * pause, longest)
+            yield backoff.take() * (1 + self.scheduler.rng.random()) / 2
 
     def _set_timer(self, seconds: float, action: Callable[[], None]) -> None:
         if self._timer is not None:

@@ -1,4 +1,7 @@
-"""The sleep of a thread that polls for a lock in an atomic key. A release ends it early.
+"""Wakes a thread that polls for a lock as soon as the lock is released.
+
+It is for adapters that keep locks of their own in atomic keys. Between two attempts, such a thread
+calls ``sleep``, which ends early when a watch reports that the key has no value.
 
 Rule: the watch only shortens sleeps. If it fails, they last their whole time, and nothing is
 raised: the attempts themselves report what is wrong with the ring.
@@ -42,17 +45,20 @@ class Releases:
         self._signal.acquire(timeout=seconds)
 
     def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
-        """``keys.Listener``."""
-        is_new, self._record, register = record != self._record, record, latest(record)
+        """The watch reports the key's record."""
+        is_new = record != self._record
+        self._record = record
+        register = latest(record)
         if is_new and not (register and register.content):
+            # Mostly 0. Now and then it is random, or the nearest process would always win.
             pause = pause_after(register.version, self._scheduler.rng) if register else 0.0
             self._scheduler.call_later(pause, self._wake)
 
     def on_silence(self, seconds: float, why: str) -> None:
-        """``keys.Listener``."""
+        """The ring has confirmed nothing for these seconds."""
 
     def on_error(self, error: DynamoKVError) -> None:
-        """``keys.Listener``."""
+        """The watch has ended."""
 
     def _keys(self) -> WatchedKeys:
         return WatchedKeys.of(self._scheduler, self._now)

@@ -81,8 +81,10 @@ class Waiters:
         self._released_version = -1
         # Times of the monotonic clock.
         self._next_poll = self._next_watch = self._next_lottery = -inf
-        self._held_until = self._busy_until = -inf
-        self._free_at = self._expires_at = inf
+        self._held_until = -inf  # the holder has renewed, so no poll is needed before this
+        self._busy_until = -inf  # after a release, polls go on until then all the same
+        self._free_at = inf  # when to try, because a release was reported
+        self._expires_at = inf  # when to try, because the holder's lease runs out
 
     @classmethod
     def find(cls, scheduler: Scheduler, name: bytes) -> Waiters | None:
@@ -162,7 +164,7 @@ class Waiters:
         self.wake()
 
     def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
-        """``keys.Listener``."""
+        """The watch reports the key's record."""
         register = latest(record)
         if register is None or not register.content:
             self._held_until = -inf
@@ -171,18 +173,20 @@ class Waiters:
             now = self._clock.monotonic()
             ttl = ttl_ms_of(register) / 1000
             left = min(ttl, (register.expires_ms - self._clock.wall_ms()) / 1000)
-            self._free_at, self._held_until = inf, now + min(left, ttl * OVERDUE)
+            self._free_at = inf
+            self._held_until = now + min(left, ttl * OVERDUE)
             self._expires_at = now + left + EXPIRY_SLACK_SECONDS if left > 0 else inf
         self.wake()
 
     def on_silence(self, seconds: float, why: str) -> None:
-        """``keys.Listener``."""
+        """The ring has confirmed nothing for these seconds."""
         self._held_until = -inf
         self.wake()
 
     def on_error(self, error: DynamoKVError) -> None:
-        """``keys.Listener``. It is not logged, because polling finds the lock all the same."""
-        self._keys, self._next_watch = None, self._clock.monotonic() + WATCH_AGAIN_SECONDS
+        """The watch has ended. It is not logged, because polling finds the lock all the same."""
+        self._keys = None
+        self._next_watch = self._clock.monotonic() + WATCH_AGAIN_SECONDS
         self._held_until = -inf
         self.wake()
 

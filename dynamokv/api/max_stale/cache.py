@@ -1,5 +1,10 @@
 """The local copies of one handle: which keys have one, and whether it is recent enough to use.
 
+A get of a bucket with ``max_stale`` first tries ``find``. After a miss, ``read`` asks a quorum, and
+begins a watch of the key, which keeps the copy up to date. The member confirms a watch once in each
+*hold* time, so a lower ``max_stale`` needs a shorter one. A copy with *doubts* may lag behind a
+write or a read of this process, and is not used.
+
 Rules:
     - A copy is used only if its watch was confirmed within ``max_stale``. The caller's own clock
       decides that, so a blocked loop or a paused process needs no other check.
@@ -83,8 +88,8 @@ class LocalCopies:
         self._copies: dict[bytes, Copy] = {}
         self._listeners: dict[Copy, _Listener] = {}
         self._clock_offset = self._wall() - self._now()
-        self._trusted_from = -inf
-        self._adds_from = -inf if self._count_max else inf
+        self._trusted_from = -inf  # earlier confirmations do not count
+        self._adds_from = -inf if self._count_max else inf  # no copy is added before this time
         # The copies of the next batch of watches, with their hold times. None: it may begin now.
         self._batch: dict[Copy, float] | None = None
         # The next copies to evict, the least recently used last: when each was used, and its name.
@@ -213,7 +218,7 @@ class LocalCopies:
             copy.note_other_read(record)
 
     def note_writes(self, names: list[bytes]) -> None:
-        """``calls.Copies``."""
+        """This process has written these keys, or may have."""
         for name in names:
             if copy := self._copies.get(name):
                 copy.doubt()

@@ -1,4 +1,9 @@
-"""The local copy of one key: its latest state, and the reasons not to use it yet.
+"""The local copy of one key of a bucket with ``max_stale``, and the reasons not to use it yet.
+
+A watch keeps the copy up to date, but lags. A process must still see its own writes, and never an
+older value than it has read. So such calls leave *doubts*::
+
+    write -> doubt -> a later quorum read -> doubt with its record -> the watch catches up -> none
 
 Rules:
     - Only the key's watch sets the state. A read or a write of this process never does: it leaves a
@@ -88,6 +93,7 @@ class Copy:
         self.name = name
         self.state: CopyState | None = None
         self.subscription: FeedSubscription | None = None
+        # A new copy waits for its first quorum read, as after a write.
         self.doubts: dict[object, bytes | None] = {object(): None}
         self.hold = inf
         self.used = now

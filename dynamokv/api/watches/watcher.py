@@ -123,19 +123,20 @@ class Watcher(abc.ABC):
         self.scheduler.post_if_open(lambda: self.on_error(ClosedError("this watch was closed")))
 
     def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
-        """``keys.Listener``."""
+        """The watch reports the key's record."""
         self._latest = (record, seal)
         self._subscription = subscription
         for caller in self._callers:
             caller.wake()
 
     def on_silence(self, seconds: float, why: str) -> None:
-        """``keys.Listener``. The first check may come right after the watch has begun."""
+        """The ring has confirmed nothing for these seconds. The first check may come right after
+        the watch has begun."""
         if seconds > CHECK_SECONDS and seconds >= self._scope.budget_ms / 1000:
             self.on_error(ReadFailed(1, 0, [why] if why else [], NO_MAJORITY.format(seconds)))
 
     def on_error(self, error: DynamoKVError) -> None:
-        """``keys.Listener``. Callers that wait get the error. The next wait begins to follow the
+        """The watch has ended. Callers that wait get the error. The next wait begins to follow the
         key again, because the ring may have recovered by then."""
         if self._keys is not None:
             self._keys.unlisten(self._name, self)
@@ -160,7 +161,7 @@ class Watcher(abc.ABC):
     def _next_state(
         self, caller: _WaitingCaller, seen: StateMark | None, deadline: float
     ) -> Call[WatchedState | None]:
-        behind_since = inf
+        behind_since = inf  # since when the state has been earlier than the seen one
         while not caller.is_over:
             caller.has_news = False
             pause = inf
@@ -238,6 +239,7 @@ def _differs(mark: StateMark, seen: StateMark) -> bool:
     one to a later context without a new version or a lost value."""
     if mark.dots and mark.values == seen.values and dominates(mark.context, seen.context):
         return bool(mark.values) and not all(covers(seen.context, dot) for dot in mark.dots)
+    # The first three fields are ``values``, ``version`` and ``context``.
     return mark[:3] != seen[:3] and bool(mark.values or seen.values)
 
 
@@ -255,19 +257,19 @@ class KeyWatcher(Watcher):
         if not isinstance(entry, Entry) or entry._name != name:
             raise UsageError(not_an_entry(entry, Entry))
         values = len(entry.values) if entry.exists else 0
-        is_watched = not entry.receipt.needed
-        return StateMark(values, 0, context_in(entry.context), is_agreed=is_watched)
+        is_watched = not entry.receipt.needed  # the entry is from a watch, and not from a read
+        return StateMark(values, context=context_in(entry.context), is_agreed=is_watched)
 
     def _state(self, record: bytes, seal: bytes) -> Call[WatchedState]:
         scope = self._scope
-        wall_ms = self._scope.clock.wall_ms()
+        wall_ms = scope.clock.wall_ms()
         alive = [it for it in records.newest_first(record) if it.alive(wall_ms)] if record else []
         values = len(alive) if alive and calls.is_shown_at(scope, record, wall_ms) else 0
         receipt = Receipt(context=token_of(record, seal), needed=0, replicas=())
         dots = tuple(records.dots_of(record)) if record else ()
-        yield from ()
+        yield from ()  # a call without a request
         return WatchedState(
-            StateMark(values, 0, records.context_of(record), dots=dots),
+            StateMark(values, context=records.context_of(record), dots=dots),
             lambda default: calls.entry_of(scope, self._name, record, receipt, default, wall_ms)[0],
             min((it.expires_ms for it in alive if it.expires_ms), default=0),
         )

@@ -1,11 +1,16 @@
-"""The keys that one process watches. All listeners of a key share one subscription.
+"""Fan-out within a process: all listeners of one key or channel share a subscription.
+
+A listener is in one of three groups, and moves up when a subscription has its first record::
+
+    queued  ->  starting            ->  served
+    waits       ``_next`` is asked      ``_present`` reports
 
 Everything here runs on the scheduler of the process.
 
 Rules:
-    - A new listener gets a state that is confirmed up to its arrival. So it gets a new
-      subscription, which replaces the old one with its first record. Listeners that arrive
-      meanwhile share the one after that.
+    - A new listener must get a state that is no older than its arrival. So a new subscription is
+      made for it, which replaces the old one with its first record. Listeners that arrive meanwhile
+      share the one after that.
     - The arrival of a listener takes the same work, however many others there are. They hear of
       that first record only if it is news to them.
 """

@@ -1,12 +1,18 @@
-"""The subscriptions of one process to one feed. They share one session, and one waiting poll.
+"""Long polling: the subscriptions of one process to one *feed*, watched keys or channels.
+
+They share one session with a member, and one poll, which the member keeps waiting for up to the
+*hold* time. Each subscription has a number in the session, its ``handle``. An answer brings new
+records, and *confirms* a time: nothing that was acknowledged before then is missing. That time
+holds for all subscriptions except those that are *behind*: the new ones, and those that the answer
+names.
 
 Everything here runs on the scheduler of the process, except ``FeedSubscription.confirmed``.
 
 Rules:
     - After any failure a new session begins, with all subscriptions. Subscribers are told, and get
       their present state again.
-    - A subscription that nothing confirms is never silent: its subscriber is told for how long.
-      That time is counted in checks, so a process that was paused does not blame the ring.
+    - If nothing confirms a subscription, its subscriber is told for how long (``on_silence``). That
+      time is counted in checks, so a process that was paused does not blame the ring.
     - A refusal for a rate limit or for lack of room fails only the subscriptions that are new. The
       others wait, and are sent again.
     - Quiet subscriptions cost nothing: one timer serves all of them.
@@ -26,6 +32,7 @@ from dynamokv.api.plumbing.sessions.scheduler import Scheduler, Timer
 from dynamokv.errors import ClosedError, DynamoKVError, Overloaded, RateLimited, UsageError
 from dynamokv.protocol.extensions.feeds.poller import Poller
 from dynamokv.runtime.threads.thread import CLOSED
+from dynamokv.util.backoff import Backoff
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.polls import Feed
 
@@ -129,7 +136,7 @@ class Subscriptions:
         self._lagging: set[int] = set()
         self._silent: list[FeedSubscription] = []
         self._answers: deque[tuple[m.Poll, m.News | m.Failed]] = deque()
-        self._backoff = BACKOFF_SECONDS[0]
+        self._backoff = Backoff(*BACKOFF_SECONDS)
         self._next_poll: Timer | None = None
         self._next_check: Timer | None = None
         scheduler.on_close[lambda: self._end_all(ClosedError(CLOSED))] = None
@@ -211,7 +218,8 @@ class Subscriptions:
             self._scheduler.call_later(0.0, partial(self._poll_after, 0.0))
 
     def _on_news(self, news: m.News, confirmed: float) -> None:
-        self.why_silent, self._backoff = "", BACKOFF_SECONDS[0]
+        self.why_silent = ""
+        self._backoff.reset()
         for handle, record, seal in zip(news.handles, news.records, news.seals or repeat(b"")):  # noqa: B905
             if subscription := self._all.get(handle):
                 self._unreported.discard(handle)
@@ -249,12 +257,12 @@ class Subscriptions:
     def _restart(self, why: str) -> None:
         self.why_silent = why
         self._poller.restart()
-        self._behind, self._unreported = dict(self._all), set(self._all)
+        self._behind = dict(self._all)
+        self._unreported = set(self._all)
         for subscription in list(self._all.values()):
             subscription.fall_behind()
             subscription.subscriber.on_restart(subscription)
-        self._poll_after(self._backoff * (0.5 + self._scheduler.rng.random()))
-        self._backoff = min(2 * self._backoff, BACKOFF_SECONDS[1])
+        self._poll_after(self._backoff.take() * (0.5 + self._scheduler.rng.random()))
 
     def _check(self) -> None:
         """Tell the subscribers whose confirmations are overdue."""
