@@ -1,11 +1,16 @@
-"""The hot keys and slow calls of a whole ring, joined from the answers of its members.
+"""What ``dynamokv top`` shows: the hot keys and slow calls of a whole ring.
+
+Members count keys only while they are asked, so this module polls all of them, and adds up their
+answers. An answer has the counts of three kinds ("local" reads, other "reads", and "writes"), and
+slow calls. Each slow call comes with its *blame*: what it has waited for, and at which members.
 
 Rules:
-    - A question makes a member ask its workers and clients, whose counts are in its next answer.
-      So each round has two questions.
-    - A call that waited for a peer is followed there: the peer may have waited for its disk. The
-      call of a client is followed to the owners of its key.
-    - The widest partition keys are searched for once, in the time between the questions.
+    - A question makes a member ask its workers and clients, whose counts are in its next answer. So
+      a complete count takes two questions.
+    - A call that waited for a "peer" is followed there: the peer may have waited for its disk. The
+      call of a client, which waited for the "ring", is followed to the owners of its key.
+    - The partition keys with the most items are searched for once, in the time between the
+      questions.
 """
 
 from __future__ import annotations
@@ -42,7 +47,7 @@ class RingActivity:
         self._widths = WidthSearch(self._inquiry, state, limit)
         self._since = 0.0
         self._unanswered: dict[str, str] = {}
-        self._slow: dict[SlowCall, tuple[str, list[bytes]]] = {}
+        self._slow: dict[SlowCall, tuple[str, list[bytes]]] = {}  # the latest, with their blames
         self._described: dict[SlowCall, dict[str, Any]] = {}
 
     def begin(self) -> Call[None]:
@@ -76,6 +81,7 @@ class RingActivity:
         }
 
     def _spend(self, seconds: float) -> Call[None]:
+        """Let these seconds pass, and use them for the search of the widest partition keys."""
         until = self._now() + seconds
         yield from self._widths.go_on(until)
         yield until - self._now()

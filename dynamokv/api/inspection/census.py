@@ -76,6 +76,7 @@ class _BucketTally:
             self._add_prefixes(own_key(name), size)
 
     def _add_prefixes(self, key: bytes, size: int) -> None:
+        """Count a key under each of its prefixes: ``a:b:c`` under ``a:`` and ``a:b:``."""
         for prefix in accumulate(_SEGMENT.findall(key + b":")[:-1][:PREFIX_DEPTH_MAX]):
             self._prefix_keys[prefix] += 1
             self._prefix_bytes[prefix] += size
@@ -117,6 +118,8 @@ class _BucketTally:
         }
 
     def _heavy_prefixes(self, total: int) -> list[bytes]:
+        """The prefixes to show. Longer ones are chosen first, and ``own`` has the bytes of each
+        beyond those of its longer ones."""
         least = total * PREFIX_SHARE_MIN
         sizes = self._prefix_bytes
         own = Counter[bytes]()
@@ -142,7 +145,8 @@ def census(
     answers = yield from inquiry.ask_all(InspectTopic.KEY, row_keys.name_of(b"", b"-"))
     absent = set(inquiry.failures)
     behind = {member for it in answers.values() for member in it["hinted"]}
-    rows = items = read = read_for_items = 0
+    rows = items = 0
+    read = read_for_items = 0  # the partitions that were read in full, and at least for items
     for partition in range(partitions):
         is_sampled = rows - items < sample_rows
         if not (is_sampled or inquiry.has_key_kinds):
@@ -152,21 +156,25 @@ def census(
         topic = InspectTopic.SIZES if is_sampled else InspectTopic.ITEM_SIZES
         if (found := (yield from _rows_of(inquiry, topic, partition, owners, state.clock))) is None:
             continue
-        for name, size, holds in found:
+        for name, size, row_kind in found:
             bucket = row_keys.split_name(name)[0]
             kind = kind_of(name)
-            tallies[bucket, row_keys.is_atomic_name(name), kind].add(name, size, holds)
-            items += kind is KeyKind.ITEM
-        rows = rows + len(found)
-        read = read + is_sampled
-        read_for_items = read_for_items + 1
+            tallies[bucket, row_keys.is_atomic_name(name), kind].add(name, size, row_kind)
+            if kind is KeyKind.ITEM:
+                items += 1
+        rows += len(found)
+        if is_sampled:
+            read += 1
+        read_for_items += 1
         of_sample = 0 if inquiry.has_key_kinds else rows / sample_rows
         on_progress(min(1, max((partition + 1) / partitions, of_sample)), rows)
     if not read:
         raise inquiry.error()
     buckets = [
-        tally.summary(*of, (read_for_items if KeyKind.ITEM in of else read) / partitions)
-        for of, tally in tallies.items()
+        tally.summary(
+            bucket, is_atomic, kind, (read_for_items if kind is KeyKind.ITEM else read) / partitions
+        )
+        for (bucket, is_atomic, kind), tally in tallies.items()
     ]
     return {
         "buckets": sorted(buckets, key=lambda it: -it["bytes"]),
@@ -184,7 +192,7 @@ def _rows_of(
     rows = []
     position = row_keys.partition_range(partition)[0]
     while page := (yield from page_of_sizes(inquiry, topic, position, owners, clock)):
-        rows += page[0]
-        if not (position := page[1]):
+        rows += page.rows
+        if not (position := page.following):
             return rows
     return None

@@ -1,4 +1,8 @@
-"""What each owner holds of a key. All members are asked: any may have hints."""
+"""``kv.explain(key)``: what each owner holds of a key, and whether a get would be local.
+
+All members are asked, because any may have hints. The answer of each has its ``epoch``, the key's
+``partition`` and ``owners``, its own ``copy`` with a ``digest`` of that, and its ``hints``.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ from dynamokv.wire.messages.inspection import InspectTopic
 def explain(store: BaseStore, key: Key, timeout: Duration | None) -> Call[dict[str, Any]]:
     """The result of ``explain`` on a handle or a bucket."""
     scope = store._scope
-    name = store._scope.name(key)
+    name = scope.name(key)
     budget_ms = min(scope.budget_ms, ANSWER_MS) if timeout is None else scope.budget_of(timeout)
     inquiry = Inquiry(store._session.running().state, budget_ms, patience=budget_ms / 1000)
     answers = yield from inquiry.ask_all(InspectTopic.KEY, name)
@@ -28,6 +32,7 @@ def explain(store: BaseStore, key: Key, timeout: Duration | None) -> Call[dict[s
     newest = max(answers.values(), key=lambda it: it["epoch"])
     owners = newest["owners"]
     digests = [answers[it]["digest"] for it in owners if it in answers]
+    # The intents of transactions that hold the key.
     held = [
         version
         for owner in owners
@@ -45,6 +50,7 @@ def explain(store: BaseStore, key: Key, timeout: Duration | None) -> Call[dict[s
             | (answers[it]["copy"] if it in answers else _unknown_copy())
             for it in owners
         ],
+        # None if those that have answered agree, but some have not.
         "agree": False if len(set(digests)) > 1 else len(digests) == len(owners) or None,
         "held_by": max(held, key=lambda it: it["written"])["primary"] if held else None,
         "hints": [
@@ -76,6 +82,7 @@ def _read_here(
         level = level if level == Consistency.ALL else Consistency.QUORUM
     if is_regional:
         return {"local": False, "why": "with several regions, this level reads under no lease"}
+    # A worker reads at the member of its host.
     member = getattr(process.core, "member", process.state.node_id)
     needed = replicas_needed(level, len(owners))
     copy = answers[member]["copy"] if member in answers else None

@@ -30,7 +30,8 @@ class WidestKeys:
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
-        self._widest: list[tuple[int, int, bytes]] = []
+        self._widest: list[tuple[int, int, bytes]] = []  # a heap of (items, bytes, partition key)
+        # The same three for the partition key that is being counted.
         self._items = 0
         self._bytes = 0
         self._current = b""
@@ -57,6 +58,7 @@ class WidestKeys:
             {
                 "bucket": shown(split_name(name)[0]),
                 **({"atomic": True} if is_atomic_name(name) else {}),
+                # The fields of an item with an empty sort key, without that key.
                 **{at: it for at, it in fields_in_bucket(name + SEPARATOR).items() if at != "key"},
                 "items": items,
                 "bytes": size,
@@ -76,8 +78,8 @@ class WidthSearch:
         self._partitions = len(state.ring.owners)
         # By partition: the rows that each of its owners has.
         self._copies = defaultdict[int, Counter[bytes]](Counter)
-        self._left: list[int] = []
-        self._position = b""
+        self._left: list[int] = []  # the partitions to search, the fullest last
+        self._position = b""  # within the last of them; empty at its start
         self._has_gaps = False
 
     @property

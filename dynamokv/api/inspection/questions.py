@@ -52,8 +52,21 @@ class Inquiry:
         span_ms: tuple[int, int] = (0, 0),
     ) -> Call[dict[bytes, Any]]:
         """The documents of those members that answer."""
-        question = (self._epoch, int(topic), subject, *span_ms)
-        requests = [Inspect(0, 0, self._budget_ms, member, *question) for member in members]
+        since_ms, until_ms = span_ms
+        requests = [
+            Inspect(
+                id=0,
+                version=0,
+                budget_ms=self._budget_ms,
+                member=member,
+                known_epoch=self._epoch,
+                topic=int(topic),
+                subject=subject,
+                since_ms=since_ms,
+                until_ms=until_ms,
+            )
+            for member in members
+        ]
         documents = {}
         for request, reply in (yield from self._replies(requests)).items():
             if type(reply) is not m.StatusReply:
@@ -63,7 +76,8 @@ class Inquiry:
             document = documents[request.member] = codec.decode(reply.document)
             self.has_key_kinds |= document.get("level", 0) >= Feature.KEY_KINDS
             if document["epoch"] > self._epoch:
-                self._epoch, self.addresses = document["epoch"], document["members"]
+                self._epoch = document["epoch"]
+                self.addresses = document["members"]
         return documents
 
     def _replies(self, requests: list[Inspect]) -> Call[dict[Inspect, Any]]:

@@ -67,6 +67,7 @@ def ask_own_region(session: Access, scope: Scope) -> Call[Status]:
         ):
             break
         found = yield from ask_status(scope)
+    # The rest is for a client that reaches no member of its own region.
     if not (state.ring.regional and state.peers.up <= state.ring.abroad):
         return found
     found["ready_at"] = [it for it in found["ready_at"] if it not in LOCAL_MAJORITIES]

@@ -11,6 +11,7 @@ from typing import Any, Final
 from dynamokv.api.inspection.questions import Inquiry
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.ports import Clock
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.inspection import InspectTopic
 
 PAUSE_FACTOR: Final = 3
@@ -22,15 +23,26 @@ SMALL_PAGE_BYTES: Final = 16 * ROW_BYTES
 """A row costs as much as this many bytes. A small page is like a get, and needs no pause."""
 
 
+class SizePage(NamedTuple):
+    """Some rows of a partition.
+
+    Attributes:
+        rows: the name, size and ``RowKind`` of each.
+        following: the position after them; empty at the end of the partition.
+    """
+
+    rows: list[Any]
+    following: bytes
+
+
 def page_of_sizes(
     inquiry: Inquiry, topic: InspectTopic, position: bytes, owners: Iterable[bytes], clock: Clock
-) -> Call[tuple[list[Any], bytes] | None]:
-    """The name, size and ``RowKind`` of the next rows, and the position after them, which is empty
-    at the end of the partition. None if no owner answers. One that has failed is asked last."""
+) -> Call[SizePage | None]:
+    """The next page; None if no owner answers. One that has failed is asked last."""
     for owner in sorted(owners, key=inquiry.failures.__contains__):
         began = clock.monotonic()
         if page := (yield from inquiry.ask([owner], topic, position)).get(owner):
             if sum(size + ROW_BYTES for _, size, _ in page["rows"]) > SMALL_PAGE_BYTES:
                 yield min((clock.monotonic() - began) * PAUSE_FACTOR, PAUSE_SECONDS_MAX)
-            return page["rows"], page["following"]
+            return SizePage(page["rows"], page["following"])
     return None

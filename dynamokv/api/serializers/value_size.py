@@ -80,7 +80,9 @@ def _measure(value: object, repeats_max: float, text_unit: int) -> tuple[int, in
     1, and so do ``text_unit`` bytes of text. It stops once the second exceeds ``repeats_max``."""
     total = repeats = 0
     # By id. Each part is kept, so that no other object gets its id.
+    # It has the size of each part, or 1 while the pass is still within that.
     known: dict[int, tuple[int, object]] = {}
+    # The parts that are entered: the rest of their items, the part, and the total before it.
     stack: list[tuple[Iterator[Any], object, int]] = [(iter((value,)), None, 0)]
     while stack and repeats <= repeats_max:
         for part in stack[-1][0]:
@@ -91,8 +93,8 @@ def _measure(value: object, repeats_max: float, text_unit: int) -> tuple[int, in
                 total += 1
             elif id(part) in known:
                 size = known[id(part)][0]
-                total = total + size
-                repeats = repeats + size
+                total += size
+                repeats += size
                 if repeats > repeats_max:
                     break
             else:

@@ -1,5 +1,11 @@
-"""The calls of sets. A change reads the siblings of its key, merges them, and puts the result with
-the context of that read.
+"""The calls of sets, which are observed-remove sets: an add wins over a concurrent discard.
+
+A set is one value of an ordinary key. It keeps its items under the random ids of their adds, and
+also lists the ids of its ``recent`` adds. A change (``add``, ``discard`` or ``delete``) is::
+
+    wait for its turn -> read and merge the siblings -> put the result with the read's context
+
+The caller whose turn it is also includes the waiting changes in its put, which they then share.
 
 Rules:
     - Items are equal as in a Python set, whatever their encoding: 1, 1.0 and True are one item, and
@@ -14,9 +20,10 @@ Rules:
       old that it was collected.
     - The changes of one handle to one key take turns, because each sibling is a whole set. A write
       includes the changes that wait (group commit).
-    - If that write fails or its caller is cancelled, the next caller reads the set. It sends the
-      same request again only if the set would still list the id of its add, and does not. Any
-      caller that gives up then raises ``Indeterminate``.
+    - If that write fails or its caller is cancelled, the next caller reads the set, and looks for
+      the id of the write's add. It sends the same request again only if the id is missing, and
+      would still be among the recent ones had it been applied. Any caller that gives up then raises
+      ``Indeterminate``.
     - Two callers may send one write, if the first has lost its turn. One that is refused waits for
       the answer to the other.
 
@@ -349,6 +356,7 @@ class Change:
             put.recent = []
         elif self._options.sloppy:
             return  # the call has not returned, so its add may win over each discard so far
+        # So many adds have come since that its id may have dropped off the list.
         elif len(recent) == RECENT_ADDS_MAX and not {*recent[:-1]} <= {*ids}:
             raise errors.Indeterminate(1, 0, (), _IN_DOUBT)
 
@@ -382,7 +390,8 @@ class Change:
         reply = yield request
         is_refused = type(reply) is m.PutDone and reply.errors == [m.PutError.SIBLINGS]
         with _sharing:
-            put.uncertain -= is_refused or (type(reply) is m.Failed and reply.code in _NOT_APPLIED)
+            if is_refused or (type(reply) is m.Failed and reply.code in _NOT_APPLIED):
+                put.uncertain -= 1
             put.is_refused = is_refused and not put.uncertain
         if not is_refused:
             receipt_in(reply, 0.0, request)  # raises for a failure

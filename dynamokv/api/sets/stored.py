@@ -90,6 +90,9 @@ def decode(version: Version) -> SetState:
 
 
 def _checked(value: bytes) -> tuple[Any, Any, Any]:
+    """The three parts of a stored set: the vector clock of the adds that it has seen, the ids of
+    the recent adds, and each add as ``[id, actor, time, items]``. The newest add has the time 0,
+    because its dot is that of the version."""
     if not value.endswith(SET_TRAILER):
         raise ValueError("its end is missing")
     seen, recent, adds = cbor2.loads(value[len(SET_HEADER) : -len(SET_TRAILER)])

@@ -34,14 +34,14 @@ _CURE: Final = "pass an ordinary function that takes the list of values and retu
 
 def latest(values: list[Any]) -> Any:
     """Last write wins: the newest value. If the newest version was deleted or has expired, there
-    is no value, even if there are older siblings (``calls.py`` recognises this function by
-    identity)."""
+    is no value, even if there are older siblings (``plumbing/calls.py`` recognises this
+    function by identity)."""
     return values[0]
 
 
 def keep_all(values: list[Any]) -> Any:
-    """No resolution: ``get`` raises ``SiblingsError`` with all values (``calls.py`` recognises this
-    function by identity)."""
+    """No resolution: ``get`` raises ``SiblingsError`` with all values (``plumbing/calls.py``
+    recognises this function by identity)."""
     return values
 
 
@@ -114,9 +114,7 @@ def _warn_once(name: bytes, versions: object, resolver: Resolver, problem: str) 
 
 
 def _merged(values: list[Any], *, greatest: bool) -> Any:
-    from dynamokv.api.siblings.merging import (
-        ValueMerger,  # it imports decimal, which few programs need
-    )
+    from dynamokv.api.siblings.merging import ValueMerger  # few programs need its decimal
 
     return ValueMerger(greatest=greatest).merged(values)
 

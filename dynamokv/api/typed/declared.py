@@ -1,7 +1,12 @@
 """The declared type of each part of a value, read from pydantic's core schema.
 
-An object knows its class. But only the declaration tells ``tuple[int, int]`` from
-``tuple[int, ...]``, or one ``TypedDict`` of a union from another.
+An object knows its class. But only the declaration tells ``tuple[int, int]`` from ``tuple[int,
+...]``, or one ``TypedDict`` of a union from another. A core schema is a tree of dicts, such as this
+one for ``dict[str, int | None]``::
+
+    {"type": "dict", "values_schema": {"type": "nullable", "schema": {"type": "int"}}, ...}
+
+A *step* leads from a value to one of its parts: a key, a position or a field name.
 """
 
 from __future__ import annotations
