@@ -22,10 +22,10 @@ def abandon_transfer(kv, bank, *, committed):
     """Turn ``BEFORE`` into ``AFTER`` in this bucket, and die just before or after the commit."""
     send = HeldKeys.send
 
-    def send_or_die(keys, name, action, *options):
+    def send_or_die(keys, name, action, *options, **more):
         if action is (Action.RELEASE if committed else Action.COMMIT):
             raise CallerDied
-        return send(keys, name, action, *options)
+        return send(keys, name, action, *options, **more)
 
     def transfer(tx):
         tx[bank].decr("ada", 3)

@@ -1,12 +1,13 @@
 """Batches of atomic keys: many keys in one call, with a result for each key.
 
-The ring decides each atomic key by itself, so a batch is no transaction. As in ``batches``, every
-key fails or succeeds alone, and a large batch is sent in parts. Without a ``timeout``, each part
-has the default timeout. With one, keys whose part was not sent by then fail without any effect.
+The ring decides each atomic key by itself, so a batch is no transaction. Every key fails or
+succeeds alone, and a large batch is sent in parts. Without a ``timeout``, each part has the default
+timeout. With one, keys whose part was not sent by then fail without any effect.
 
-A part of writes has as many keys as one of an ordinary batch, so that no later write of these keys
-overtakes it. Most of them wait in the call queue, so the default timeout counts once for each
-window of calls. In a bucket with indexes, it begins with each group of transactions.
+A part of writes is as large as one of an ordinary batch, so that no later write of these keys
+overtakes it. But a process sends only ``CALLS_AT_ONCE`` requests at a time, and queues the rest. So
+a write gets the default timeout once more for each such number of writes ahead of it. In a bucket
+with indexes, each write is a transaction, whose default timeout begins when it leaves the queue.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from dynamokv import errors, limits
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic.pacing import paced
 from dynamokv.api.batches import batches
-from dynamokv.api.batches.failed_batches import watched
+from dynamokv.api.batches.failed_batches import with_failure_warning
 from dynamokv.api.listings.listing import Pages, warn_of_other_partition_keys
 from dynamokv.api.plumbing.arguments import pairs_of
 from dynamokv.api.plumbing.atomic_request import TO_PREFIX_BYTES
@@ -32,7 +33,7 @@ from dynamokv.api.plumbing.markers import unshared
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.receipts import BatchResult
 from dynamokv.util.durations import Duration
-from dynamokv.wire.messages.atomic import ANY_VERSION, Action
+from dynamokv.wire.messages.atomic import Action
 
 T = TypeVar("T")
 
@@ -47,7 +48,7 @@ def batch_get(
     timeout: Duration | None,
     decode: Callable[[Scope, bytes], Any] = atomic_calls.decode,
 ) -> Call[BatchResult[Any]]:
-    """Read many keys: from the table of copies, and the others from the ring."""
+    """Read many keys: from the read table, and the others from the ring."""
     scope.budget_of(timeout)
     result: BatchResult[Any] = BatchResult()
     names = batches.names_of(scope, keys, result)
@@ -70,7 +71,7 @@ def batch_get(
         yield from _read(scope, deque(missed), default, timeout, decode, result)
         batches.fail_unsent(missed, result)
         batches.put_in_order(names, result)
-    return watched("batch_get", result, scope.failed_batches)
+    return with_failure_warning("batch_get", result, scope.failed_batches)
 
 
 def _read(
@@ -97,13 +98,14 @@ def _read(
 
     while keys and (left := deadline - now()) > 0:
         part = [keys.popleft() for _ in range(min(at_once, len(keys)))]
-        yield from together([_noted(key, get(key, left), result) for key in part])
+        yield from together([_run_into(key, get(key, left), result) for key in part])
         if keys:
             yield NEXT_ROUND_SECONDS  # a lone member answers without any wait
         if sizes:
             fitting = limits.CALLS_AT_ONCE_BYTES * len(sizes) // max(1, sum(sizes))
             at_once = min(limits.CALLS_AT_ONCE, max(1, fitting))
             sizes.clear()
+        # With large values, the part itself may have overloaded the member. So ask again.
         refused = []
         if at_once < limits.CALLS_AT_ONCE:
             refused = [key for key in part if type(result.errors.get(key)) is errors.Overloaded]
@@ -124,8 +126,10 @@ def batch_put(
     values = pairs_of(items)
 
     def put(key: Key, content: bytes, seconds: float | None) -> Call[int]:
-        options = (Action.WRITE, content, ANY_VERSION, ttl_ms)
-        return (yield from atomic_calls.ask(scope, key, seconds, *options)).version
+        done = yield from atomic_calls.ask(
+            scope, key, seconds, Action.WRITE, content, ttl_ms=ttl_ms
+        )
+        return done.version
 
     return _batch(
         "batch_put",
@@ -192,6 +196,7 @@ def _batch(
 
     result: BatchResult[T] = BatchResult()
     names = batches.names_of(scope, keys, result)
+    # ``intercept`` is set within a transaction.
     most = limits.TRANSACTIONS_AT_ONCE if scope.intercept else limits.BATCH_ITEMS_MAX
     prefix = scope.prefix[: scope.prefix[0] - TO_PREFIX_BYTES] if scope.prefix else b""
     for part in _parts(names, content_of, result, most):
@@ -199,23 +204,26 @@ def _batch(
         if left is not None and left <= 0:
             break
         calls = []
+        # Indexes are declared in the bucket object, or known from the catalog of the bucket.
         is_indexed = bool(scope.indexes) or prefix in scope.catalogs
         for at, (key, content) in enumerate(part.items()):
             seconds = left or budget * (1 + at // limits.CALLS_AT_ONCE)
             calls.append(
-                _noted(key, call_of(key, content, left if is_indexed else seconds), result)
+                _run_into(key, call_of(key, content, left if is_indexed else seconds), result)
             )
         yield from together(calls)
+        # Concurrent transactions share a rate limit, so refused ones are repeated one at a time.
+        # The catalog is looked up again, because this part may have found it.
         has_transactions = scope.intercept or is_indexed or prefix in scope.catalogs
         for key, content in part.items() if has_transactions else ():
             is_refused = type(result.errors.get(key)) is errors.RateLimited
             if is_refused and scope.clock.monotonic() < deadline:
                 del result.errors[key]
                 call = paced(scope, partial(repeat, key, content), deadline)
-                yield from _noted(key, call, result)
+                yield from _run_into(key, call, result)
     batches.fail_unsent(names, result)
     batches.put_in_order(names, result)
-    return watched(method, result, scope.failed_batches)
+    return with_failure_warning(method, result, scope.failed_batches)
 
 
 def _parts(
@@ -239,7 +247,7 @@ def _parts(
     yield part
 
 
-def _noted(key: Key, call: Call[T], result: BatchResult[T]) -> Call[None]:
+def _run_into(key: Key, call: Call[T], result: BatchResult[T]) -> Call[None]:
     """Run the call of one key, and put its outcome into the result."""
     try:
         result[key] = yield from call

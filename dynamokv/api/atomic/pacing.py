@@ -1,7 +1,10 @@
-"""Pacing and retries, for calls that consist of many requests or transactions.
+"""Retries for calls that consist of many requests or transactions, such as an index's build.
 
-They run those concurrently, and then repeat the refused ones one at a time. Repeated together,
-these would share the allowance of a rate limit, and none might get enough to commit.
+Such a call runs its parts concurrently, and then repeats the refused ones one at a time. Repeated
+together, they would share the allowance of a rate limit, and none might get enough to commit.
+
+A ``Call`` is a generator, and runs only once. So what may be repeated is passed as ``start``, a
+function that makes a new one.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.api.plumbing.replies import error_of
 from dynamokv.errors import HandleError, IndexNotReady, Overloaded, QuorumError, RateLimited
+from dynamokv.util.backoff import Backoff
 from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages import Failed
 
@@ -91,7 +95,7 @@ class Persistence:
 
     def __call__(self, start: Callable[[], Call[T]]) -> Call[T]:
         """Repeat a call until it succeeds. Raises ``IndexNotReady`` if there is no time left."""
-        pause = PAUSE_SECONDS_MIN
+        backoff = Backoff(PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX)
         warn_at = self._now() + WARNING_SECONDS
         while True:
             try:
@@ -104,12 +108,12 @@ class Persistence:
                 if self._now() >= warn_at:
                     warn_at = self._now() + WARNING_SECONDS
                     get_logger("dynamokv.indexes").warning("%s: %s", self._unfinished, error)
-                yield from self.wait(pause, str(error))
-                pause = min(2 * pause, PAUSE_SECONDS_MAX)
+                yield from self.wait(backoff.take(), str(error))
 
     def _within_rate(self, call: Call[T]) -> Call[T]:
-        """A call whose single requests wait for a rate limit. If it began again, as a
-        compare-and-set does with its read, its first request would take the whole allowance."""
+        """Run a call, and send each request again that a rate limit refuses. If the whole call
+        began again, as a compare-and-set does with its read, its first request would take the whole
+        allowance."""
         with closing(call):
             reply = None
             while True:

@@ -1,7 +1,7 @@
-"""Range queries over atomic items.
+"""Range queries over atomic items, the keys of an ordered atomic bucket.
 
 Rule: every listed key is read, because only that read decides whether it exists. Owners also list
-held keys, and deleted ones whose delete may never be chosen (``protocol/replica/ranges.py``).
+keys that a transaction holds, and deleted ones whose delete Paxos may never choose.
 """
 
 from __future__ import annotations
@@ -38,6 +38,7 @@ class AtomicRangePages(RangePages):
         return count
 
     def _listed(self, session: Access) -> Call[list[Key]]:
+        """The next page of keys that may exist. With ``wall_ms=0``, none counts as expired."""
         session.running()  # raises within a transaction
         return self._shown((yield from self._list(wall_ms=0)).sort_keys)
 

@@ -1,6 +1,8 @@
 """``update`` and ``pop`` of atomic keys: read, then write if the version is still the same.
 
-The callers of one key take turns (see ``turns``). Closing a call ends its turn.
+Only one of several concurrent attempts could win. So the callers of one key in a process queue up,
+and take *turns* (``plumbing/turns.py``). Each may skip its read, and start from what the caller
+before it has written. Closing a call ends its turn.
 
 Rules:
     - One deadline covers the wait for a turn, all attempts, and the backoff between them. The
@@ -75,6 +77,7 @@ def update(
         if must_exist and not content:
             raise KeyError(key)
         found = value_of(content)
+        # The default is a sentinel, which was not copied. The function must not change it.
         if found is default and type(found) not in PLAIN:
             found, value = apply_to_marker(fn, default)
         else:
@@ -102,7 +105,7 @@ def pop(
     def change(content: bytes) -> tuple[bytes | None, Any]:
         return (b"", calls.decode(scope, content)) if content else (None, default)
 
-    return Attempts(session, scope, key, timeout).run(change, 0)
+    return Attempts(session, scope, key, timeout).run(change, ttl_ms=0)
 
 
 class Attempts:
@@ -128,18 +131,21 @@ class Attempts:
                 seen = yield from self._wait_for_turn(turn)
             while True:
                 if seen is not None:
-                    _, version, found, _, streak = seen
+                    version = seen.version
+                    found = seen.content
+                    streak = seen.streak
                 else:
                     number = next_number()
                     done = yield from self._ask(Action.READ)
                     version = done.version
                     found = done.content
                     streak = 0
-                    turn.pass_on(number, version, found, 0.0, streak)
+                    turn.pass_on(number, version, found, seconds=0.0, streak=streak)
                 content, result = change(found)
                 if content is None:
                     return result
-                number, began = next_number(), self._now()
+                number = next_number()
+                began = self._now()
                 turn.forget()
                 done = yield from self._ask(Action.WRITE, content, version, ttl_ms, keeps_expiry)
                 seconds = self._now() - began
@@ -168,9 +174,11 @@ class Attempts:
         answers = turn.answers
 
         def follow_queue() -> None:
+            """Begin the default timeout again if a caller ahead has been served."""
             nonlocal answers
             if self._timeout is None and answers != turn.answers:
-                answers, self._deadline = turn.answers, self._now() + self._seconds
+                answers = turn.answers
+                self._deadline = self._now() + self._seconds
 
         def capped(seconds: float) -> float:
             follow_queue()

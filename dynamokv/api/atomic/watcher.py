@@ -1,5 +1,9 @@
-"""The watcher of an atomic key. Its copies may be undecided, so a change of them only starts an
-atomic read."""
+"""The watcher of an atomic key.
+
+A watch reports the records that the owners hold. For an atomic key, such a record may be a proposal
+that Paxos never chooses. So a report is only the reason for an atomic read, whose result the caller
+gets.
+"""
 
 from __future__ import annotations
 
@@ -22,21 +26,22 @@ from dynamokv.wire.messages.atomic import Action, AtomicDone
 class AtomicWatcher(Watcher):
     """The watcher of an atomic key."""
 
-    _read: tuple[object, WatchedState] | None = None
-    """The last state, and the report after which it was read."""
+    _last_read: tuple[object, WatchedState] | None = None
+    """The last report that led to a read, and the state that this found."""
 
     @staticmethod
     def mark_of(entry: Any, name: bytes) -> StateMark:
-        """``Watcher.mark_of``."""
+        """What tells an entry's state from others. Raises ``UsageError`` if it is no entry."""
         if not isinstance(entry, calls.AtomicEntry):
             raise UsageError(not_an_entry(entry, calls.AtomicEntry))
-        return StateMark(int(entry.exists), entry.version)
+        return StateMark(values=int(entry.exists), version=entry.version)
 
     def _state(self, record: bytes, seal: bytes) -> Call[WatchedState]:
+        """The present state, after this record was reported. One read serves all callers."""
         scope = self._scope
         report = self._latest
-        if self._read is not None and self._read[0] is report:
-            state = self._read[1]
+        if self._last_read is not None and self._last_read[0] is report:
+            state = self._last_read[1]
             if not state.expires_ms or scope.clock.wall_ms() < state.expires_ms:
                 return state
         until = self._now() + scope.budget_ms / 1000
@@ -44,17 +49,18 @@ class AtomicWatcher(Watcher):
             try:
                 done = yield from calls.ask(scope, self._key, None, Action.READ)
                 if not _shows(done, record):
-                    # A copy may precede a write that is under way, and no further report comes.
+                    # Local memory may have answered with the state before the reported write, and
+                    # no further report comes. A read that is made ``again`` asks the owners.
                     done = yield from calls.ask(scope, self._key, None, Action.READ, again=True)
                 break
             except (QuorumError, Overloaded):
-                if self._now() >= until or self._keys is None:
+                if self._now() >= until or self._keys is None:  # or the watch has ended
                     raise
             yield RECHECK_SECONDS
-        mark = StateMark(1, done.version) if done.applied else StateMark(0)
+        mark = StateMark(values=1, version=done.version) if done.applied else StateMark(values=0)
         expires_ms = done.expires_ms if done.applied else 0
         state = WatchedState(mark, lambda default: calls.entry_of(scope, done, default), expires_ms)
-        self._read = report, state
+        self._last_read = report, state
         return state
 
 

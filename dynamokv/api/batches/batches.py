@@ -21,7 +21,7 @@ from math import ceil
 from typing import Any, Final, TypeAlias
 
 from dynamokv import errors, limits
-from dynamokv.api.batches.failed_batches import watched
+from dynamokv.api.batches.failed_batches import with_failure_warning
 from dynamokv.api.plumbing import calls
 from dynamokv.api.plumbing.arguments import pairs_of
 from dynamokv.api.plumbing.calls import (
@@ -75,7 +75,7 @@ def batch_get(
     timeout: Duration | None,
     value_of: ValueOf = calls.value_of,
 ) -> Call[BatchResult[Any]]:
-    """Read the values of many keys: from the table of copies, and the others from the ring."""
+    """Read the values of many keys: from the read table, and the others from the ring."""
 
     def value(key: Key, reply: m.GetDone, at: int) -> Any:
         seal = reply.seals[at] if reply.seals else calls.NO_SEAL
@@ -93,7 +93,7 @@ def batch_get(
         yield from _read(
             session, scope, names, missed, level, timeout, value, result, sealed=sealed
         )
-    return watched("batch_get", result)
+    return with_failure_warning("batch_get", result)
 
 
 def _with_own_default(
@@ -122,7 +122,7 @@ def batch_read(
     result: BatchResult[Entry] = BatchResult()
     names = names_of(scope, keys, result)
     yield from _read(session, scope, names, [*names], level, timeout, entry, result, sealed=True)
-    return watched("batch_read", result)
+    return with_failure_warning("batch_read", result)
 
 
 def _read(
@@ -146,6 +146,7 @@ def _read(
             yield NEXT_ROUND_SECONDS  # a member that needs no other answers without any wait
         groups = session.group([names[key] for key in wanted], [0] * len(wanted))
         at_once = len(groups)
+        # Set once an answer was cut at its size limit. Only then are refused requests repeated.
         is_large = False
         while groups and (left_ms := _left_ms(scope, deadline)):
             asked = groups[:at_once]
@@ -195,7 +196,7 @@ def _collect_copies(
     level: int,
     value_of: ValueOf,
 ) -> Call[list[Key]]:
-    """Put the keys that the table of copies has into the result. Returns the others."""
+    """Put the keys that the read table has into the result. Returns the others."""
     if level not in calls.LEASED_LEVELS and not (
         level in calls.RING_DEPENDENT_LEVELS and session.reads_locally_at(level)
     ):
@@ -342,6 +343,8 @@ def _batch_write(
     timeout: Duration | None,
     result: BatchResult[Receipt],
 ) -> Call[BatchResult[Receipt]]:
+    """Send the parts one after the other. A *group* has the positions of those keys of a part that
+    share their owners, and so one request."""
     scope = options.scope
     started = scope.clock.monotonic()
     budget_ms = options.budget_ms
@@ -358,6 +361,7 @@ def _batch_write(
         if options.delete and options.level in SLOPPY:
             groups = _apart(groups, [bool(contexts[key]) for key in keys])
         replies: list[tuple[list[int], m.Message]] = []
+        # Set once a group was refused for its size, and is written key by key.
         is_split = False
         while groups and (left_ms := _left_ms(scope, deadline)):
             at_once = SPLIT_AT_ONCE if is_split else len(groups)
@@ -395,7 +399,7 @@ def _batch_write(
                 else:
                     result[keys[at]] = receipt_of(reply, position, duration)
     fail_unsent(names, result)
-    return watched("batch_delete" if options.delete else "batch_put", result)
+    return with_failure_warning("batch_delete" if options.delete else "batch_put", result)
 
 
 def _request(

@@ -84,7 +84,7 @@ class FailedBatch(BatchResult[V]):
         return BatchResult, (), {"errors": self._errors}, None, iter(self.items())
 
 
-def watched(
+def with_failure_warning(
     call: str, result: BatchResult[V], collected: list[FailedBatch[V]] | None = None
 ) -> BatchResult[V]:
     """The result to return from the method ``call``: if keys have failed, one that warns unless it

@@ -1,7 +1,12 @@
-"""The calls of counters that merge. ``records/counters.py`` explains their records.
+"""The calls of counters that merge. ``records/counters.py`` has the format of their records.
 
-An increment is one put, which is never repeated. A reset or a delete reads first, so that it also
+A counter is the sum of its *shares*, one for each member that has coordinated an increment. An
+increment is one put, which is never repeated. A reset or a delete reads first, so that it also
 removes the increments that its coordinator has missed.
+
+These puts have a command in the place of their context: ``INCREMENT``, or else ``ASSIGN`` or
+``DELETE`` followed by the context of the read. ``require_key_kinds`` first keeps releases without
+counters out of the ring.
 """
 
 from __future__ import annotations
@@ -91,6 +96,7 @@ def add(session: Access, options: Writing, key: Key, delta: int, sign: int) -> C
     amount = counters.encode_amount(sign * delta)
     if session.turnstile or not has_key_kinds(session):
         gate = require_key_kinds(session, options.scope._replace(budget_ms=options.budget_ms))
+        # Tasks leave the gate in the order of their arrival, so that their writes keep it.
         yield InTurn(session, gate, lane=options.scope.kind)
     _check((yield options.request([name], [amount], [counters.INCREMENT])))
 
@@ -98,7 +104,7 @@ def add(session: Access, options: Writing, key: Key, delta: int, sign: int) -> C
 def reset(session: Access, options: Writing, key: Key, *, delete: bool) -> Call[None]:
     """Delete a counter, or set it to 0 with its present expiry."""
     scope = options.scope
-    name = options.scope.name(key)
+    name = scope.name(key)
     yield from require_key_kinds(session, scope._replace(budget_ms=options.budget_ms))
     options, parts, token = yield from _read(options, name)
     count = None if delete else parts.count(scope.clock.wall_ms())
@@ -132,6 +138,8 @@ def _read(options: Writing, name: bytes) -> Call[tuple[Writing, CounterParts, by
 def _replace(
     options: Writing, name: bytes, parts: CounterParts, token: bytes, count: Count | None
 ) -> Call[None]:
+    """Write this count, or a delete for None, over the ``parts`` that were read with this token.
+    The offsets cancel what each share has counted so far."""
     amount, expires_ms = count or (0, 0)
     value = counters.encode_amount(amount) + counters.encode_reset(0, parts.offsets_after_reset())
     context = (counters.ASSIGN if count else counters.DELETE) + token
@@ -177,9 +185,9 @@ def estimated_count(session: Access, scope: Scope) -> Call[int]:
     count = 0
     while not listed.over:
         count += len((yield from page(session, scope, listed)))
-        whole = partition_of(listed.start)
-        if count >= listing.COUNTED and listed.start == partition_range(whole)[0]:
-            return round(count * listed.partitions / whole)
+        partitions_read = partition_of(listed.start)
+        if count >= listing.COUNTED and listed.start == partition_range(partitions_read)[0]:
+            return round(count * listed.partitions / partitions_read)
     return count
 
 
@@ -187,7 +195,7 @@ def clear(session: Access, scope: Scope, prefix: Key) -> Call[int]:
     """Delete the counters whose keys begin with the prefix. Returns their number."""
     listed = pages(scope, prefix, with_hidden=True)
     count = 0
-    options = calls.writing(scope, None, None, None, None)
+    options = calls.writing(scope)
     while not listed.over:
         names = [*map(scope.name, (yield from listed.keys(session)))]
         for at in range(0, len(names), DELETES_AT_ONCE):

@@ -1,21 +1,29 @@
-"""The backfill of a stored index: gives their entries to the items from before the fence.
+"""The backfill of a stored index: it adds the entries of the items that existed before the index.
 
-A writer behind the bucket's fence keeps the index itself. So the build has to see each write from
-before it, also a Paxos proposal that has reached only one owner, and may be chosen later. A step::
+Once the bucket's fence is raised, every writer keeps the index itself. So the build has to see each
+write from before the fence, also a Paxos proposal that has reached only one owner, and may be
+chosen later. It goes through the bucket in steps::
 
-    list from all owners -> settle -> save the checkpoint -> add entries -> list again
+    _take_items       list items from all owners, and settle those on which they disagree
+    _save_progress    save a checkpoint, from which another caller can go on
+    _add              write the missing entries, and list the items again to see which changed
+
+To *examine* an item or an entry is to check and repair it in a transaction, as the base class does
+for ``check_index``. That is slow, so it is kept for the doubtful cases.
 
 Rules:
-    - An owner answers the listing under the fence's topology, and so takes no earlier proposal
-      afterwards. An absent owner delays the build. A value that all owners have needs no read.
+    - An owner answers the listing only under a topology with the fence, and so accepts no earlier
+      proposal afterwards. An absent owner delays the build. A value that all owners have needs no
+      read.
     - Any other key is read, which waits for a transaction, and has the value chosen under a new
       ballot. A read of a missing key writes nothing, so such a key is held and released.
     - An entry is only a pointer, so it is added without a transaction, if it is missing. An item
-      whose entry exists and differs gets the examination of ``index_checks``.
+      whose entry exists and differs is examined.
     - An item may change before its old entry is added. The second listing finds it, and that entry
       is examined. After the death of a builder, the next one examines the entries of its last step.
-    - The checkpoint never passes a duplicate, which has no entry once the other item is deleted.
-      The pass goes on all the same, since only an entry keeps a new item from taking a value.
+    - In a unique index, the checkpoint never passes a duplicate, which would lack its entry once
+      the other item is deleted. The pass goes on all the same, since only an entry keeps a new item
+      from taking a value.
 """
 
 from __future__ import annotations
@@ -48,6 +56,7 @@ from dynamokv.records import record as records
 from dynamokv.records.intents import INTENT
 from dynamokv.records.keys import ROW_PREFIX_BYTES, partition_of, partition_range
 from dynamokv.records.registers import latest
+from dynamokv.util.backoff import Backoff
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Action
 from dynamokv.wire.messages.pages import Content
@@ -82,25 +91,25 @@ class IndexBuild(IndexCheck):
     def __init__(
         self, session: Access, index: FoundIndex, progress: Progress, persistence: Persistence
     ) -> None:
-        super().__init__(session, index, True, progress)
-        self._persistence, self._items = persistence, self._entries.items
-        self._by_name = HeldKeys(ask, self._items, 0).scope
+        super().__init__(session, index, repair=True, progress=progress)
+        self._persistence = persistence
+        self._items = self._entries.items
+        self._raw_scope = HeldKeys(ask, self._items, until=0).scope  # takes storage names as keys
         self._shared = SharedCheckpoint(self._items, self._entries.index.name)
-        self._done = BuildCheckpoint()
+        self._checkpoint = BuildCheckpoint()
         self.last_entries: list[bytes] = []
 
     def run(self) -> Call[IndexReport]:
         """Return once the index is ready, by the work of this caller or of another."""
-        pause = PAUSE_SECONDS_MIN
+        backoff = Backoff(PAUSE_SECONDS_MIN, POLL_SECONDS_MAX)
         has_led = False
         while (yield from self._is_building()):
-            self._done = found = yield from self._persist(self._shared.read)
+            self._checkpoint = found = yield from self._persist(self._shared.read)
             self._tally = found.tally()
             if self._shared.has_builder(found):
                 self._report_progress()
                 reason = f"another caller has built it for {self._tally.counts['items']:,} items"
-                yield from self._persistence.wait(pause, reason)
-                pause = min(2 * pause, POLL_SECONDS_MAX)
+                yield from self._persistence.wait(backoff.take(), reason)
             elif (yield from self._persist(partial(self._shared.save, found))):
                 has_led = True
                 yield from self._lead()
@@ -113,10 +122,11 @@ class IndexBuild(IndexCheck):
         return self._persistence(start)
 
     def _is_building(self) -> Call[bool]:
-        """False once the index is ready. Raises ``UsageError`` if it was dropped."""
+        """Read the catalog, and tag the checkpoint with its version. False once the index is ready.
+        Raises ``UsageError`` if it was dropped."""
         assert self._stored is not None
         name = catalogs.catalog_name(self._items)
-        found = yield from self._persist(partial(ask, self._by_name, name, None, Action.READ))
+        found = yield from self._persist(partial(ask, self._raw_scope, name, None, Action.READ))
         catalog = catalogs.catalog_in(self._items, found.content)
         self._shared.tag = [self._session.running().state.ring.record.cluster_id, found.version]
         if (state := catalog.state_of(self._stored)) not in ("building", "ready"):
@@ -134,62 +144,64 @@ class IndexBuild(IndexCheck):
                 raise self.violation()
         except Exception:  # also of ``progress``
             with suppress(errors.DynamoKVError):  # so that the next caller need not wait
-                yield from self._shared.save(self._done, goes_on=False)
+                yield from self._shared.save(self._checkpoint, goes_on=False)
             raise
         leaves_out = bool(self._tally.left_out and self._entries.index.key)
         yield from self._persist(
             partial(catalogs.change, self._items, lambda it: it.with_ready(stored, leaves_out))
         )
 
-    def _goes_on(self, saved: bytes) -> Call[bool]:
-        """Save the checkpoint, unless the index is ready, or another builder has passed the
-        position that this one has last ``saved``."""
+    def _save_progress(self, saved: bytes) -> Call[bool]:
+        """Save the checkpoint, and return True. But return False if the index is ready, or another
+        builder has passed the position that this one has last ``saved``."""
         if not (yield from self._is_building()):
             return False
         if (yield from self._persist(self._shared.read)).position > saved:
             return False
-        yield from self._persist(partial(self._shared.save, self._done))
+        yield from self._persist(partial(self._shared.save, self._checkpoint))
         return True
 
     def _end_step(self) -> Call[None]:
+        """Report the progress, and raise ``IndexNotReady`` if the timeout has passed."""
         self._report_progress()
         yield from self._persistence.wait(0.0, f"{self._tally.counts['items']:,} items are done")
 
     def _remove_stale(self) -> Call[bool]:
         """Examine the entries that a dead builder, or a declared index, may have left."""
         entries = self._entries
-        yield from self._examine_all(self._done.adding, self._of_entry)
-        if self._done.position:
+        yield from self._examine_all(self._checkpoint.adding, self._fault_of_entry)
+        if self._checkpoint.position:
             return True
         pages = Pages(entries.scope, entries.stem, of_items=True)
         while not pages.over:
             if names := (yield from self._persist(partial(pages.names, self._session))):
-                if not (yield from self._goes_on(b"")):
+                if not (yield from self._save_progress(b"")):
                     return False
-                yield from self._examine_all(names, self._of_entry)
+                yield from self._examine_all(names, self._fault_of_entry)
                 yield from self._end_step()
         return True
 
     def _fill(self) -> Call[bool]:
         """Make the pass over the items. False if this builder has given way."""
         tally = self._tally
-        saved = self._done.position
+        saved = self._checkpoint.position
         self._list_from(saved or partition_range(0)[0])
         while not self._pages.over:
             heads, states, following = yield from self._take_items()
-            wanted = self._entries_of(states)
+            wanted = self._count_and_list_entries(states)
             names = [entry for entry, _ in wanted]
+            # The checkpoint names as many of the entries as it has room for.
             fits = (size <= ADDING_BYTES_MAX for size in accumulate(map(len, names)))
-            self._done = self._done._replace(adding=[*compress(names, fits)])
-            if not (yield from self._goes_on(saved)):
+            self._checkpoint = self._checkpoint._replace(adding=[*compress(names, fits)])
+            if not (yield from self._save_progress(saved)):
                 return False
-            saved = self._done.position
+            saved = self._checkpoint.position
             self.last_entries = names
             yield from self._add(wanted, states, heads)
             tally.duplicates = dict(islice(tally.duplicates.items(), DUPLICATES_MAX))
             if not tally.duplicates:
-                self._done = BuildCheckpoint(
-                    following, [*tally.counts.values()], {**tally.left_out}
+                self._checkpoint = BuildCheckpoint(
+                    position=following, counts=[*tally.counts.values()], left_out={**tally.left_out}
                 )
             if self._pages.over:
                 self._report_progress()
@@ -224,7 +236,8 @@ class IndexBuild(IndexCheck):
         return page
 
     def _take_items(self) -> Call[tuple[dict[bytes, bytes], dict[bytes, KeyCopy], bytes]]:
-        """The rows of one step with their heads, the states of its items, and its end."""
+        """List the items of one step. Returns their *heads*, the records without values, by row;
+        the states of the items that exist; and the position at which the next step begins."""
         heads = dict[bytes, bytes]()
         states = dict[bytes, KeyCopy]()
         size = 0
@@ -234,11 +247,12 @@ class IndexBuild(IndexCheck):
             unknown = {}
             for row, record in zip(page.keys, page.records, strict=True):
                 item = row[ROW_PREFIX_BYTES:]
-                value = records.only_value(record)
-                heads[row], held = records.without_values(record), value and latest(record)
-                if held and held.content[:2] != INTENT and not 0 < held.expires_ms <= wall_ms:
-                    states[item] = KeyCopy(held.version, held.content, held.expires_ms)
-                    size += len(held.content)
+                value = records.only_value(record)  # None if the owners have different ones
+                heads[row] = records.without_values(record)
+                agreed = value and latest(record)
+                if agreed and agreed.content[:2] != INTENT and not 0 < agreed.expires_ms <= wall_ms:
+                    states[item] = KeyCopy(agreed.version, agreed.content, agreed.expires_ms)
+                    size += len(agreed.content)
                 elif value is None or records.has_value(record):
                     unknown[item] = partial(self._settle, item, is_disputed=value is None)
             found = yield from each_of([*unknown.values()], limits.CALLS_AT_ONCE, self._persist)
@@ -249,14 +263,15 @@ class IndexBuild(IndexCheck):
 
     def _settle(self, item: bytes, *, is_disputed: bool) -> Call[KeyCopy]:
         """The state of an item, which no proposal from before the fence can change any more."""
-        found = yield from ask(self._by_name, item, None, Action.READ, again=is_disputed)
+        found = yield from ask(self._raw_scope, item, None, Action.READ, again=is_disputed)
         if found.content or not is_disputed:
             return KeyCopy.found_by(found)
-        scope = self._by_name
+        scope = self._raw_scope
+        # A transaction that writes the key as it is, and so only holds and releases it.
         hold = run_step(scope, scope.budget_ms, lambda it: it.writes.setdefault(item, it[item]))
         return (yield from hold)
 
-    def _entries_of(self, states: dict[bytes, KeyCopy]) -> list[tuple[bytes, bytes]]:
+    def _count_and_list_entries(self, states: dict[bytes, KeyCopy]) -> list[tuple[bytes, bytes]]:
         """Count these items. Returns their entries, each with its item."""
         wanted: list[tuple[bytes, bytes]] = []
         self._tally.counts["items"] += len(states)
@@ -273,18 +288,22 @@ class IndexBuild(IndexCheck):
         states: dict[bytes, KeyCopy],
         heads: dict[bytes, bytes],
     ) -> Call[None]:
+        """Write the ``wanted`` entries where none exists. Then examine the items whose entry
+        differs, and the new entries of the items that have changed since the listing."""
         added = dict[bytes, list[bytes]]()
         doubtful = dict[bytes, None]()
 
         def add(entry: bytes, item: bytes) -> Call[None]:
             state = states[item]
-            scope = self._by_name
+            scope = self._raw_scope
             _, content, expires_ms, _ = self._entries.pointer_to(item, state)
             left_ms = min(expires_ms - scope.clock.wall_ms(), limits.DURATION_MS_MAX)
             ttl_ms = expires_ms and max(1, left_ms)
             is_repeated = (entry, item) in tried
             tried.add((entry, item))
-            done = yield from ask(scope, entry, None, Action.WRITE, content, 0, ttl_ms)
+            done = yield from ask(
+                scope, entry, None, Action.WRITE, content, expected=0, ttl_ms=ttl_ms
+            )
             if done.applied or is_repeated:
                 added.setdefault(item, []).append(entry)
             if done.content != content or not self._outlives(done.expires_ms, state):
@@ -293,11 +312,11 @@ class IndexBuild(IndexCheck):
         tried = set[tuple[bytes, bytes]]()  # an attempt that has failed may have added its entry
         yield from each_of([partial(add, *it) for it in wanted], STEP_ITEMS, self._persist)
         self._tally.counts["missing"] += len(added.keys() - doubtful)
-        yield from self._examine_all([*doubtful], self._of_item)
+        yield from self._examine_all([*doubtful], self._fault_of_item)
         if added:
             changed = yield from self._persist(partial(self._changed, heads))
             suspects = [entry for item in changed for entry in added.get(item, ())]
-            yield from self._examine_all(suspects, self._of_entry)
+            yield from self._examine_all(suspects, self._fault_of_entry)
 
     def _changed(self, heads: dict[bytes, bytes]) -> Call[list[bytes]]:
         """The items whose rows no longer have these heads."""

@@ -7,14 +7,20 @@ compare-and-set, with the steps of ``IndexCatalog``. ``docs/formats/indexes.md``
 
     with_index -> building -> with_ready -> ready -> with_dropping -> dropping -> with_dropped
                      ^------------ renewed ---'
+For the sake of the stored format, the flag ``was_declared`` has a meaning for each state:
+
+    ready       the index's function has failed for some items, so they have no entries
+    dropping    the drop has ended, and only the name is remembered
 
 Rules:
     - A step that changes what writers must do raises the version. The bucket's *fence* in the ring
       record then refuses the writes that name a lower one.
-    - A new index takes its version from the clock, so none is used twice, even in another ring. It
-      is its identity: a slow caller cannot finish or remove a later index of the same name.
-    - A catalog is written before its fence is raised. So one below its fence has seen a loss of
-      rows (``ring.record.ERA``), and whoever reads it first sends its indexes back to building.
+    - A new index takes its version from the clock, so none is used twice, even in another ring.
+      That number, ``created``, is its identity: a slow caller cannot finish or remove a later index
+      of the same name.
+    - A catalog is written before its fence is raised. So a catalog can be below its fence only
+      after the ring has lost rows, which raises all fences. Entries may be lost too, so whoever
+      reads such a catalog first sends its indexes back to building.
     - A dropped name stays until its place is needed, so that no declaration brings it back.
     - Each step may be repeated, so any process can finish the work of one that died.
     - What is read is checked. A writer that misread a definition would hide items from queries.
@@ -125,8 +131,8 @@ class IndexCatalog(NamedTuple):
         return self
 
     def with_ready(self, index: StoredIndex, leaves_out: bool = False) -> IndexCatalog:
-        """With this very index as ready, unless its drop has begun. It gets the mark if it
-        ``leaves_out`` items for which its function has failed: another process may succeed."""
+        """With this very index as ready, unless its drop has begun. ``leaves_out``: its function
+        has failed for some items. That is noted, because another process may succeed."""
         if self.state_of(index) in (None, "dropping"):
             return self
         return self._with(index._replace(state="ready", was_declared=leaves_out))
@@ -137,7 +143,7 @@ class IndexCatalog(NamedTuple):
         found = self.named(name)
         version = self.version + 1
         if found and found.state != "dropping":
-            return self._with(StoredIndex(*found[:5], "dropping", found.created), version)
+            return self._with(found._replace(state="dropping", was_declared=False), version)
         if found or not (name and self.version):
             return self
         return self._with(
@@ -163,6 +169,7 @@ class IndexCatalog(NamedTuple):
     def renewed(self, version: int) -> IndexCatalog:
         """With all indexes as new ones that are building, in at least this version."""
         version = max(self.version + 1, version)
+        # The first five fields are the definition.
         indexes = tuple(
             it if it.state == "dropping" else StoredIndex(*it[:5], "building", version)
             for it in self.indexes
@@ -170,6 +177,8 @@ class IndexCatalog(NamedTuple):
         return IndexCatalog(version, indexes)
 
     def _with(self, index: StoredIndex, version: int = 0) -> IndexCatalog:
+        """With this index in the place of any other of its name. A full catalog forgets the first
+        name that was dropped."""
         indexes = [*{it.name: it for it in (*self.indexes, index)}.values()]
         if len(indexes) > INDEXES_MAX and (dropped := [it for it in indexes if it.is_dropped]):
             indexes.remove(dropped[0])
@@ -214,6 +223,7 @@ def fence_of(scope: Scope) -> int:
 def new_version(scope: Scope) -> int:
     """A version that passes the bucket's fence, and that no earlier ring has used."""
     fence = fence_of(scope)
+    # A version is a multiple of ``ERA``, which counts the losses of rows, plus a time in ms.
     return max(fence + 1, fence - fence % ERA + scope.clock.wall_ms())
 
 
@@ -299,8 +309,11 @@ def _within_limits(catalog: IndexCatalog) -> IndexCatalog:
         raise errors.UsageError(f"a bucket may have {INDEXES_MAX} stored indexes: drop one first")
     for it in catalog.indexes:
         paths = "".join([it.field or it.each or "", *it.sort_by])
-        sizes = [len(text.encode(errors="surrogatepass")) for text in (it.name, paths)]
-        if sizes[0] > NAME_BYTES_MAX or sizes[1] > PATHS_BYTES_MAX:
+        name_bytes = len(it.name.encode(errors="surrogatepass"))
+        if (
+            name_bytes > NAME_BYTES_MAX
+            or len(paths.encode(errors="surrogatepass")) > PATHS_BYTES_MAX
+        ):
             raise errors.UsageError(
                 f"the name of a stored index may have {NAME_BYTES_MAX} bytes, and its fields "
                 f"{PATHS_BYTES_MAX:,} together: shorten those of {it.name!r:.60}"

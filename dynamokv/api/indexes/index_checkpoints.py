@@ -36,7 +36,8 @@ class BuildCheckpoint(NamedTuple):
 
     Attributes:
         position: the row before which all items have their entries; empty at the start.
-        counts, left_out: the ``IndexTally`` up to there.
+        counts, left_out: the numbers of items and faults up to there, and the items that cannot
+            be indexed.
         adding: the entries that the next step adds. Some may be stale if its builder dies.
         saved_ms: the time of its builder; 0 if that has stopped.
     """
@@ -71,7 +72,8 @@ class SharedCheckpoint:
         """The checkpoint; that of the start if there is none that counts."""
         found = yield from calls.read(self._scope, self._key, None, None)
         if found.version != self._version:
-            self._version, self._unchanged_since = found.version, self._scope.clock.monotonic()
+            self._version = found.version
+            self._unchanged_since = self._scope.clock.monotonic()
         is_valid = type(found.value) is list and found.value[:2] == [FORMAT, self.tag]
         return BuildCheckpoint(*found.value[2:]) if is_valid else BuildCheckpoint()
 
@@ -82,8 +84,9 @@ class SharedCheckpoint:
         return max(watched_ms, clock.wall_ms() - found.saved_ms) < PATIENCE_MS
 
     def save(self, checkpoint: BuildCheckpoint, *, goes_on: bool = True) -> Call[bool]:
-        """Replace the checkpoint that was last read. False if another caller has done so."""
-        saved = checkpoint._replace(saved_ms=goes_on * self._scope.clock.wall_ms())
+        """Replace the checkpoint that was last read. False if another caller has done so. Unless
+        this builder ``goes_on``, the next caller takes over at once."""
+        saved = checkpoint._replace(saved_ms=self._scope.clock.wall_ms() if goes_on else 0)
         value = [FORMAT, self.tag, *saved]
         done = yield from calls.write(self._scope, self._key, value, version=self._version)
         self._version = done.version if done.applied else self._version

@@ -1,16 +1,22 @@
-"""Checks and repairs an index, beside running writers: ``check_index``, and the base of a build.
+"""Checks and repairs an index while writers go on: ``check_index``, and the base class of a build.
 
-One pass examines each entry, and another each item.
+An index has an *entry* for each item, which points at it. One pass examines each entry, and another
+each item. They find four faults:
+
+    stale       an entry whose item is gone, or no longer has this entry
+    missing     an item without its entry, or whose entry would not expire with it
+    duplicate   in a unique index, an item whose entry belongs to another item
+    odd         an item whose value cannot be indexed
 
 Rules:
     - Each examination is a transaction, so a write that is under way neither counts as a fault nor
       is undone.
     - One that deletes or replaces an entry also reads the catalog. Otherwise a frozen caller could
       damage a later index of the same name, whose writers trust that their entries exist.
-    - Below the ring level of transactions there are no entries. A check then reads only the items,
-      so that it leaves the way back to 0.6.0 open.
-    - An *odd* item, which cannot be indexed, is reported and left out. If a function has failed for
-      it, its entries stay, because the fault may be in this process alone.
+    - A ring whose level allows no transactions has no entries. A check then reads only the items.
+      It does not raise the level, so the ring can still be rolled back to 0.6.0.
+    - An odd item is reported and left out. If the index's function has failed for it, its entries
+      stay, because the fault may be in this process alone.
 """
 
 from __future__ import annotations
@@ -107,7 +113,12 @@ class IndexTally:
 
 
 class _Finding(NamedTuple):
-    """A fault, with the changes of entries that mend it."""
+    """A fault, with the changes of entries that mend it.
+
+    Attributes:
+        holder: for a duplicate, the item that has its entry.
+        reason: why an odd item cannot be indexed.
+    """
 
     fault: Literal["missing", "stale", "duplicate", "odd"]
     changes: dict[bytes, KeyCopy]
@@ -162,11 +173,11 @@ class IndexCheck:
         entries = self._entries
         pages = Pages(entries.scope, entries.stem, of_items=True)
         while not pages.over and has_transactions(self._session):
-            yield from self._examine_page(pages, self._of_entry)
+            yield from self._examine_page(pages, self._fault_of_entry)
             self._report_progress()
         pages = Pages(entries.items.of_any_kind())
         while not pages.over:
-            yield from self._examine_page(pages, self._of_item)
+            yield from self._examine_page(pages, self._fault_of_item)
             self._tally.counts["items"] = pages.shown
             self._report_progress()
         return self._tally.report()
@@ -188,14 +199,17 @@ class IndexCheck:
         return each_of(starts, limits.TRANSACTIONS_AT_ONCE, self._persist)
 
     def _examine(self, name: bytes, examine: _Examine) -> Call[None]:
+        """Examine an entry or item in a transaction, repair it if asked to, and count its fault."""
+
         def step(space: Workspace) -> _Finding | None:
             content = space[name].content  # this read also brings a topology with a higher level
-            if is_empty := not has_transactions(self._session):
+            if has_no_entries := not has_transactions(self._session):
+                # Take the entries as missing, without asking the ring.
                 space.reads |= dict.fromkeys(
                     self._entries.present_entries(name, content), KeyCopy()
                 )
             found = examine(name, space)
-            if found is None or found.fault == "odd" or is_empty:
+            if found is None or found.fault == "odd" or has_no_entries:
                 space.reads.clear()  # writers keep right what is right, so it needs no commit
             elif self._repair:
                 if any(space[entry].content for entry in found.changes):
@@ -215,6 +229,7 @@ class IndexCheck:
             tally.counts[found.fault] += 1
 
     def _check_catalog(self, space: Workspace) -> None:
+        """Read the catalog within the transaction, and raise if it has another index by now."""
         items = self._entries.items
         name = self._entries.index.name
         before = self._stored
@@ -222,7 +237,7 @@ class IndexCheck:
         if (now and now.created) != (before and before.created):
             raise changed_meanwhile(name)
 
-    def _of_entry(self, entry: bytes, space: Workspace) -> _Finding | None:
+    def _fault_of_entry(self, entry: bytes, space: Workspace) -> _Finding | None:
         entries = self._entries
         found = space[entry]
         is_expiring = 0 < found.expires_ms <= entries.scope.clock.wall_ms() + 2 * MARGIN_MS
@@ -235,7 +250,7 @@ class IndexCheck:
             is_stale = entries.index.key is None
         return _Finding("stale", {entry: NO_ENTRY}) if is_stale else None
 
-    def _of_item(self, item: bytes, space: Workspace) -> _Finding | None:
+    def _fault_of_item(self, item: bytes, space: Workspace) -> _Finding | None:
         entries = self._entries
         state = space[item]
         changes = {}
@@ -246,6 +261,7 @@ class IndexCheck:
             return _Finding("odd", {}, reason=str(error))
         for entry in wanted:
             holder = entries.holder_of(space, entry)
+            # Without a repair no entry is written, so duplicates must be found in memory.
             stays_free = not holder and entries.is_unique and not self._repair
             if stays_free and (claimant := self._claim(entry, item, space)) != item:
                 return _Finding("duplicate", {}, claimant)
@@ -261,7 +277,7 @@ class IndexCheck:
         """The entries that an item should have. Counts an item without any, and warns if this
         bucket object reads it with the missing fields. Raises ``UsageError`` if it is odd."""
         entries = self._entries
-        items = self._entries.items
+        items = entries.items
         wanted = sorted(entries.entries_of(item, content))
         if content and not wanted:
             self._tally.lacking += 1
@@ -273,7 +289,8 @@ class IndexCheck:
                         "%s of the bucket %r leaves out items that are stored without a field, "
                         "which their type reads from a default or an alias: write each item again, "
                         "with update(key, lambda it: it), or use an index by a function",
-                        *(entries.index, items.bucket),
+                        entries.index,
+                        items.bucket,
                     )
         return wanted
 

@@ -1,7 +1,7 @@
 """The definition of a secondary index: which keys a value has in it.
 
 An index is defined by field names, which any process can apply, or by a function of the
-application. ``indexes`` turns the keys into entries, and ``index_catalog`` stores definitions.
+application.
 
 Rules:
     - The keys of an index by fields depend on the stored bytes alone, and not on the ``type`` or
@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, Generic
 
 from dynamokv.api.generics import V
-from dynamokv.api.ordered.plain_bounds import is_first
+from dynamokv.api.ordered.plain_bounds import note_if_first
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.api.serializers.values import TypedSerializer
 from dynamokv.errors import UsageError, repr_of
@@ -27,7 +27,8 @@ ELEMENTS_MAX: Final = 100
 """The distinct elements of a list in an index by ``each``. One transaction holds their entries."""
 
 _AS_TEXT: Final = ("timedelta", "fraction", "function-plain")
-"""The kinds of pydantic's schemas whose text has another order. IP addresses have the last."""
+"""The kinds of pydantic's schemas whose values are stored as text that sorts in another order.
+IP addresses are "function-plain"."""
 
 
 class Index(Generic[V]):
@@ -68,7 +69,7 @@ class Index(Generic[V]):
         unique: bool = False,
     ) -> None:
         is_named = isinstance(name, str) and name
-        has_one_source = (key is not None) + (field is not None) + (each is not None) == 1
+        has_one_source = len([it for it in (key, field, each) if it is not None]) == 1
         if not (is_named and has_one_source and (key is None or callable(key))):
             raise UsageError(
                 "an index takes a name, and one of field=, each= and a function, as in "
@@ -139,7 +140,9 @@ def keys_in(index: Index[Any], value: object) -> list[tuple[Any, Any]]:
 def warn_if_mistyped(index: Index[Any], scope: Scope) -> None:
     """Say once which fields of an index do not suit the ``type`` of a bucket object."""
     typed = scope.serializer
-    if type(typed) is not TypedSerializer or not is_first(scope, (typed.value_type, repr(index))):
+    if type(typed) is not TypedSerializer or not note_if_first(
+        scope, (typed.value_type, repr(index))
+    ):
         return
     from dynamokv.api.typed.declared import DeclaredType  # it imports pydantic
 
@@ -161,7 +164,11 @@ def warn_if_mistyped(index: Index[Any], scope: Scope) -> None:
             continue
         get_logger("dynamokv.indexes").warning(
             "%s does not suit the bucket %r with type=%s, whose field %r %s",
-            *(index, scope.bucket, typed.value_type.name, ".".join(path), problem),
+            index,
+            scope.bucket,
+            typed.value_type.name,
+            ".".join(path),
+            problem,
         )
 
 

@@ -1,7 +1,13 @@
-"""Secondary indexes of atomic buckets: their entries, and the index that has a name.
+"""The entries of a secondary index: which ones an item has, and how a write changes them.
 
-An *entry* is an atomic item in a reserved bucket, whose value is the stored key of the indexed item
-(``docs/formats/indexes.md``).
+An *entry* is an atomic item in a reserved bucket (``docs/formats/indexes.md``):
+
+    partition key   the bucket, the index, and the value by which a query finds the item
+    sort key        the item's sort key in the index, a space, and a tie-breaker from its own key
+    value           the stored key of the item
+
+A unique index has no tie-breaker, so two items with the same value compete for one entry. This
+module also looks an index up by its name.
 
 Rules:
     - A write changes an item and its entries in one transaction (``index_upkeep``).
@@ -23,7 +29,7 @@ from dynamokv import errors
 from dynamokv.api.atomic import calls
 from dynamokv.api.indexes.index_catalog import IndexCatalog, StoredIndex, catalogs_of, load
 from dynamokv.api.indexes.index_definitions import Index, keys_in
-from dynamokv.api.ordered.plain_bounds import is_first
+from dynamokv.api.ordered.plain_bounds import note_if_first
 from dynamokv.api.ordered.sort_keys import SortKeyPart, sort_key
 from dynamokv.api.plumbing.calls import ITEM, ORDINARY, Call, Scope
 from dynamokv.api.plumbing.key_errors import describe_key
@@ -65,7 +71,8 @@ class IndexEntries:
         self.items = whole_bucket(items)
         self.is_unique = index.unique
         self.scope, self.stem = place_of_entries(items, index.name)
-        self._values = self.scope if index.key is None else self.items  # fields are plain CBOR
+        # The settings that decode an item: plain CBOR for fields, the bucket's own for a function.
+        self._values = self.scope if index.key is None else self.items
 
     def under(self, partition_key: SortKeyPart) -> Scope:
         """The settings of the entries with this partition key."""
@@ -77,11 +84,13 @@ class IndexEntries:
             return set()
         key = b"" if self.is_unique else split_name(item)[1]
         entries = set()
-        tie = key[:_TIE_BYTES].hex() + (xxh3_128_hexdigest(key) if len(key) > _TIE_BYTES else "")
+        tie_breaker = key[:_TIE_BYTES].hex() + (
+            xxh3_128_hexdigest(key) if len(key) > _TIE_BYTES else ""
+        )
         try:
             for partition_key, order in keys_in(self.index, calls.decode(self._values, content)):
                 # The space sorts below any further part of a sort key.
-                entry = f"{sort_key(order) if order != () else ''} {tie}"
+                entry = f"{sort_key(order) if order != () else ''} {tie_breaker}"
                 entries |= {self.under(partition_key).name(entry)}
         except Exception as error:  # the application's function may raise anything
             raise_interrupt(error)
@@ -153,9 +162,8 @@ class IndexEntries:
                 self._check_decoding(space, entry, item)
             if not is_unique or (holder := self.holder_of(space, entry)) in (None, item):
                 changes[entry] = pointer
-            elif (
-                holder and entry not in old
-            ):  # a duplicate from before the index may keep its value
+            # A duplicate from before the index may keep its value.
+            elif holder and entry not in old:
                 raise errors.UniqueViolation(self.index.name, *whole_key(holder))
         return changes
 
@@ -225,11 +233,13 @@ def warn_if_overruled(declared: Index | None, stored: StoredIndex, scope: Scope)
     if declared is None or not (stored.field or stored.each):
         return
     own = declared.name, declared.field, declared.each, declared.sort_by, declared.unique
-    if own != stored[: len(own)] and is_first(scope, (stored.name, "overruled")):
+    if own != stored[: len(own)] and note_if_first(scope, (stored.name, "overruled")):
         get_logger("dynamokv.indexes").warning(
             "the bucket %r stores %s, which counts in place of the declared %s: remove the "
             "declaration, or give it another name",
-            *(scope.bucket, stored.definition, declared),
+            scope.bucket,
+            stored.definition,
+            declared,
         )
 
 

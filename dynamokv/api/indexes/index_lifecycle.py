@@ -1,14 +1,14 @@
 """Creates and drops stored indexes: the order of the steps in the catalog and at the fence. ::
-
     create:  building -> raise the fence -> backfill (``index_builds``) -> ready
     drop:    dropping -> raise the fence -> delete the entries -> dropped -> lift the fence
 
 Rules:
     - Each step may be repeated, so any caller finishes the work of one that died.
     - A creation always raises the fence. If a ready index had none, as after a restore by 0.7.0, no
-      writer has kept it, so it is built again.
-    - A creation checks a ready index whose function has failed for some items, and a drop deletes
-      the entries of a dropped name again: a declaration may have written some since.
+      writer has updated its entries, so it is built again.
+    - Creating a ready index again checks it, if its function has failed for some items. Dropping a
+      dropped name again deletes its entries again: a bucket object that declares the index may have
+      written some since.
     - The fence is lifted once the bucket has no index, so that it takes plain writes again.
     - A drop first waits for the items that are held. Their transactions may still write entries.
     - Entries are deleted in transactions that read the catalog. Otherwise a frozen caller could
@@ -121,7 +121,9 @@ class _IndexChange:
         seconds = seconds_to_wait(timeout)
         scope = whole_bucket(scope)
         self._persist = Persistence(scope, f"{self._subject} {unfinished}", seconds)
-        self._session, self._scope, self._name = session, self._persist.scope, name
+        self._session = session
+        self._scope = self._persist.scope
+        self._name = name
         self._deleted = 0
         self._at_once = DELETES_AT_ONCE
 
@@ -131,11 +133,12 @@ class _IndexChange:
             raise errors.UsageError(
                 f"names that begin with {_RESERVED!r} are reserved: use another"
             )
-        catalog = yield from self._mended()
+        catalog = yield from self._repaired_catalog()
         while (stored := catalog.named(self._name)) is None or stored.state == "dropping":
             if stored is not None:
                 catalog = yield from self._finish_drop(catalog, stored, None)
-            catalog.with_index(index)  # an index beyond the limits does not end an upgrade
+            # A trial, so that an index beyond the limits raises before the ring's level rises.
+            catalog.with_index(index)
             yield from self._persist(partial(require_stored_indexes, self._session, self._scope))
             catalog = yield from self._change(
                 lambda it: it.with_index(index, catalogs.new_version(self._scope))
@@ -144,18 +147,21 @@ class _IndexChange:
         yield from self._raise_fence(catalog, stored)
         return stored
 
-    def _mended(self) -> Call[IndexCatalog]:
-        """The catalog. A worker's fences may lag, so it fetches them before it renews that."""
+    def _repaired_catalog(self) -> Call[IndexCatalog]:
+        """The catalog, after ``_renewed_if_damaged``. A worker's copy of the fences may lag, so
+        before any repair it fetches them, by raising its fence to 0, which changes nothing."""
         seen = yield from self._change(lambda it: it)
-        if self._renewed_if_unkept(seen) == seen:
+        if self._renewed_if_damaged(seen) == seen:
             return seen
-        yield from self._persist(partial(raise_fence, self._session, self._scope, 0))
-        mend = self._renewed_if_unkept
+        yield from self._persist(
+            partial(raise_fence, self._session, self._scope, catalog_version=0)
+        )
+        mend = self._renewed_if_damaged
         return (yield from self._change(lambda it: mend(it) if it == seen else it))
 
-    def _renewed_if_unkept(self, catalog: IndexCatalog) -> IndexCatalog:
-        """Mends a catalog that is lost, or one whose ready indexes lack their fence. Only in a ring
-        of this level is a client sure to know the fences."""
+    def _renewed_if_damaged(self, catalog: IndexCatalog) -> IndexCatalog:
+        """With all indexes back to building, if the catalog was lost, or if ready indexes lack
+        their fence. Only from the level of release 0.9 on is a client sure to know the fences."""
         fence = catalogs.fence_of(self._scope)
         if catalog.version < fence or (
             any(it.state == "ready" and it.created > fence for it in catalog.indexes)
@@ -167,11 +173,13 @@ class _IndexChange:
     def create(self, index: Index[Any], progress: Progress) -> Call[IndexReport]:
         """Return once this index is ready."""
         stored = yield from self.begin(index)
+        # Of a ready index, ``was_declared`` says that its function has failed for some items.
         if (is_ready := stored.state == "ready") and not stored.was_declared:
             return IndexTally().report()
         found = FoundIndex(IndexEntries(index, self._scope), stored)
         build = IndexBuild(self._session, found, progress, self._persist)
         try:
+            # A ready index is only checked and repaired, which the base class of a build does.
             report = yield from IndexCheck.run(build) if is_ready else build.run()
         except errors.UsageError:  # if it was dropped, this call may have come after the drop
             with suppress(errors.DynamoKVError):
@@ -183,7 +191,8 @@ class _IndexChange:
         if report.left_out:
             get_logger("dynamokv.indexes").warning(
                 "%s leaves out %d items, which the report of create_index() or check_index() names",
-                *(self._subject, report.left_out_count),
+                self._subject,
+                report.left_out_count,
             )
         elif is_ready:
             yield from self._change(lambda it: it.with_ready(stored))
@@ -191,21 +200,24 @@ class _IndexChange:
 
     def drop(self, progress: Callable[[int], object] | None) -> Call[bool]:
         """Return once the index is gone: whether there was one."""
-        before = yield from self._mended()
+        before = yield from self._repaired_catalog()
         catalog = yield from self._change(lambda it: it.with_dropping(self._name))
         if (stored := catalog.named(self._name)) is not None:
             # Writers that declare an unknown name learn of its drop only by the fence.
+            # So such a name counts as still dropping, which makes ``_finish_drop`` raise that.
             index = stored if before.named(self._name) else stored._replace(was_declared=False)
             catalog = yield from self._finish_drop(catalog, index, progress)
         yield from self._persist(partial(self._lift_unused, catalog))
         return bool(stored and not stored.is_dropped)
 
     def _change(self, step: Callable[[IndexCatalog], IndexCatalog]) -> Call[IndexCatalog]:
+        """Replace the catalog by ``step(catalog)``, with retries, and return that."""
         return self._persist(partial(catalogs.change, self._scope, step))
 
     def _raise_fence(self, catalog: IndexCatalog, index: StoredIndex) -> Call[None]:
-        """If the ring has no room for the bucket's fence, no writer has ever kept this index. So it
-        is removed, and the entries of a declared one stay."""
+        """Raise the fence to the catalog's version. If the ring has no room for another fence, no
+        writer has ever updated this index. So it is taken out of the catalog, and any entries of a
+        declared one stay."""
         try:
             yield from self._persist(
                 partial(raise_fence, self._session, self._scope, catalog.version)

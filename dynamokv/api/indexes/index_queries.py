@@ -1,4 +1,11 @@
-"""Queries of an index: a range of its entries, and then a read of the items that they point at.
+"""Queries of an index: list a range of its entries, and then read the items that they point at.
+
+The key of an entry is the item's sort key in the index, a space, and the start of the item's own
+key in hexadecimal. So a query is a range of an ordered bucket, and the base class keeps what is
+left of that range in ``_start``, ``_stop`` and ``over``.
+
+An index is *stored* if the bucket's catalog has it, and *declared* if the bucket object was given
+it as an argument.
 
 Rules:
     - The present value of an item decides whether it matches, and where. An entry only finds it.
@@ -7,12 +14,13 @@ Rules:
     - An entry is read only if its key does not name its item. That saves a round, in which the
       entry of a moving item could vanish.
     - An item that cannot be decoded or indexed is left out with a warning, or one write would fail
-      the queries for all its neighbours. But if no item of a query can be decoded, the bucket
+      every query of its partition key. But if no item of a query can be decoded, the bucket
       object may have the wrong type or serializer, so that raises.
     - A page of a stored index counts only if the catalog shows the same index as ready before and
       after it. Otherwise a build or a drop could leave a part of the matches. The first look may
       be that of an earlier call. An index that is only declared needs only the second.
-    - Once a name is stored, a declaration changes nothing: nobody knows that it was complete.
+    - If the catalog has the name, its state counts even for a bucket object that declares the
+      index. Nobody knows whether the declared one was complete.
 """
 
 from __future__ import annotations
@@ -31,7 +39,7 @@ from dynamokv.api.indexes.index_definitions import warn_if_mistyped
 from dynamokv.api.indexes.index_entries import IndexEntries, index_in, index_named, place_of_entries
 from dynamokv.api.indexes.index_upkeep import IndexUpkeep
 from dynamokv.api.indexes.query_hints import QueryHints
-from dynamokv.api.ordered.plain_bounds import is_first
+from dynamokv.api.ordered.plain_bounds import note_if_first
 from dynamokv.api.ordered.ranges import crossed_bounds
 from dynamokv.api.ordered.sort_keys import SortKeyPart, sort_key
 from dynamokv.api.plumbing.calls import ITEM, Call, Key, Scope
@@ -101,7 +109,7 @@ class QueryPages(AtomicRangePages):
         self._bucket = bucket._replace(budget_ms=bucket.budget_of(timeout))
         self._index = index
         self._catalog = IndexCatalog()  # the last one that was read
-        self._has_begun = False
+        self._has_begun = False  # a page was returned
         encoded = _encoded_bounds(equals, bounds)
         # A space ends the sort key of an entry.
         stem = encoded["equals"] + " " if "equals" in encoded else encoded.get("prefix", "")
@@ -111,11 +119,21 @@ class QueryPages(AtomicRangePages):
         place, index_stem = place_of_entries(bucket, index)
         scope = place.ordered(index_stem + sort_key(partition_key))
         cursor = _entry_key(after)
-        super().__init__(scope, stem, start, stop, cursor, limit, reverse, None, timeout, through)
+        super().__init__(
+            scope,
+            prefix=stem,
+            start=start,
+            stop=stop,
+            after=cursor,
+            limit=limit,
+            reverse=reverse,
+            timeout=timeout,
+            through=through,
+        )
         self._hints = QueryHints(bucket, index, sort_key(partition_key), encoded)
-        self._is_unchecked = True
+        self._is_unchecked = True  # so the first page goes to ``_check_bounds``
         self._has_decoded = False
-        self._undecoded: SerializationError | None = None
+        self._undecoded: SerializationError | None = None  # of the first item that failed
 
     def matches(self, session: Access) -> Call[list[IndexMatch[Any]]]:
         """The next page. It may be empty."""
@@ -128,6 +146,7 @@ class QueryPages(AtomicRangePages):
                 return []
         upkeep = IndexUpkeep(self._bucket)
         if not self._has_begun:
+            # Begin with the catalog that the handle has cached.
             self._catalog = upkeep.known.catalog
             if not self._is_usable():
                 yield from self._look_up()
@@ -138,7 +157,7 @@ class QueryPages(AtomicRangePages):
             warn_if_mistyped(entries.index, self._bucket)
             page = yield from self._page(session, entries)
             yield from self._look_up()
-            upkeep.note(self._catalog)
+            upkeep.note(self._catalog)  # for the handle's later writes and queries
             if self._stored == before:
                 self._has_begun = True
                 wanted = self._take(sorted(page, reverse=self._reverse))
@@ -170,6 +189,7 @@ class QueryPages(AtomicRangePages):
             is_declared = any(it.name == name for it in bucket.indexes)
             if not self._catalog.version and fence_of(bucket):  # its catalog is lost
                 state = "building"
+            # A fence of ``ERA`` or more says that the ring has lost rows.
             elif is_declared and not state and fence_of(bucket) >= ERA:
                 state = "building"  # a loss has taken entries, and perhaps its definition
             if state == "dropping" or (begun and not self._catalog.state_of(begun)):
@@ -204,6 +224,7 @@ class QueryPages(AtomicRangePages):
             value, present = self._read(entries, item, found.get(split_name(item)[1]))
             for entry in present:
                 key = entry.removeprefix(scope.prefix)
+                # Whether it has the partition key of the query, and lies within this page.
                 is_here = key != entry and start <= key and (not stop or key < stop)
                 if entry == listed or (is_here and key not in page):
                     page[key] = item, value
@@ -238,7 +259,7 @@ class QueryPages(AtomicRangePages):
             if isinstance(error, SerializationError):
                 name_key(error, item)
                 self._undecoded = self._undecoded or error
-            if is_first(self._bucket, (self._index, "odd item")):
+            if note_if_first(self._bucket, (self._index, "odd item")):
                 _log.warning("a query of the index %r leaves out an item: %s", self._index, error)
         return None, ()
 

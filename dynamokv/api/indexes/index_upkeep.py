@@ -1,19 +1,22 @@
-"""Which indexes a write keeps: those that its bucket object declares, and the stored ones.
+"""Index maintenance: which indexes a write has to update, or *keep*, along with its item.
 
-A handle remembers the catalog of a bucket, and its writes name that version. It does not ask in
-advance, so buckets without an index cost nothing. If the bucket's fence refuses a write, the handle
-loads the catalog, and the write is made again. ``indexed_writes`` and ``transactions`` do that.
+These are the indexes that its bucket object declares, and the stored ones in the bucket's catalog.
+A handle caches that catalog, and its writes name the cached version. It does not ask in advance, so
+buckets without an index cost nothing::
+
+    write -> the bucket's fence refuses the version -> ``learn`` loads the catalog -> write again
 
 Rules:
     - Writers keep building and ready indexes, and not dropping ones.
-    - Only the fence decides whether a write is right, so what is remembered may be wrong in any
-      way. If the ring refuses the present version, there is no fence: its creator has died, or the
-      last index is gone. The handle then forgets the catalog.
-    - What is remembered ends with its topology, so also with its ring.
+    - Only the fence decides whether a write is right, so the cache may be wrong in any way. If the
+      ring refuses even the present version, the bucket has no fence: the creator of the index has
+      died, or the last index is gone. Writes then name no version.
+    - The cache is emptied with each new topology, so also with a new ring.
     - A dropped index may have left no fence. So a bucket object that declares indexes does ask in
       advance, once for each topology, and then writes no entries for a dropped name.
-    - A write that the indexes refuse meets no fence. So its error is raised only after the catalog
-      is found unchanged. Otherwise a dropped unique index would refuse values for ever.
+    - A write that an index refuses is never sent, so no fence tests its catalog. Therefore its
+      error is raised only after the catalog is found unchanged. Otherwise a dropped unique index
+      would refuse values for ever.
     - The end of a build raises no version. So a catalog with an unfinished index is read again now
       and then, or writes would never begin to trust that index.
 """
@@ -121,11 +124,11 @@ class IndexUpkeep:
     """The indexes of one bucket object, during one call or one transaction.
 
     Attributes:
-        known: the catalog that it goes by.
+        known: the catalog that its writes use.
     """
 
-    _refusals = 0
-    _loaded = IndexCatalog()
+    _loaded = IndexCatalog()  # what ``learn`` has last read
+    _refusals = 0  # how often in a row it has read that
 
     def __init__(self, scope: Scope) -> None:
         self._scope = scope
@@ -133,7 +136,7 @@ class IndexUpkeep:
         self.recall()
 
     def recall(self) -> None:
-        """Go by what the handle remembers now."""
+        """Take the catalog from the handle's cache."""
         catalogs = self._scope.catalogs
         self._ring = catalogs.ring()
         if (topology := self._ring.topology) is not catalogs.topology:
@@ -164,6 +167,7 @@ class IndexUpkeep:
                     warn_if_mistyped(entries.index, self._scope)
                 changes |= entries.changes(space, item, after, is_complete=is_complete)
         space.writes |= changes
+        # The commit names the oldest version that any write of this bucket has used.
         versions = space.catalog_versions
         bucket = self._prefix[1:]
         versions[bucket] = min(version, versions.get(bucket, version))
@@ -182,6 +186,7 @@ class IndexUpkeep:
                     warn_if_overruled(own.index, stored, scope)
                 if entries is None or entries.is_unique != stored.unique:
                     entries = index_in(known.catalog, scope, stored.name).entries  # it raises
+                # Of a ready index, ``was_declared`` says that some items have no entries.
                 kept += [(entries, stored.state == "ready" and not stored.was_declared)]
         for entries in declared.values():
             kept += [(entries, False)]
@@ -193,7 +198,7 @@ class IndexUpkeep:
         if self.known.version not in (0, refused_version):
             return  # another call has learnt meanwhile
         catalog = yield from self._load(until)
-        self._refusals = 1 + self._refusals * (catalog == self._loaded)
+        self._refusals = self._refusals + 1 if catalog == self._loaded else 1
         self._loaded = catalog
         if self._refusals > REFUSALS_MAX or not (catalog.version or refused_version):
             error = errors.UsageError(
@@ -207,12 +212,12 @@ class IndexUpkeep:
         if self._refusals > 2:
             yield PAUSE_SECONDS * 2 ** (self._refusals - 3)
 
-    def has_changed(self, until: float) -> Call[bool]:
-        """Whether it has gone by an outdated catalog. It then goes by the present one."""
+    def reload(self, until: float) -> Call[bool]:
+        """Read the catalog again, unless writes are plain. Returns whether it has changed."""
         return not self.is_plain and self.note((yield from self._load(until)))
 
     def note(self, catalog: IndexCatalog) -> bool:
-        """Go by this catalog, which has just been read. Returns whether it is news."""
+        """Use and cache this catalog, which has just been read. Returns whether it has changed."""
         if is_news := catalog != self.known.catalog:
             self._remember(catalog, catalog.version if catalog.stored else 0)
         return is_news
@@ -228,7 +233,7 @@ class IndexUpkeep:
         now = self._scope.clock.monotonic()
         self.known.due = now + REFRESH_SECONDS
         with suppress(errors.QuorumError, errors.Overloaded):
-            yield from self.has_changed(now)
+            yield from self.reload(now)
         if self.known is _UNKNOWN:
             self._remember(IndexCatalog(), 0)
 

@@ -1,16 +1,18 @@
 """A write outside ``transact`` to a bucket with indexes: one transaction for item and entries.
 
-``atomic_request.ask`` passes its request here if the bucket object declares indexes, if the handle
-knows of stored ones, or if the bucket's fence has refused the request.
+A write comes here if its bucket object declares indexes, if its handle knows of stored ones, or if
+the bucket's fence has refused it as a *plain* write, a single request. It waits for its turn, and
+commits. If the fence refuses that too, it loads the bucket's catalog, and tries again.
 
 Rules:
     - The writes of one item by one handle take turns, so that they keep their order. Earlier writes
       that are still on their way as plain ones are queued first, because the fence may refuse them.
     - Of many writes that run together, as in a batch, only a group at a time begins its
       transaction. Otherwise they hold their keys too long, and other callers abort them.
-    - The token of a ``request`` id is that of the commit, whose primary is the item. So the item
-      remembers it exactly if the write took effect, as it remembers that of a plain write. Each
-      attempt asks for the token after its reads, which therefore cannot show an unnoticed twin.
+    - A write with a ``request`` id is applied only once. Its commit carries the id's token, and has
+      the item as its primary key. So the item remembers the token exactly if the write took effect,
+      as after a plain write. Each attempt asks for the token after its reads. So these cannot show
+      the effect of an earlier write with the same id without that being noticed.
 """
 
 from __future__ import annotations
@@ -68,7 +70,7 @@ class IndexedWrite:
         if not self._has_turn:
             yield from self._wait_for_turn(request.names[0])
         if was_refused:
-            yield from upkeep.learn(0, self.until)
+            yield from upkeep.learn(refused_version=0, until=self.until)
         elif upkeep.is_plain:
             # It has only followed an earlier write. A busy key's queue would otherwise never end.
             self._pending.leave_queue()
@@ -81,7 +83,7 @@ class IndexedWrite:
             except FenceRefusal:
                 yield from upkeep.learn(upkeep.known.version, self.until)
             except REFUSALS:
-                if not (yield from upkeep.has_changed(self.until)):
+                if not (yield from upkeep.reload(self.until)):
                     raise
             else:
                 self._pending.leave_queue(is_served=True)
@@ -95,6 +97,7 @@ class IndexedWrite:
             yield IN_GROUPS
             if self._timeout is None:
                 self.until = self._now() + scope.budget_ms / 1000
+        # Queue this write, and before it the earlier ones of its key that are not queued yet.
         unqueued: list[PendingWrite] = []
         write: PendingWrite | None = self._pending
         while write is not None and write.turn is None and not write.is_over:
@@ -111,6 +114,7 @@ class IndexedWrite:
     def _commit(self, request: AtomicRequest) -> Call[AtomicDone]:
         scope = self._scope
         item = request.names[0]
+        # A token without a date was made from the application's ``request`` id.
         has_id = request.action != Action.TOUCH and date_of(request.token) is None
         if has_id and scope.indexes:
             yield from require_stored_indexes(scope.catalogs.session(), scope)
@@ -128,7 +132,8 @@ class IndexedWrite:
             outcome = yield from attempt_of(step)(space)
             if (first := (yield from self._first_answer(request))) is None:
                 if item in space.writes:  # a refusal commits too, to check its reads
-                    space.decisive = item, request.token
+                    space.primary = item
+                    space.commit_token = request.token
                 return outcome
             space.reads = {}
             space.writes = {}
@@ -151,13 +156,16 @@ class IndexedWrite:
         """What an earlier write with the same ``request`` id was told, if there was one."""
         keys = HeldKeys(ask, self._scope, self.until)
         item = request.names[0]
-        options = b"", Release.UNDO.value, 0, False, request.token
         try:
-            found = yield from keys.send(item, Action.RELEASE, *options)
+            # A release of no intent changes nothing, and is told what the key remembers of a token.
+            found = yield from keys.send(
+                item, Action.RELEASE, b"", Release.UNDO.value, token=request.token
+            )
         except errors.Indeterminate as error:  # it only asks
             raise errors.Unavailable(*error.args) from None
         if not found.applied:
             return None
+        # The number that the key remembers says that the condition of that write did not hold.
         if integer_in(found.content) == REFUSED:
             return found._replace(applied=False, version=0, content=b"")
         is_increment = request.action == Action.INCREMENT

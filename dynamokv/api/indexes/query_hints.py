@@ -9,8 +9,7 @@ Rules:
       the first parts of a tuple.
     - Those requests end once a query with the same types has listed entries, or after ``LOOKS``
       queries. Otherwise each miss would cost twice as much.
-    - A warning is logged once, as in ``ordered/plain_bounds.py``. It names types and no values,
-      which may be secrets.
+    - Each warning is logged once. It names types and no values, which may be secrets.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from itertools import islice
 from typing import Any, Final
 
 from dynamokv.api.indexes.index_entries import place_of_entries
-from dynamokv.api.ordered.plain_bounds import SAMPLE_BUDGET_MS, SAMPLE_KEYS, is_first
+from dynamokv.api.ordered.plain_bounds import SAMPLE_BUDGET_MS, SAMPLE_KEYS, note_if_first
 from dynamokv.api.ordered.sort_keys import is_sort_key, sort_key, sort_key_parts
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.util.interrupts import raise_interrupt
@@ -53,31 +52,36 @@ class QueryHints:
         self._partition_key = partition_key
         self._bounds = bounds
         types = [(name, *_types(bound)) for name, bound in bounds.items()]
+        # Equal for the queries of one index whose arguments have the same types.
         self._shape = (index, *_types(partition_key), *types)
 
     def check(self, request: ListRange, keys: list[bytes]) -> Call[None]:
         """Log what is wrong, given the first request and the entries that it has listed."""
         scope = self._bucket
         if keys:
-            if is_first(scope, (self._shape, "listed")):
-                self._has_looks(LOOKS)
+            if note_if_first(scope, (self._shape, "listed")):
+                self._use_looks(LOOKS)  # these types can find entries, so no miss is examined
             mistake = self._wrong_bound(keys)
-        elif self._has_looks(1):
+        elif self._use_looks(1):
             mistake = yield from self._look_around(request)
         else:
             return
-        if mistake and is_first(scope, (self._shape, "warning")):
+        if mistake and note_if_first(scope, (self._shape, "warning")):
             _log.warning(
                 "a query of the index %r of the bucket %r is probably wrong: %s",
-                *(self._index, scope.bucket, mistake),
+                self._index,
+                scope.bucket,
+                mistake,
             )
 
-    def _has_looks(self, count: int) -> bool:
+    def _use_looks(self, count: int) -> bool:
         """Use up this many of the ``LOOKS``. False if none was left."""
-        unused = (it for it in range(LOOKS) if is_first(self._bucket, (self._shape, it)))
+        unused = (it for it in range(LOOKS) if note_if_first(self._bucket, (self._shape, it)))
         return bool([*islice(unused, count)])
 
     def _look_around(self, request: ListRange) -> Call[str]:
+        """After an empty page, list without bounds and under the lookalikes. Returns the mistake
+        that this shows, or an empty text."""
         budget_ms = min(request.budget_ms, SAMPLE_BUDGET_MS)
         sample = request._replace(start=b"", stop=b"", limit=SAMPLE_KEYS, budget_ms=budget_ms)
         given = sort_key_parts(self._partition_key)
@@ -130,6 +134,7 @@ def _cure(argument: str, bound: str, order: str) -> str:
 
 
 def _types(encoded: str) -> list[str]:
+    """The type of each part of a ``sort_key``. A part is a letter, a value, and ``!``."""
     return [
         "date" if it[:1] == "t" and "T" not in it else _TYPES.get(it[:1], "number")
         for it in encoded.split("!")[:-1]
@@ -142,6 +147,7 @@ def _described(encoded: str) -> str:
 
 def _is_encoded_twice(encoded: str) -> bool:
     """Whether this is one text, which came from ``sort_key`` itself."""
+    # Within a text, ``sort_key`` escapes ``!`` as ``$21``.
     if _types(encoded) != ["text"] or "$21" not in encoded or not is_sort_key(encoded):
         return False
     return is_sort_key(sort_key_parts(encoded)[0].rpartition("!")[0] + "!")

@@ -1,5 +1,8 @@
 """Rollback of a large write that has failed or was cancelled: its parts go in the background.
 
+A value over 1 MiB is written as *parts*, and then as a *head* under its own key, which names them.
+Parts without a head are garbage.
+
 Rules:
     - What failed the write may fail the deletes too. They are repeated until the parts expire, or
       are left to a sweep.

@@ -1,7 +1,11 @@
-"""The atomic bucket of an adapter, which also takes large entries.
+"""The atomic bucket of an adapter, which also takes *large entries*: values over 1 MiB.
 
-Its reads return whole values, except for ``read``, ``wait``, ``watch``, ``items``, ``pop`` and
-``update``, which decode a head as its stand-in. A ``timeout`` applies to the entry's own key.
+Such a value is stored in parts, and its key holds a *head* that names them. Most methods try the
+plain call first, and turn to ``LargeEntries`` if they read a head, or the value is too large. To
+*sweep* is to delete the parts that no head names any more.
+
+Reads return whole values, except for ``read``, ``wait``, ``watch``, ``items``, ``pop`` and
+``update``, which decode a head as None. A ``timeout`` applies to the entry's own key.
 """
 
 # ruff: noqa: D102 (AtomicBucket describes the methods)
@@ -17,11 +21,11 @@ from dynamokv.api.atomic import calls
 from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket
 from dynamokv.api.atomic.batches import batch_get
 from dynamokv.api.atomic.blocking import AtomicBucket
-from dynamokv.api.batches.failed_batches import watched
+from dynamokv.api.batches.failed_batches import with_failure_warning
 from dynamokv.api.large import heads
 from dynamokv.api.large.calls import LargeEntries, log
 from dynamokv.api.large.clearing import clear_cache
-from dynamokv.api.large.heads import KINDS, NONE
+from dynamokv.api.large.heads import NONE
 from dynamokv.api.listings.listing import Pages
 from dynamokv.api.plumbing.arguments import pairs_of
 from dynamokv.api.plumbing.calls import Call, Items, Key, Scope, milliseconds
@@ -29,6 +33,7 @@ from dynamokv.api.plumbing.replies import lacks_room
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.serializers.values import CBOR, check_text, encode_value
 from dynamokv.errors import DynamoKVError, ValueTooLarge
+from dynamokv.records.part_names import HEAD_KINDS
 from dynamokv.util.durations import Duration
 from dynamokv.util.real_time import monotonic
 from dynamokv.wire import messages as m
@@ -53,7 +58,7 @@ class LargeBucket(AtomicBucket[Any]):
 
     Args:
         may_split: is asked before each large write. If it says no, large entries are read, but
-            not written. Neither are they with a custom serializer, which can decode no stand-in.
+            not written. Neither are they with a custom serializer, which cannot decode a head.
         is_lasting: the entries are no cache, so one without an expiry stays even if it is not read.
     """
 
@@ -78,7 +83,7 @@ class LargeBucket(AtomicBucket[Any]):
     def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         scope = self._scope
         content = calls.content_here(self._session, scope, scope.name(key))
-        if content is None or content[:1] in KINDS:
+        if content is None or content[:1] in HEAD_KINDS:
             content = self._run(self._content(key, timeout))
         return calls.decode(scope, content) if content else default
 
@@ -93,10 +98,10 @@ class LargeBucket(AtomicBucket[Any]):
 
     def look_up_here(self, key: Key, default: Any, load: Callable[[Any], Any]) -> Any:
         """``look_up`` for an event loop, with ``load`` applied to a value. Returns ``NOT_HERE``
-        unless the table of copies has the answer, and that is small."""
+        unless the read table has the answer, and that is small."""
         scope = self._scope
         content = calls.content_here(self._session, scope, scope.name(key))
-        if content is None or content[:1] in KINDS or len(content) > HERE_BYTES_MAX:
+        if content is None or content[:1] in HEAD_KINDS or len(content) > HERE_BYTES_MAX:
             return NOT_HERE
         if not content:
             scope.lookups.misses += 1
@@ -116,7 +121,7 @@ class LargeBucket(AtomicBucket[Any]):
 
     def __contains__(self, key: Key) -> bool:
         content = calls.content_here(self._session, self._scope, self._scope.name(key))
-        if content is None or content[:1] in KINDS:
+        if content is None or content[:1] in HEAD_KINDS:
             content = self._run(self._content(key, None))
         return bool(content)
 
@@ -130,7 +135,7 @@ class LargeBucket(AtomicBucket[Any]):
             except DynamoKVError as error:
                 del found[key]
                 found.errors[key] = error
-        return watched("batch_get", found)
+        return with_failure_warning("batch_get", found)
 
     def put(
         self,
@@ -164,7 +169,7 @@ class LargeBucket(AtomicBucket[Any]):
         timeout: Duration | None = None,
     ) -> bool:
         done = self._run(self._write(key, value, 0, ttl, request, timeout))
-        if done.applied or done.content[:1] not in KINDS or key in self:
+        if done.applied or done.content[:1] not in HEAD_KINDS or key in self:
             return done.applied
         # A part was missing, and the read has deleted the head.
         return self._run(self._write(key, value, 0, ttl, None, timeout)).applied
@@ -186,7 +191,7 @@ class LargeBucket(AtomicBucket[Any]):
                 del result.errors[key]
             except DynamoKVError as error:
                 result.errors[key] = error
-        return watched("batch_put", result)
+        return with_failure_warning("batch_put", result)
 
     def expire(
         self, key: Key, ttl: Duration | None = None, *, timeout: Duration | None = None
@@ -250,7 +255,7 @@ class LargeBucket(AtomicBucket[Any]):
 
     def _content(self, key: Key, timeout: Duration | None) -> Call[bytes]:
         found = yield from calls.ask(self._scope, key, timeout, Action.READ)
-        if found.content[:1] in KINDS:
+        if found.content[:1] in HEAD_KINDS:
             found = yield from self._large.whole(key, found)
         return found.content
 
@@ -336,4 +341,4 @@ def warn_uncached(key: Key, error: Exception) -> None:
 
 
 def _decode(scope: Scope, content: bytes) -> Any:
-    return _HEAD if content[:1] in KINDS else calls.decode(scope, content)
+    return _HEAD if content[:1] in HEAD_KINDS else calls.decode(scope, content)

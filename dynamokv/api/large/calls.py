@@ -1,4 +1,17 @@
-"""Shadow paging for large entries: new parts first, then the head, which commits them.
+"""Shadow paging for large entries, the values over 1 MiB: new parts first, and then the head.
+
+An entry is stored in these atomic keys (``docs/formats/large-entries.md``):
+
+    head    under the entry's own key. It names the parts by a random token, and so commits them
+    parts   the pieces of the value, in a reserved bucket
+    label   beside the parts: the entry's key, the token, and the number of parts
+    lease   beside the parts, only during a write: says that the writer may still be at work
+
+A *sweep* lists labels, and deletes the parts of the entries that were replaced. A write is::
+
+    parts -> lease -> pending label -> extend the parts -> head -> label -> end the lease -> sweep
+
+An entry that expires soon needs no lease, pending label or extension.
 
 Rules:
     - Parts never change. So a reader gets the whole value of one write, or misses a part. It then
@@ -8,9 +21,9 @@ Rules:
       that would still expire too early, such as those of a killed writer of an earlier release.
     - Parts expire soon until all are written, so most killed writers leave nothing. Before a writer
       extends them, it takes a lease and writes a pending label, by which a sweep finds them.
-    - A write that ends before its label is rolled back (``abandoned``).
-    - If the head never expires, the parts do, unless they are read. A small write does not learn
-      what it replaces, so nobody may know that they are garbage.
+    - A write that ends before its label is rolled back (``abandoned.py``).
+    - If the head of a cache entry never expires, its parts still do, unless they are read. A small
+      write does not learn that it replaces a head, so perhaps nobody knows that they are garbage.
     - A label is written after its head, and names the key. So the parts of a label whose key holds
       something else are garbage, whatever the clocks say, and a sweep deletes them. A pending label
       counts only once its lease has expired, because until then its head may still come.
@@ -103,11 +116,12 @@ class LargeEntries:
         """What a read has found, with the whole value in place of a head. If a part is missing,
         it is what the key holds by then."""
         while found.content[:1] in KINDS:
-            self._note(key)
+            self._note_as_large(key)
             head = head_in(found.content)
             if head and (data := (yield from self._read(key, head, found.expires_ms))):
                 return found._replace(content=VALUE + data)
-            found = yield from ask(self._scope, key, None, Action.WRITE, b"", found.version)
+            # Delete the broken head, unless the key has changed.
+            found = yield from ask(self._scope, key, None, Action.WRITE, expected=found.version)
             if found.applied:
                 yield from self.sweep(key)
                 return found._replace(applied=False, version=0, content=b"")
@@ -125,7 +139,8 @@ class LargeEntries:
         is_lasting: bool = False,
     ) -> Call[T]:
         """Store an encoded value. ``commit`` writes the head to the key, or finds that it may not.
-        Returns its result. Raises the errors of a write."""
+        Returns its result. Raises the errors of a write. ``stand_in`` is what earlier releases
+        decode in place of the value."""
         head, parts = heads.split(data, gil.urandom(heads.TOKEN_BYTES), is_lasting=is_lasting)
         token = sized_token(sum(map(len, parts)), head.token)
         head = head._replace(token=token, is_evictable=self._scope.evict)
@@ -133,7 +148,7 @@ class LargeEntries:
         lifetime = _lifetime(head, ttl)
         seconds = min(lifetime or UNCOMMITTED_SECONDS, UNCOMMITTED_SECONDS)
         until_ms = self._scope.clock.wall_ms() + lifetime * 1000 if lifetime else 0
-        self._note(key)
+        self._note_as_large(key)
         sent: list[str] = []
         has_head = has_label = False
         try:
@@ -145,14 +160,15 @@ class LargeEntries:
                 yield from self._prepare(key, head, lifetime)
             has_head = True
             outcome = yield from commit(head.content(stand_in))
-            with _tidying():
-                yield from self._label(key, head, lifetime)
+            with _ignoring_outages():
+                yield from self._write_label(key, head, lifetime)
                 has_label = True
                 if needs_lease:
                     yield from self._release(token, named, lifetime)
         except DynamoKVError as error:
             if lacks_room(error) and not (has_head and isinstance(error, Indeterminate)):
-                with _tidying():  # The ring may be full of these parts, or of earlier ones.
+                # The ring may be full of these parts, or of earlier ones.
+                with _ignoring_outages():
                     yield from self._delete(sent)
                     yield from self.sweep(key)
             raise
@@ -161,7 +177,7 @@ class LargeEntries:
                 self._abandon(sent, seconds, partial(self._holds, key, token) if has_head else None)
         yield from self.sweep(key)
         found = yield from ask(self._scope, key, None, Action.READ)
-        if head_in(found.content) == head and self._is_due(head, found.expires_ms, until_ms):
+        if head_in(found.content) == head and self._needs_renewal(head, found.expires_ms, until_ms):
             yield from self.renew(key, head, found.expires_ms)  # The write was slow.
         return outcome
 
@@ -171,9 +187,11 @@ class LargeEntries:
         for names in _groups(part_names(head.token, head.parts)):
             found = yield from together([ask(self._parts, it, None, Action.READ) for it in names])
             parts = zip(names, found, strict=True)
-            due = [name for name, it in parts if self._is_due(head, expires_ms, it.expires_ms)]
+            due = [
+                name for name, it in parts if self._needs_renewal(head, expires_ms, it.expires_ms)
+            ]
             exist = all(part.applied for part in found)
-            if not (exist and (yield from self._touch(due, self._left(head, expires_ms)))):
+            if not (exist and (yield from self._touch(due, self._ttl_of_parts(head, expires_ms)))):
                 return False
         return True
 
@@ -184,15 +202,18 @@ class LargeEntries:
         extended = None
         for _ in range(EXPIRE_ATTEMPTS_MAX):
             # The ring touches a head only if it has this version, and any other value at once.
-            done = yield from ask(scope, key, timeout, Action.TOUCH, b"", version, ttl_ms)
+            done = yield from ask(
+                scope, key, timeout, Action.TOUCH, expected=version, ttl_ms=ttl_ms
+            )
             if not (head := head_in(done.content)):
                 return done.applied
             if done.applied:
                 break
             version = done.version
             seconds = _lifetime(head, ttl_ms / 1000)
-            if (seconds or inf) > (self._left(head, done.expires_ms) or inf):
-                yield from self._label(key, head, seconds)
+            # A later expiry goes to the parts first. None is "never".
+            if (seconds or inf) > (self._ttl_of_parts(head, done.expires_ms) or inf):
+                yield from self._write_label(key, head, seconds)
                 yield from self._touch(part_names(head.token, head.parts), seconds)
                 extended = head
         else:
@@ -208,10 +229,10 @@ class LargeEntries:
 
     def renew(self, key: Key, head: Head, expires_ms: int) -> Call[None]:
         """Let the parts stay for as long as a head that has this expiry."""
-        seconds = self._left(head, expires_ms)
+        seconds = self._ttl_of_parts(head, expires_ms)
         if (yield from self._touch(part_names(head.token, head.parts), seconds)):
-            with _tidying():
-                yield from self._label(key, head, seconds)
+            with _ignoring_outages():
+                yield from self._write_label(key, head, seconds)
 
     def sweep_seen(self, keys: Iterable[Key]) -> Call[None]:
         """After a small write or a delete: sweep those of the keys that were large."""
@@ -223,11 +244,12 @@ class LargeEntries:
     def sweep(self, key: Key | None = None) -> Call[None]:
         """Delete the parts that this key no longer uses. Default: those of all keys."""
         pages = Pages(self._parts, self._label_prefix(key))
-        with _tidying():
+        with _ignoring_outages():
             while not pages.over:
                 labels = yield from batches.page_of_items(self._parts, pages, self._session)
                 for label, (owner, token, parts) in labels:
-                    is_pending, lease = parts < 0, _lease_name(token)
+                    is_pending = parts < 0
+                    lease = _lease_name(token)
                     if is_pending and (yield from atomic_calls.exists(self._parts, lease)):
                         continue
                     if not (yield from self._holds(owner, token)):
@@ -271,7 +293,7 @@ class LargeEntries:
                 return False
         return True
 
-    def _left(self, head: Head, expires_ms: int) -> float | None:
+    def _ttl_of_parts(self, head: Head, expires_ms: int) -> float | None:
         """The time to live of the parts of a head that has this expiry."""
         left = max(expires_ms - self._scope.clock.wall_ms(), 1) / 1000
         return _lifetime(head, left if expires_ms else None)
@@ -313,18 +335,19 @@ class LargeEntries:
         except SerializationError:
             return None
         data = head.joined(parts) if all(type(part) is bytes for part in parts) else None
-        if data and any(self._is_due(head, expires_ms, part.expires_ms) for part in found):
-            with _tidying():
+        if data and any(self._needs_renewal(head, expires_ms, part.expires_ms) for part in found):
+            with _ignoring_outages():
                 yield from self.renew(key, head, expires_ms)
         return data
 
-    def _is_due(self, head: Head, expires_ms: int, part_expires_ms: float) -> bool:
-        """Whether a part has to be renewed."""
+    def _needs_renewal(self, head: Head, expires_ms: int, part_expires_ms: float) -> bool:
+        """Whether a part expires too early for a head with this expiry. 0 is "never"."""
         if not part_expires_ms or (not expires_ms and head.is_lasting):
             return bool(part_expires_ms)
-        return part_expires_ms < (expires_ms or self._scope.clock.wall_ms() + UNREAD_SECONDS * 500)
+        half_unread_ms = UNREAD_SECONDS * 500
+        return part_expires_ms < (expires_ms or self._scope.clock.wall_ms() + half_unread_ms)
 
-    def _label(self, key: Key, head: Head, seconds: float | None) -> Call[Any]:
+    def _write_label(self, key: Key, head: Head, seconds: float | None) -> Call[Any]:
         name = self.label_name(key, head)
         scope = self._parts.evicting(head.is_evictable)
         return atomic_calls.write(scope, name, [key, head.token, head.parts], ttl=seconds)
@@ -341,7 +364,7 @@ class LargeEntries:
         for group in _groups(names):
             (yield from batches.batch_delete(self._parts, group, None)).raise_for_errors()
 
-    def _note(self, key: Key) -> None:
+    def _note_as_large(self, key: Key) -> None:
         if len(self.seen) >= SEEN_MAX:
             self.seen.clear()
         self.seen.add(self._scope.name(key))
@@ -364,7 +387,7 @@ def _groups(parts: Sequence[T]) -> list[Sequence[T]]:
 
 
 @contextmanager
-def _tidying() -> Iterator[None]:
+def _ignoring_outages() -> Iterator[None]:
     """A failure of the ring ends the block, and is logged."""
     try:
         yield

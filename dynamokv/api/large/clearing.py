@@ -1,5 +1,8 @@
-"""Clearing a cache: a small one key by key, a large one by a clear mark
-(``protocol/extensions/clearing/``).
+"""Clearing a cache: a small one key by key, a large one by a *clear mark*.
+
+A mark is a note in the topology that hides all keys with a prefix at once. The members delete those
+later (``protocol/extensions/clearing/``). Entries over 1 MiB also have parts in another bucket,
+which ``LargeEntries.sweep`` deletes once their keys are gone.
 
 Rules:
     - If the ring can make no mark, as with members of earlier releases, all keys are deleted.
@@ -58,13 +61,14 @@ def clear_cache(
         keys += [key for key in listed if not lengths or len(key) - len(prefix) in lengths]
         if may_mark and (yield from _needs_mark(pages, len(keys), large)):
             if (yield from mark_cleared(scope, prefix, lengths)):
-                yield from _begin(session, large.sweep(), 0)
+                yield from _finish_in_background(session, large.sweep(), steps=0)
                 return
             may_mark = False
         if pages.over or not may_mark:
             (yield from batch_delete(scope, keys, None)).raise_for_errors()
             keys = []
-    yield from _begin(session, large.sweep(), TIDYING_STEPS) if may_mark else large.sweep()
+    sweep = large.sweep()
+    yield from _finish_in_background(session, sweep, TIDYING_STEPS) if may_mark else sweep
 
 
 def _needs_mark(pages: Pages, keys: int, large: LargeEntries) -> Call[bool]:
@@ -91,6 +95,7 @@ def mark_cleared(scope: Scope, prefix: bytes = b"", lengths: Sequence[int] = ())
         if type(reply) is ClearReply:
             if reply.is_done:
                 return True
+            # From now on the mark is asked for, so the call must not fall back to deleting.
             request = request._replace(after=reply.version)
             continue
         error = error_of(reply)
@@ -104,7 +109,7 @@ def mark_cleared(scope: Scope, prefix: bytes = b"", lengths: Sequence[int] = ())
     raise error_without_answer([request], text)
 
 
-def _begin(session: Access, call: Call[None], steps: int) -> Call[None]:
+def _finish_in_background(session: Access, call: Call[None], steps: int) -> Call[None]:
     """Take the first steps of a call, and leave the rest to the scheduler."""
     reply = None
     for _ in range(steps):
@@ -118,16 +123,10 @@ def _begin(session: Access, call: Call[None], steps: int) -> Call[None]:
 
 
 def _rest_of(call: Call[None], reply: Any) -> Call[None]:
-    """Resume a call as a task, which sends one request at a time."""
+    """Resume a call that waits for this reply."""
     try:
         with suppress(StopIteration):
             while True:
-                step = call.send(reply)
-                if type(step) is list:
-                    reply = []
-                    for request in step:
-                        reply.append((yield request))
-                else:
-                    reply = yield step
+                reply = yield call.send(reply)
     except DynamoKVError as error:
         log.info("the parts of large entries are left to a later call, or to expire: %s", error)

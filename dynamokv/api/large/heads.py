@@ -4,7 +4,8 @@ Rules:
     - Only a value that the store refuses is compressed or split. All others keep their bytes, and
       so their cost and their earlier readers.
     - The head is under the entry's own key. So any delete or overwrite of that key ends the entry.
-    - A head begins with a stand-in, which is all that earlier versions decode.
+    - A head begins with a *stand-in*, a short value that earlier releases decode in place of the
+      real one. They ignore the rest.
     - The head has the size and the checksum of the value. Decompression stops at that size.
 """
 

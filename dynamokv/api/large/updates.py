@@ -75,6 +75,7 @@ class _LargeAttempts(Attempts):
         self._large = bucket._large
 
     def _ask(self, action: Action, *options: Any) -> Call[AtomicDone]:
+        # The options of a write are those of ``_write_in_parts``, so the first is its content.
         if action is not Action.READ and len(options[0]) > len(VALUE) + limits.VALUE_BYTES_MAX:
             return (yield from self._write_in_parts(*options))
         done = yield from super()._ask(action, *options)

@@ -1,10 +1,13 @@
-"""A feature gate: whether all members of a ring read large entries. Django's cache of an earlier
-release fails on a head, and each of its hosts is a member.
+"""A feature gate: whether all members of a ring can read large entries, which are stored in parts.
+
+Django's cache of an earlier release fails when it reads one, and each of its hosts is a member. So
+the gate looks at the feature levels in ``status()``.
 
 Rules:
     - The answer is remembered for each process and ring, and renewed only by a large write.
     - If a member is down, its release is unknown, and the last answer stays. At first that is no.
-    - A member learns the releases of the others only when it needs them, as for a watch.
+    - A member learns the releases of the others only when it needs them, as for a watch. So the
+      check watches an unused key if a level is unknown.
 """
 
 from __future__ import annotations
@@ -65,6 +68,7 @@ def _ask(store: Any) -> bool | None:
         if now() >= deadline or all(member["state"] == "down" for member in unknown):
             return None
         try:
+            # This watch makes the member ask the others for their levels.
             store.bucket(PARTS_BUCKET).wait("unused", None)
         except UpgradeRequired:
             return False

@@ -9,9 +9,9 @@ Rules:
     - A call that deletes what it lists also lists the keys that have expired by this process's
       clock. For readers whose clocks are behind it, those keys still have their values.
     - A listing shows one kind of key: ordinary ones, the items of ordered buckets, or counters.
-    - An atomic key that is listed with siblings is read. They are proposals, and the newest one may
-      never be chosen (``protocol/coordinator/undecided_rows.py``). So is a key that a transaction
-      holds, or an aborted insert would show.
+    - An atomic key that is listed with siblings is *undecided*: they are Paxos proposals, and the
+      newest one may never be chosen. So the key is read. So is a key that a transaction holds, or
+      an aborted insert would show.
 """
 
 from __future__ import annotations
@@ -127,12 +127,13 @@ class Pages:
             self.start = page.following
             # A page that ends inside a partition is full, perhaps of dead rows that it leaves out.
             is_full = row_keys.is_data_row(page.following)
-            self.rows += max(len(page.keys), is_full * FULL_PAGE_ROWS)
+            self.rows += max(len(page.keys), FULL_PAGE_ROWS if is_full else 0)
             # One search spares the usual page, which has only ordinary keys, a check of each.
             if self._kind and (self._kind is ITEM or key_kinds.SEPARATOR in b"".join(page.keys)):
                 page = self._of_own_kind(page)
         keys = page.keys
         first = row_keys.ROW_PREFIX_BYTES + skipped
+        # Some rows may be deleted, expired or undecided.
         if not records.are_lasting(page.records):
             self._taken = page
             keys = yield from self._existing(page)
@@ -244,7 +245,8 @@ class PartitionKeys:
 
 
 def _may_be_undecided(heads: list[bytes]) -> bool:
-    """A quick test of a whole page."""
+    """A quick test of a whole page, whose records come without their values. That of a key which a
+    transaction holds has the expiry ``HELD_MS``."""
     return not records.are_single(heads) or HELD_MS.to_bytes(6) in b"".join(heads)
 
 
@@ -268,7 +270,7 @@ def _depth_in_library() -> int:
     depth = 1
     frame = sys._getframe(1)
     while frame.f_back and frame.f_globals.get("__name__", "").startswith("dynamokv."):
-        depth = depth + 1
+        depth += 1
         frame = frame.f_back
     return depth
 
@@ -323,9 +325,9 @@ def _extrapolated_count(session: Access, scope: Scope) -> Call[int]:
     count = 0
     while not pages.over:
         count += len((yield from pages.names(session)))
-        whole = row_keys.partition_of(pages.start)
-        if count >= COUNTED and pages.start == row_keys.partition_range(whole)[0]:
-            return round(count * pages.partitions / whole)
+        partitions_read = row_keys.partition_of(pages.start)
+        if count >= COUNTED and pages.start == row_keys.partition_range(partitions_read)[0]:
+            return round(count * pages.partitions / partitions_read)
     return count
 
 
@@ -360,7 +362,7 @@ def warn_of_other_partition_keys(session: Access, scope: Scope, prefix: Key) -> 
 
 
 def _delete_all(session: Access, scope: Scope, pages: Pages) -> Call[int]:
-    options = writing(scope.of_any_kind(), None, None, None, None)
+    options = writing(scope.of_any_kind())
     while not pages.over:
         keys = yield from pages.keys(session)
         (yield from batches.batch_delete(session, options, keys, None)).raise_for_errors()

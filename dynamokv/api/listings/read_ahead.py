@@ -74,7 +74,7 @@ class ReadAhead:
         self._request = request
         self._lanes: deque[_Lane] = deque()
         self._at_once = 1
-        self._width = FIRST_WIDTH
+        self._width = FIRST_WIDTH  # the partitions of the next lane
 
     @property
     def over(self) -> bool:

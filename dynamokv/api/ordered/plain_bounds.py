@@ -1,7 +1,8 @@
-"""A warning for a range with a bound in plain text, such as ``"9"``, among ``sort_key`` keys.
+"""A warning for a range whose bound is plain text, although the keys come from ``sort_key``.
 
-Such a range has all keys or none. It is no error, because a partition key may hold keys of both
-forms.
+``start="9"`` is compared with keys such as ``sort_key(9)``, which begin with a letter for their
+type. So the range has all keys or none. It is no error, because a partition key may hold keys of
+both forms.
 
 Rules:
     - The first page shows which form the keys have. If it is empty, one more request lists keys
@@ -39,21 +40,29 @@ def warn_of_plain_bounds(
 ) -> Call[None]:
     """Compare the bounds, by the names of their arguments, with the keys of the first request."""
     plain = [name for name, bound in bounds.items() if not begins_like_sort_key(bound)]
-    if plain and not keys and is_first(scope, "sample"):
+    if plain and not keys and note_if_first(scope, "sample"):
         budget_ms = min(request.budget_ms, SAMPLE_BUDGET_MS)
         reply = yield request._replace(start=b"", stop=b"", limit=SAMPLE_KEYS, budget_ms=budget_ms)
         keys = reply.sort_keys if type(reply) is RangeListed else []
-    if plain and keys and all(map(is_sort_key, keys[:SAMPLE_KEYS])) and is_first(scope, "warning"):
+    if (
+        plain
+        and keys
+        and all(map(is_sort_key, keys[:SAMPLE_KEYS]))
+        and note_if_first(scope, "warning")
+    ):
         _log.warning(
             "%s=%r is plain text, but keys in the bucket %r come from sort_key(), such as %r, so "
             "the range is probably wrong: pass dynamokv.sort_key(value), or give a command the "
             "option --sort-key",
-            *(plain[0], shown(bounds[plain[0]]), scope.bucket, shown(keys[0])),
+            plain[0],
+            shown(bounds[plain[0]]),
+            scope.bucket,
+            shown(keys[0]),
         )
 
 
-def is_first(scope: Scope, action: Hashable) -> bool:
-    """Whether this process does this for the first time in this bucket."""
+def note_if_first(scope: Scope, action: Hashable) -> bool:
+    """Note that this process does this in this bucket. Returns whether it is the first time."""
     # ``lookups`` tells simulated processes apart.
     if (entry := (scope.lookups, scope.cluster, scope.bucket, action)) in _done:
         return False

@@ -74,7 +74,8 @@ class RangePages:
         self._page_items = FIRST_PAGE_ITEMS if limit is None else int(limit)
         self._bounds: dict[str, bytes] = {}
         # Sort keys with start <= key < stop are left. An empty stop is no bound.
-        self._start, self._stop = self._bound("start", start), self._bound("stop", stop)
+        self._start = self._bound("start", start)
+        self._stop = self._bound("stop", stop)
         if last := self._bound("through", through):
             if stop is not None:
                 raise UsageError(
@@ -95,7 +96,8 @@ class RangePages:
         self._is_unchecked = bool(self._bounds)
 
     def keys(self, session: Access) -> Call[list[Key]]:
-        """The next page of sort keys. It may be empty. Only those in doubt are read."""
+        """The next page of sort keys. It may be empty. Only the keys that the listing calls
+        ``doubtful`` are read, to learn whether they exist."""
         scope = self._scope
         listed = yield from self._list(scope.clock.wall_ms())
         names = [scope.prefix + key for key in listed.doubtful]
@@ -128,11 +130,13 @@ class RangePages:
         return count
 
     def _delete(self, session: Access, keys: Sequence[Key]) -> Call[int]:
-        options = writing(self._scope, None, None, None, None)
+        options = writing(self._scope)
         (yield from batches.batch_delete(session, options, keys, None)).raise_for_errors()
         return len(keys)
 
     def _list(self, wall_ms: int) -> Call[RangeListed]:
+        """Ask the owners for the next page, and move past it. They leave out the keys that have
+        expired at ``wall_ms``."""
         request = ListRange(
             id=0,
             version=0,
@@ -163,6 +167,7 @@ class RangePages:
         return warn_of_plain_bounds(self._scope, self._bounds, request, keys)
 
     def _take(self, page: list[Any]) -> list[Any]:
+        """Cut a page to what is left of the caller's limit, and count it against that."""
         del page[self._left :]
         self._left -= len(page)
         self.over |= not self._left
@@ -180,9 +185,13 @@ class RangePages:
 
     def _pass(self, cursor: bytes) -> None:
         """Go on after this sort key."""
-        self._narrow(*(b"", cursor) if self._reverse else (cursor + b"\0", b""))
+        if self._reverse:
+            self._narrow(start=b"", stop=cursor)
+        else:
+            self._narrow(start=cursor + b"\0", stop=b"")
 
     def _narrow(self, start: bytes, stop: bytes) -> None:
+        """Intersect the rest of the range with this one. An empty ``stop`` is no bound."""
         self._start = max(self._start, start)
         self._stop = min(self._stop or stop, stop or self._stop)
         self.over |= b"" < self._stop <= self._start

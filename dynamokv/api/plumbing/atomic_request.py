@@ -1,7 +1,20 @@
 """One request for an atomic key, with its retries and its idempotency token.
 
-A write is sent as it is, unless its bucket is known to have indexes, or the bucket's fence refuses
-it. ``atomic/indexed_writes.py`` then makes it a transaction. So no caller has to know of indexes.
+What ``ask`` does depends on the key, and on why the ring refuses:
+
+    within a transaction            ``scope.intercept`` answers, and nothing is sent
+    a write, if indexes are known   ``scope.indexed_write`` makes it a transaction
+    refused as ``INDEXED``          the same: the bucket has indexes that were not known
+    refused as ``HELD``             waits for the transaction that holds the key, and goes on
+    ``REGROUP`` or ``REPEAT``       sends it again, with the same token
+
+So no caller has to know of indexes. Most arguments of ``ask`` are fields of the request, except:
+
+    ``request``     the application's id for a write, from which the token is made
+    ``again``       an earlier attempt may have been applied. A read then skips local memory
+    ``waits``       if a transaction holds the key, wait for it, and do not fail
+
+Every atomic write passes ``ask``, so it makes few calls: it builds its message by position.
 """
 
 from __future__ import annotations
@@ -57,8 +70,7 @@ def ask(
     again: bool = False,
     waits: bool = True,
 ) -> Call[m.AtomicDone]:
-    """One request. It is sent again if the key has got other owners meanwhile. No copy answers a
-    read that is made ``again``. If it ``waits``, it outlasts a transaction that holds the key."""
+    """Send one request, and return its outcome."""
     names = [name := scope.name(key)]
     now = scope.clock.monotonic
     budget_ms = scope.budget_of(timeout)
@@ -68,7 +80,7 @@ def ask(
     was_refused = False
     try:
         if action in _CHANGES and scope.intercept is None:
-            latest, pending = scope.pending.latest, PendingWrite()
+            latest, pending = scope.pending.latest, PendingWrite()  # links the writes of each key
             earlier = pending.earlier = latest[name] if name in latest else None  # noqa: SIM401
             latest[name] = pending
             is_known = scope.catalogs and name[: name[0] - TO_PREFIX_BYTES] in scope.catalogs
@@ -93,11 +105,12 @@ def ask(
                 if pending is None:
                     raise _refusal_of(name, reply)
                 indexed = indexed or scope.indexed_write(scope, name, pending, timeout, until)
-                was_refused, again = True, False  # it rules out the earlier attempts too
+                was_refused = True
+                again = False  # the refusal rules out the earlier attempts too
                 continue
             if m.Cause.HELD in reply.cause and waits:
                 again = again or reply.code in _UNCERTAIN
-                reply = yield from _outlast(scope, message, reply, until)
+                reply = yield from _wait_for_holder(scope, message, reply, until)
                 if type(reply) is m.AtomicDone:
                     return reply
             budget_ms = round((until - now()) * 1000)
@@ -114,10 +127,11 @@ def ask(
                 pending.leave_queue()
 
 
-def _outlast(
+def _wait_for_holder(
     scope: Scope, request: m.AtomicRequest, refusal: m.Failed, until: float
 ) -> Call[m.AtomicDone | m.Failed]:
-    """Wait for the transaction that holds the key. Returns the answer to a read, or a failure."""
+    """Wait for the transaction that holds the key. Returns the answer to a read, or a failure. For
+    a write that is ``REGROUP``, so that ``ask`` sends it again."""
     from dynamokv.api.plumbing.held_keys import HeldKeys  # few applications need it
 
     keys = HeldKeys(ask, scope, until)

@@ -165,7 +165,7 @@ class Scope(NamedTuple):
         indexes: the ``DeclaredIndexes`` of the bucket object, if it has any.
         catalogs: what the handle knows of stored indexes.
         pending: the handle's atomic writes that are under way.
-        indexed_write: makes an ``IndexedWrite``, which stands above the calls that need it.
+        indexed_write: makes an ``IndexedWrite``. It is passed in, because its module imports this.
     """
 
     prefix: bytes = row_keys.name_of(b"", b"")
@@ -279,7 +279,7 @@ class Scope(NamedTuple):
             self.level if consistency is None else self.level_of(consistency),
             self.budget_ms if timeout is None else self.budget_of(timeout),
             serializer.inner if type(serializer) is TypedSerializer else serializer,
-            False,
+            False,  # evict
             self.chose_resolver or resolver is not None,
         )
         return tuple.__new__(Scope, changed + self[len(changed) :])
@@ -379,7 +379,7 @@ def read_here(
     consistency: Level | None,
     timeout: Duration | None,
 ) -> bytes | None:
-    """The record in this process's own replica or in the table of copies, ``b""`` for none, if that
+    """The record in this process's own replica or in the read table, ``b""`` for none, if that
     is enough for this ``get``. ``None`` otherwise. It comes without a context."""
     if timeout is not None:
         scope.budget_of(timeout)
@@ -557,12 +557,12 @@ class Writing(NamedTuple):
 
 def writing(
     scope: Scope,
-    ttl: Duration | None,
-    consistency: Level | None,
-    sloppy: bool | None,
-    timeout: Duration | None,
+    ttl: Duration | None = None,
+    consistency: Level | None = None,
+    sloppy: bool | None = None,
+    timeout: Duration | None = None,
 ) -> Writing:
-    """Check the options of a write."""
+    """Check the options of a write. None stands for the bucket's default."""
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
     level = scope.level if consistency is None else scope.level_of(consistency)
     budget_ms = scope.budget_ms if timeout is None else scope.budget_of(timeout)

@@ -19,7 +19,8 @@ NEXT_ROUND_SECONDS: Final = 1e-6
 
 
 IN_GROUPS: Final = 0
-"""A pause of no time. In ``together``, ``TRANSACTIONS_AT_ONCE`` calls go on from it at once."""
+"""A call yields this before a transaction, and ``together`` then resumes such calls in groups of
+``TRANSACTIONS_AT_ONCE``. For a call that runs alone, it is a pause of no time."""
 
 
 def together(calls: Sequence[Call[T]]) -> Call[list[T]]:
@@ -27,12 +28,13 @@ def together(calls: Sequence[Call[T]]) -> Call[list[T]]:
     Returns their results in order, or raises the first error.
 
     A call that pauses goes on when all others have ended or paused too. They may hold the very keys
-    that it waits for. Earlier calls go first, so that some end even under a rate limit.
-    Calls that wait for their turn go on after those, and calls ``IN_GROUPS`` last.
+    that it waits for. Earlier calls go first, so that some end even under a rate limit. Calls that
+    wait for their turn go on after those, and calls that have yielded ``IN_GROUPS`` last.
     """
     results: dict[int, T] = {}
     failures: list[errors.DynamoKVError] = []
-    replies: dict[int, Any] = dict.fromkeys(range(len(calls)))
+    # Each call that has not ended is in one of these four, by its position.
+    replies: dict[int, Any] = dict.fromkeys(range(len(calls)))  # it goes on, and gets this
     pauses: dict[int, float] = {}
     turns: dict[int, Any] = {}
     grouped: list[int] = []
@@ -50,7 +52,7 @@ def together(calls: Sequence[Call[T]]) -> Call[list[T]]:
             replies = dict.fromkeys(sorted(pauses))
             pauses = {}
         requests: list[Any] = []
-        places: dict[int, int | slice] = {}
+        places: dict[int, int | slice] = {}  # where each call has its own among the requests
         for at, reply in replies.items():
             try:
                 step = calls[at].send(reply)

@@ -39,7 +39,7 @@ T = TypeVar("T")
 call_guard: Final[ContextVar[Callable[[Access, Call[Any]], Call[Any]] | None]] = ContextVar(
     "dynamokv_call_guard", default=None
 )
-"""Wraps each call that the function of a transaction makes (``atomic/outside_writes.py``)."""
+"""Wraps each call that the function of a transaction makes (``transactions/outside_writes.py``)."""
 
 
 def run(session: Access, call: Call[T]) -> T:

@@ -1,5 +1,8 @@
-"""Pointers for calls that users of other stores try. They stay errors, of the types that Python
-would raise, because few of them would mean exactly the same."""
+"""Helpful errors for methods that users of Redis or DynamoDB try, such as ``kv.incr``.
+
+Each error names the call of dynamokv that does the job. They stay errors, of the types that Python
+would raise, because few of these methods would mean exactly the same here.
+"""
 
 from __future__ import annotations
 

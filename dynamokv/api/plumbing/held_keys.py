@@ -1,5 +1,9 @@
 """What any call does when a transaction holds its key: it waits, and then ends that transaction.
 
+A transaction holds a key by storing an *intent* in it, with the old and the new value. The intent
+of one key, the *primary*, records whether the transaction has committed. To *release* a key is to
+apply or undo its intent.
+
 Rules:
     - Only the primary's intent says whether a transaction has committed. It is released last. So an
       intent without its primary belongs to an aborted attempt.
@@ -8,7 +12,8 @@ Rules:
     - The coordinator judges by its wall clock, which a test may have stopped. So a process that has
       itself seen an intent for that long asks for the abort outright. An abort is always safe: it
       has no effect after the commit, and prevents a later one.
-    - A read waits for one transaction at most. The next intent has the value in between.
+    - A read waits for one transaction at most. If it then meets another intent, it returns the old
+      value in that, which the key had between the two transactions.
     - A rate limit refuses only the first request of a transaction, and later ones wait. Otherwise
       each retry would spend its allowance on its first reads.
 """
@@ -25,6 +30,7 @@ from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.ports import Clock
 from dynamokv.records.intents import Release, WriteIntent, intent_in
+from dynamokv.util.backoff import Backoff
 from dynamokv.wire.messages.atomic import Action, AtomicDone
 from dynamokv.wire.messages.causes import Cause
 
@@ -72,13 +78,16 @@ class HeldKeys:
         self._refusal: errors.RateLimited | None = None
 
     def send(
-        self, name: bytes, action: Action, *options: Any, waits: bool = False
+        self, name: bytes, action: Action, *options: Any, token: bytes = b"", waits: bool = False
     ) -> Call[AtomicDone]:
-        """One request. If it ``waits``, it outlasts a transaction that holds the key."""
+        """One request. ``options`` are the arguments of ``ask`` after the action. With ``waits``,
+        it waits for a transaction that holds the key, and otherwise it fails at once."""
         while (left := self.until - self.now()) > 0:
             # Only requests with equal timeouts share a message.
             seconds = max(round(left, 0 if left > 4 else 1), REQUEST_SECONDS_MIN)
-            request = self._ask(self.scope, name, seconds, action, *options, waits=waits)
+            request = self._ask(
+                self.scope, name, seconds, action, *options, token=token, waits=waits
+            )
             try:
                 done = yield from request
             except errors.RateLimited as error:
@@ -105,22 +114,23 @@ class HeldKeys:
     def wait_for(self, name: bytes, *, until_free: bool) -> Call[AtomicDone]:
         """A state without an intent that the key has had during this call; with ``until_free``, its
         latest state. Raises ``Overloaded`` at the deadline."""
-        pause = PAUSE_SECONDS_MIN
+        backoff = Backoff(PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX)
         id = b""
         since = 0.0
         cause = ""
         while (left := self.until - self.now()) > 0:
             # Seeded by the clock, so that a run in virtual time can be repeated.
-            yield min(pause * (0.5 + Random(self.now()).random()), left)
-            pause = min(2 * pause, PAUSE_SECONDS_MAX)
+            yield min(backoff.take() * (0.5 + Random(self.now()).random()), left)
             try:
-                found = yield from self.release(name, b"", Release.UNDO_IF_LATE)  # only looks
+                # No intent has the empty id, so this only fetches what the key holds.
+                found = yield from self.release(name, b"", Release.UNDO_IF_LATE)
                 if (intent := intent_in(found.content)) is None:
                     return found
                 if intent.id != id:
                     if id and not until_free:
                         return _state_before(intent, found.version)
-                    id, since = intent.id, _first_seen(self.scope.clock, intent.id)
+                    id = intent.id
+                    since = _first_seen(self.scope.clock, id)
                 age = (self.scope.clock.wall_ms() - intent.began_ms) / 1000
                 if max(age, self.now() - since) > HELP_SECONDS:
                     yield from self._resolve(name, intent, since)

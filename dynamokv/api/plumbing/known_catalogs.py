@@ -1,4 +1,9 @@
-"""``Scope.catalogs``: what a handle remembers of stored indexes, and its way to their fences."""
+"""A handle's cache of index catalogs, which is ``Scope.catalogs``.
+
+A *catalog* has the definitions of a bucket's stored indexes. Writes use the cached one, so that
+they need not read it first. Whether it is still right depends on the topology, so the cache also
+gives access to the ring of its handle.
+"""
 
 from __future__ import annotations
 
@@ -11,23 +16,26 @@ _NO_RING: Final = SimpleNamespace(topology=None, fences={})
 
 
 class Catalogs(dict[bytes, Any]):
-    """A ``KnownCatalog`` by bucket prefix. A result has its scope too, so this keeps no session
-    alive, and a copy of the result does without it.
+    """A ``KnownCatalog`` for each bucket, by the prefix of its names.
+
+    The results of calls keep their scope, and so this object. Therefore it refers to the session
+    only weakly, and is pickled or copied as an empty one.
 
     Attributes:
-        topology: the only one in which they count.
-        session: returns that of the handle, for any thread.
+        topology: the one under which the catalogs were read. They count in no other.
+        session: a weak reference to the handle's session, for any thread. It returns None at first.
     """
 
     topology: object = None
     session: Callable[[], Any] = NoneType
 
     def follow(self, session: object) -> None:
-        """Go by the ring of this session, or of the one behind this view."""
+        """Use the ring of this session. That of ``kv.blocking`` or ``kv.asyncio`` stands for its
+        ``target``, the session of ``kv``."""
         self.session = ref(getattr(session, "target", session))
 
     def ring(self) -> Any:
-        """The ``RingMap`` of the process."""
+        """The ``RingMap`` of the process; an empty stand-in if there is no session."""
         return session.running().state.ring if (session := self.session()) else _NO_RING
 
     def __reduce__(self) -> tuple[Any, ...]:

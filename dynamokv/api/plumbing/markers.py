@@ -1,12 +1,17 @@
 """The ``default`` for a missing key: a marker (sentinel) keeps its identity, a value is copied.
 
 A copy of a marker would fail the caller's ``is MISSING``. A shared value, such as an empty cart,
-would carry the changes for one key over to the next.
+would carry the changes for one key over to the next. Nothing says which of the two a default is, so
+this module guesses:
+
+    ``object()``, ``(1, 2)``, a frozen dataclass of such    marker
+    ``Sentinel(name="MISSING")``                            marker, unless the bucket can store it
+    ``[]``, ``{}``, ``Cart(items=[])``                      value
 
 Rules:
     - What cannot be changed is a marker, and so is an object without attributes.
-    - So is an object that holds only names and flags, unless the bucket would return it as an equal
-      value, as a typed bucket does with its dataclass.
+    - So is an object whose attributes are only names and flags, its *labels*. But it is a value if
+      the bucket would read it back as an equal one, as a typed bucket does with its dataclass.
     - If the function of an update changes such an object after all, the change moves to a copy.
 """
 

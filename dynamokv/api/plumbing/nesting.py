@@ -36,6 +36,7 @@ def warn_if_shared(parent: Scope, method: str, name: Key) -> None:
     # ``lookups`` tells simulated processes apart.
     call = (parent.lookups, parent.cluster, method)
     bucket = parent.bucket
+    # The bucket on which this call was first made with this name.
     first = _first_parents.setdefault((call, name), bucket) if name else bucket
     warning = (call, first, bool(name))
     if (name and first == bucket) or warning in _warned:
@@ -45,12 +46,16 @@ def warn_if_shared(parent: Scope, method: str, name: Key) -> None:
         log.warning(
             "buckets do not nest: %s(%r) is the same for the buckets %r and %r. To keep them "
             "apart, use two names; to share it without this warning, call it on the store",
-            *(method, name, first, bucket),
+            method,
+            name,
+            first,
+            bucket,
         )
     else:
         log.warning(
             "buckets do not nest: bucket(%r).atomic() is the atomic bucket without a name, which "
             "all buckets share. For separate keys, use kv.atomic(%r); to keep the present keys "
             "without this warning, use kv.atomic()",
-            *(bucket, bucket),
+            bucket,
+            bucket,
         )

@@ -2,7 +2,7 @@
 
 Plain writes keep their order by being sent in it, and writes with indexes by taking turns. When a
 bucket gets its first index, or loses its last, a key may have writes of both kinds under way. These
-links let ``atomic/indexed_writes.py`` put them all into one queue.
+links let ``indexes/indexed_writes.py`` put them all into one queue.
 
 Every atomic write passes here, so ``atomic_request.ask`` keeps the links without a function call.
 Calls of different threads have no order, and so no lock is needed.

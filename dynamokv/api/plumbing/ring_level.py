@@ -1,13 +1,20 @@
-"""The end of an upgrade, and the feature gates of ordered buckets, counters and transactions.
+"""Feature gates: a call raises the ring's level before it uses a feature of a later release.
 
-A member of release 0.5.0 would store an item in another partition, and take a counter for a value.
-So no process sends the name of either until the ring's level keeps that release out. A new ring has
-that level. In an upgraded one, the first call raises it, unless ``finish_upgrade`` has. Likewise, a
-member of 0.6.0 would overwrite the intents of transactions, and lists no atomic items. Until
-then no index has an entry, so queries and checks need not ask for that level.
+The level keeps out the members that would damage the feature's data. A new ring has the level
+already. In an upgraded one, the first call that needs it raises it, unless ``finish_upgrade`` has.
 
-A bucket with stored indexes has a *fence* in the ring record, which keeps out the writers that do
-not know them (``protocol/membership/agreeing/fences.py``). It needs the level of release 0.8.
+    gate                        features                      without it
+    ``require_key_kinds``       ordered items, counters       0.5.0 would store an item in another
+                                                              partition, and take a counter for a
+                                                              value
+    ``require_transactions``    transactions, atomic items    0.6.0 would overwrite intents, and
+                                                              lists no atomic items
+    ``require_stored_indexes``  stored indexes                0.7.0 knows no fences
+
+Below the level of transactions no index has an entry, so queries and checks need not ask for it.
+
+This module also sets the *fence* of a bucket with stored indexes: a number in the topology, which
+keeps out the writers that do not know them (``protocol/membership/agreeing/fences.py``).
 """
 
 from __future__ import annotations
@@ -22,6 +29,7 @@ from dynamokv.api.plumbing.replies import error_of
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.errors import Overloaded, Unavailable, UpgradeRequired
 from dynamokv.records.keys import split_name
+from dynamokv.util.backoff import Backoff
 from dynamokv.util.logs import get_logger
 from dynamokv.wire.implied_fields import with_present_advice
 from dynamokv.wire.messages import Failed, FailedCode
@@ -42,12 +50,13 @@ PAUSE_SECONDS: Final = 0.02
 PAUSE_MAX_SECONDS: Final = 0.25
 """The longest pause of a call that waits while another one asks."""
 
-_NEEDED: Final = Feature.KEY_KINDS.value
+_KEY_KINDS: Final = Feature.KEY_KINDS.value
 _TRANSACTIONS: Final = Feature.TRANSACTIONS.value
+_STORED_INDEXES: Final = Feature.STORED_INDEXES.value
 _RELEASE_0_8: Final = Feature.RELEASE_0_8.value
 
 
-class _Wish:
+class _LevelRequest:
     """The concurrent calls of one process that need the same level. One asks at a time, because
     thousands of questions would overload a member.
 
@@ -60,19 +69,19 @@ class _Wish:
     has_failed = False
 
 
-_wishes: Final[WeakValueDictionary[object, _Wish]] = WeakValueDictionary()
+_level_requests: Final[WeakValueDictionary[object, _LevelRequest]] = WeakValueDictionary()
 
 
 def has_key_kinds(session: Access) -> bool:
     """Whether this process knows that its ring may have items and counters."""
     topology = session.running().state.ring.topology
-    return topology is not None and topology.level >= _NEEDED
+    return topology is not None and topology.level >= _KEY_KINDS
 
 
 def require_key_kinds(session: Access, scope: Scope) -> Call[None]:
     """Let the ring take items and counters. That keeps the way back to 0.6.0 open."""
     if not has_key_kinds(session):
-        yield from _raise_level(session, scope, _NEEDED)
+        yield from _raise_level(session, scope, _KEY_KINDS)
 
 
 def has_transactions(session: Access) -> bool:
@@ -85,6 +94,7 @@ def require_transactions(session: Access, scope: Scope, budget_ms: int) -> Call[
     """Let the ring take transactions and atomic items. That closes the way back to 0.6.0."""
     if session.turnstile or not has_transactions(session):
         gate = _raise_level(session, scope._replace(budget_ms=budget_ms), _TRANSACTIONS)
+        # Tasks leave the gate in the order of their arrival, so that their writes keep it.
         yield InTurn(session, gate, lane=_TRANSACTIONS)
 
 
@@ -101,7 +111,7 @@ def has_release_0_8(session: Access) -> bool:
 
 def require_stored_indexes(session: Access, scope: Scope) -> Call[None]:
     """Let the ring take stored indexes. That closes the way back to 0.7.0."""
-    return _raise_level(session, scope, Feature.STORED_INDEXES.value)
+    return _raise_level(session, scope, _STORED_INDEXES)
 
 
 def raise_fence(session: Access, scope: Scope, catalog_version: int) -> Call[None]:
@@ -144,7 +154,8 @@ def _change_fence(session: Access, scope: Scope, version: int, *, lifts: bool) -
 
 
 def gated_run(run: Any, scope: Scope, session: Access) -> Any:
-    """What runs the calls of an atomic bucket: those of items after the gate."""
+    """``run``, the function that runs the calls of an atomic bucket. If the bucket is ordered, each
+    call first passes ``require_transactions``."""
     if scope.kind is not ITEM:
         return run
 
@@ -181,24 +192,23 @@ def _raise_level(session: Access, scope: Scope, level: int) -> Call[None]:
         Unavailable: too few members are up to agree on it.
     """
     now = scope.clock.monotonic
-    pause = PAUSE_SECONDS
+    backoff = Backoff(PAUSE_SECONDS, PAUSE_MAX_SECONDS)
     deadline = now() + scope.budget_ms / 1000
     key = (session.running(), level)
-    wish = _wishes.setdefault(key, _Wish())
+    shared = _level_requests.setdefault(key, _LevelRequest())
     while (record := session.running().state.ring.topology) is None or record.level < level:
         if (left_ms := round((deadline - now()) * 1000)) <= 0:
             raise Unavailable(1, 0, (), f"the members have not agreed in time: {UNFINISHED}")
-        if now() < wish.due and not wish.has_failed:
-            yield min(pause, left_ms / 1000)
-            pause = min(2 * pause, PAUSE_MAX_SECONDS)
+        if now() < shared.due and not shared.has_failed:
+            yield min(backoff.take(), left_ms / 1000)
             continue
-        wish.due = now() + PAUSE_MAX_SECONDS  # another call takes over if this one is cancelled
+        shared.due = now() + PAUSE_MAX_SECONDS  # another call takes over if this one is cancelled
         reply = yield RaiseLevel(id=0, version=0, budget_ms=left_ms, level=level)
-        wish.due = now() + PAUSE_SECONDS
+        shared.due = now() + PAUSE_SECONDS
         # A request without an answer is repeated. Its error would speak of a read.
         if type(reply) is Failed and reply.code != FailedCode.READ_FAILED:
-            wish.has_failed = True
-            _wishes.pop(key, None)
+            shared.has_failed = True
+            _level_requests.pop(key, None)
             raise _error_of(reply, level)
         yield PAUSE_SECONDS
 

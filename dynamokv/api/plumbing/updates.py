@@ -7,7 +7,8 @@ Rules:
       sibling.
     - A write that would exceed the key's ``sibling_cap`` is not applied, and the update is
       repeated. The refused callers of a handle take turns, or most would be refused again.
-    - So it is with a request that a busy member sheds: these very callers may be its load.
+    - A request that a busy member sheds is repeated in the same way: these very callers may be its
+      load.
     - A ``timeout`` covers the wait for that turn. The default timeout begins with the turn, so that
       there may be any number of callers.
     - An expiry that is kept is the exact time of the old one. A remaining duration would grow or
@@ -110,6 +111,7 @@ def _attempt(
     # Before the function runs, which may change the value in place.
     discards = (entry.hidden or entry.values[1:]) and _default_discards(scope, entry)
     before = None if type(found) in PLAIN else encoded(found, scope.serializer)
+    # The default is a sentinel, which was not copied. The function must not change it.
     if found is default and type(found) not in PLAIN:
         found, value = apply_to_marker(change, default)
     else:

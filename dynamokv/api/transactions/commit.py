@@ -4,7 +4,8 @@
 
     hold primary -> hold others -> check reads -> commit primary -> release others and primary
 
-A held key has an *intent*. That of the first key, the *primary*, decides the outcome.
+To *hold* a key is to store an *intent* in it, with the old and the new value. To *release* it is to
+apply or undo that. The intent of the first key, the *primary*, decides the outcome.
 
 Rules:
     - The primary is held first. Otherwise another call would undo an intent that can still commit.
@@ -107,7 +108,8 @@ def run_transaction(
             patience_ms = min(2 * patience_ms, PATIENCE_MS_MAX)
         keys.until = until
         longest = max(now() - began, 0.001) * 2 ** min(lost, 3)
-        lost = lost + 1
+        lost += 1
+        # If other transactions of this handle have lost at the same key, queue behind them.
         if turn and turn.enter(commit.lost_at):
             keys.until = until = yield from turn.wait(scope, until)
             continue
@@ -177,18 +179,20 @@ class Commit:
             return (yield from self._are_unchanged(checked))
         if is_upgraded:
             self._intent_bytes_max = limits.INTENT_BYTES_MAX
-            if len(held) == 1 and not checked and not self._space.decisive:
+            if len(held) == 1 and not checked and not self._space.primary:
                 return (yield from self._commit_alone(held.pop()))
+        # The index entries with a ttl, which are held last.
         last = {it for it in writes if writes[it].ttl_ms and split_name(it)[0] == INDEX_BUCKET}
         first, *others = self._in_order(held, last)
         primary = WriteIntent(gil.urandom(16), first, others, self._patience_ms)
         if (yield from self._prepare(primary, last, checked)):
             self._allow_cleanup()
             version = self._space.versions[first]
-            (_, token) = self._space.decisive or (b"", b"")
-            options = primary.id, version, 0, False, token
-            done = yield from self._keys.send(first, Action.COMMIT, *options)
-            # With another version, the answer is that of a twin with the same request id.
+            token = self._space.commit_token
+            done = yield from self._keys.send(
+                first, Action.COMMIT, primary.id, version, token=token
+            )
+            # With another version, the answer is that of another write with the same request id.
             if done.applied and (not token or done.version == version):
                 if others:
                     yield from self._clean_up(self._keys.finish(primary))
@@ -213,11 +217,11 @@ class Commit:
         """The keys to hold. The first is the primary, which needs room for the names of all."""
         reads = self._space.reads
         writes = self._space.writes
-        # Rivals then meet at their first hold, at a key that can have a conflict.
+        # Read keys come first, and sorted. So competing transactions conflict at their first hold.
         names = [*sorted(held & reads.keys()), *sorted(held - reads.keys())]
         names.sort(key=last.__contains__)
-        if self._space.decisive:
-            return sorted(names, key=self._space.decisive[0].__ne__)
+        if self._space.primary:
+            return sorted(names, key=self._space.primary.__ne__)  # it comes first
         room = self._intent_bytes_max - sum(map(len, names)) - _NAME_OVERHEAD * len(names)
         for at, name in enumerate(names):
             old = reads.get(name, _NO_COPY)

@@ -28,11 +28,12 @@ T = TypeVar("T")
 
 
 class OutsideWrites:
-    """The ``call_guard`` of one transaction.
+    """The ``call_guard`` of one transaction: while its function runs, the driver passes each call
+    of that function through this object.
 
     Attributes:
         outer: the guard of the transaction whose running function has begun this one.
-        space: of the attempt whose function is running, if one is.
+        space: the workspace of the attempt whose function is running, if one is.
     """
 
     def __init__(self, session: Access) -> None:
@@ -40,6 +41,7 @@ class OutsideWrites:
         self._session = session
         self.outer = outer if isinstance(outer, OutsideWrites) and outer.space else None
         self.space: Workspace | None = None
+        # By key: the first attempt that has written it through another handle.
         self._first_made_by: dict[bytes, Workspace] = {}
 
     def __call__(self, session: Access, call: Call[T]) -> Call[T]:
@@ -51,6 +53,7 @@ class OutsideWrites:
             while True:
                 try:
                     for request in step if type(step) is list else (step,):
+                        # Any action but ``READ``, which is 0.
                         if type(request) is AtomicRequest and request.action:
                             self._check(session, request)
                     reply: Any = yield step
@@ -67,9 +70,11 @@ class OutsideWrites:
     def _check(self, session: Access, request: AtomicRequest) -> None:
         space = self.space
         name = request.names[0]
+        # A token without a date was made from the application's ``request`` id.
         is_named = request.token != NO_TOKEN and date_of(request.token) is None
         if space is None or request.again or is_named or not space.is_outdated_by(request):
             return
+        # Another handle may write to another ring, and in one attempt also to this one.
         if session.connection is not self._session.connection and (
             _ring_of(session) != _ring_of(self._session)
             or self._first_made_by.setdefault(name, space) is space

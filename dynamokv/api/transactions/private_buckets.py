@@ -1,5 +1,9 @@
 """``tx[bucket]``: an atomic bucket whose requests are answered by the workspace of one attempt.
 
+It is an ordinary atomic bucket whose scope has an ``intercept``, so that no request is sent as it
+is. There are four classes: blocking or awaited, and plain or ordered. Their write methods are
+wrapped at the end of this file, to note which writes are still under way.
+
 Rule: a function that returns must have seen the outcome of each of its writes, and of each key of
 its batches. Otherwise the rest would commit without them.
 """
@@ -74,12 +78,14 @@ class PrivateSession(Access):
                 )
             answer = partial(self._answer, scope)
             scope = scope._replace(intercept=answer, failed_batches=self._failed_batches)
-        return kinds[scope.kind is ITEM](store._run, scope, self, store._session)
+        plain, ordered = kinds
+        return (ordered if scope.kind is ITEM else plain)(store._run, scope, self, store._session)
 
     def unseen_failure(self, *, has_raised: bool) -> Exception | None:
         """What has to stop the commit, once the function has ended."""
         if failures := [*filter(None, map(unchecked_error, self._failed_batches))]:
             return failures[0]
+        # A coroutine has a frame until it has ended.
         if has_raised or not [it for it in self.writes[:] if it is None or it.cr_frame]:
             return None
         return errors.UsageError(
@@ -88,7 +94,8 @@ class PrivateSession(Access):
         )
 
     def _answer(self, scope: Scope, request: AtomicRequest) -> Call[AtomicDone]:
-        """``Scope.intercept``."""
+        """The call that answers a request of this bucket from the workspace."""
+        # Any action but ``READ``, which is 0, may have to change index entries.
         if request.action and (scope.indexes or scope.catalogs):
             return self._answer_with_indexes(scope, request)
         return self._space.run(partial(self._step, scope, request, None))
@@ -101,7 +108,7 @@ class PrivateSession(Access):
             try:
                 return (yield from self._space.run(partial(self._step, scope, request, upkeep)))
             except REFUSALS:
-                if not (yield from upkeep.has_changed(until)):
+                if not (yield from upkeep.reload(until)):
                     raise
 
     def _step(self, scope: Scope, request: AtomicRequest, upkeep: IndexUpkeep | None) -> AtomicDone:
@@ -113,6 +120,7 @@ class PrivateSession(Access):
                 upkeep.write(space, name, after)
             else:
                 space.writes[name] = after
+                # Version 0, under the name of the key's bucket: this write keeps no stored index.
                 space.catalog_versions[name[1 : name[0] - TO_PREFIX_BYTES]] = 0
             self.changes += [(scope, name, after)]
         return done
@@ -147,7 +155,10 @@ class _Private:
         return kind(self._run, self._scope.ordered(partition_key), self._session, self._carrier)
 
     def _twin(self, kinds: tuple[type[Any], type[Any]], run: Any, view: Access) -> Any:
-        return kinds[self._scope.kind is ITEM](partial(run, view), self._scope, self._session, view)
+        """This bucket in the other API."""
+        plain, ordered = kinds
+        kind = ordered if self._scope.kind is ITEM else plain
+        return kind(partial(run, view), self._scope, self._session, view)
 
 
 class _PrivateBucket(_Private, AtomicBucket[V]):

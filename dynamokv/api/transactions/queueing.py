@@ -1,10 +1,14 @@
-"""Per-key queues for the transactions of one handle (see ``turns``).
+"""Per-key queues for the transactions of one handle, so that they do not compete for a key.
+
+The queues themselves are those of ``plumbing/turns.py``. Only the first caller in one has its
+*turn*.
 
 Rules:
     - A transaction queues at the first key at which it loses. Otherwise a hundred callers would
       spend their timeouts on attempts of which only one can win.
     - As in ``update``, the default timeout begins again while the callers ahead are served.
-    - The queues are not those of ``update``, which keeps its turn while it writes an indexed item.
+    - ``update`` has separate queues, because it keeps its turn while it writes an indexed item,
+      which is a transaction.
 """
 
 from __future__ import annotations
@@ -29,7 +33,7 @@ class TransactionTurn:
     """
 
     def __init__(self, scope: Scope, timeout: Duration | None = None) -> None:
-        self._handle = scope.pending
+        self._handle = scope.pending  # serves only as an identity, of which each handle has one
         self.timeout = timeout
         self._turn: Turn | None = None
 
@@ -49,13 +53,14 @@ class TransactionTurn:
         """Wait for the turn, and return the new deadline. Raises ``Overloaded``."""
         assert self._turn is not None
         turn = self._turn
-        answers = self._turn.answers
+        answers = turn.answers  # grows while the callers ahead are served
         now = scope.clock.monotonic
 
         def left() -> float:
             nonlocal answers, until
             if self.timeout is None and answers != turn.answers:
-                answers, until = turn.answers, now() + scope.budget_ms / 1000
+                answers = turn.answers
+                until = now() + scope.budget_ms / 1000
             if (seconds := until - now()) <= 0:
                 raise errors.Overloaded(
                     "the timeout passed behind this process's other writes of the same key: "

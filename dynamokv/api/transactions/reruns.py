@@ -1,16 +1,24 @@
 """Gives each attempt of a transaction the iterators and files that the first one had.
 
-A function that runs again on a used-up iterator would commit half of its work. Other code may share
-such a source, whose state does not say who has used it. So the function gets a proxy, the
-*stand-in*, and only the calls of that are undone.
+In ``kv.transact(load, rows)``, a second attempt would find the iterator ``rows`` used up, and
+commit half of the work. Other code may share such a *source*, whose state does not say who has used
+it. So the function gets a proxy, the *stand-in*, and only the calls of that are undone.
+
+Each source has one ``_Lender``, which makes its stand-ins, sees their calls, and rewinds it:
+
+    class           source                          before the next attempt
+    ``_Replay``     an iterator that is passed      the items that it has given are queued again
+    ``_LentFile``   a readable file                 seeks back; a pipe is treated as an iterator
+    ``_Generator``  a generator in the closure      nothing, but it raises if that has ended
 
 Rules:
-    - An iterator that is passed is replayed. One of the closure is not: it may count the attempts.
+    - An iterator that is passed as an argument is replayed. One in the closure is not: the function
+      may use it to count its attempts.
     - A file is rewound only if nobody else has moved it since the function's first call. Its other
       readers would get their lines twice.
     - What cannot be undone ends the transaction.
-    - ``self``, attributes and items are not searched. A guess about them refuses safe functions,
-      and only at a conflict.
+    - ``self``, attributes and items are not searched for sources. A wrong guess about them would
+      refuse safe functions, and only when there is a conflict.
 """
 
 from __future__ import annotations
@@ -41,9 +49,10 @@ from dynamokv.errors import UsageError
 _GENERATORS: Final = (GeneratorType, AsyncGeneratorType, PagedIterator, AsyncPagedIterator)
 _METHODS: Final = (MethodType, BuiltinMethodType, MethodWrapperType, FunctionType, partial)
 
-_QUESTIONS: Final = re.compile("__(len|bool|eq|hash|repr|str|setattr|setitem)__")
-_USES: Final = re.compile("__(a?(iter|next|enter|exit)|getitem|contains|call|await)__")
-"""A stand-in passes on these special methods. Only the latter go through its ``_Lender``."""
+_PASSED_ON: Final = re.compile("__(len|bool|eq|hash|repr|str|setattr|setitem)__")
+_INTERCEPTED: Final = re.compile("__(a?(iter|next|enter|exit)|getitem|contains|call|await)__")
+"""The special methods of a stand-in. The first go straight to its target, and the second through
+its ``_Lender``."""
 
 _HARMLESS: Final = re.compile("tell|write|flush|getvalue|a?send|isatty|.*able$|__a?enter")
 """The methods that take nothing from a source."""
@@ -58,34 +67,38 @@ class Rerunnable:
 
     def __init__(self, fn: Callable[..., Any], arguments: tuple[Any, ...]) -> None:
         self._sources: dict[int, _Lender] = {}
-        self._loans = 0
-        self.fn, *self.arguments = map(self._passed, (fn, *arguments))
+        self._stand_ins_made = 0
+        self.fn = self._with_stand_ins(fn)
+        self.arguments = [*map(self._with_stand_ins, arguments)]
 
     def restore(self) -> None:
         """Prepare the next attempt. Raises ``UsageError`` if a source is used up."""
         for source in self._sources.values():
             source._rewind()
 
-    def _passed(self, thing: Any) -> Any:
-        """What stands for the function, or for an argument."""
+    def _with_stand_ins(self, thing: Any) -> Any:
+        """The function or an argument, with stand-ins for the sources that it is or holds. If there
+        are none, it is the same object."""
         kind = type(thing)
-        loans = self._loans
+        made_before = self._stand_ins_made
         if kind in (str, bytes) or hasattr(kind, "__neg__"):
             return thing  # a scalar; or a proxy or mock, whose class has all special methods
         kept = thing
         if kind is FunctionType:
             kept = self._copy(thing)
         elif kind is MethodType:
-            kept = MethodType(self._passed(thing.__func__), thing.__self__)
+            kept = MethodType(self._with_stand_ins(thing.__func__), thing.__self__)
         elif kind is partial:
-            keywords = {name: self._passed(it) for name, it in thing.keywords.items()}
-            kept = partial(self._passed(thing.func), *map(self._passed, thing.args), **keywords)
+            keywords = {name: self._with_stand_ins(it) for name, it in thing.keywords.items()}
+            kept = partial(
+                self._with_stand_ins(thing.func), *map(self._with_stand_ins, thing.args), **keywords
+            )
         elif (file := _file_in(thing)) is not None:
             if _ask(file, "readable"):
                 kept = self._lend(thing, file, _LentFile)
         elif issubclass(kind, (Iterator, AsyncIterator)) and not _is_idle_cursor(thing):
             kept = self._lend(thing, thing, _Replay)
-        return kept if self._loans > loans else thing
+        return kept if self._stand_ins_made > made_before else thing
 
     def _copy(self, fn: Any) -> Any:
         """The function with stand-ins. Its own cells belong to other code too."""
@@ -94,17 +107,19 @@ class Rerunnable:
         for at, cell in enumerate(cells):
             with suppress(ValueError):  # the cell is empty
                 value = cell.cell_contents
-                kept = self._passed(value) if value is wrapped else self._variable(value)
+                kept = self._with_stand_ins(value) if value is wrapped else self._captured(value)
                 if kept is not value and not _assigns(fn, fn.__code__.co_freevars[at]):
                     cells[at] = CellType(kept)
-        defaults = (*map(self._variable, fn.__defaults__ or ()),)
-        keywords = {name: self._variable(it) for name, it in (fn.__kwdefaults__ or {}).items()}
+        defaults = (*map(self._captured, fn.__defaults__ or ()),)
+        keywords = {name: self._captured(it) for name, it in (fn.__kwdefaults__ or {}).items()}
         copy = FunctionType(fn.__code__, fn.__globals__, fn.__name__, defaults, (*cells,))
         copy.__kwdefaults__ = keywords
         copy.__dict__ = fn.__dict__
         return copy
 
-    def _variable(self, thing: Any) -> Any:
+    def _captured(self, thing: Any) -> Any:
+        """A variable of the closure, or a default: its stand-in if it is a running generator or a
+        read-only file."""
         kind = type(thing)
         if kind in _GENERATORS and not _has_ended(thing):
             return self._lend(thing, thing, _Generator)
@@ -113,19 +128,23 @@ class Rerunnable:
         return thing
 
     def _lend(self, thing: Any, origin: Any, kind: type[_Lender]) -> Any:
-        self._loans += 1
+        """A stand-in for ``thing``, which reads from the source ``origin``."""
+        self._stand_ins_made += 1
         return self._sources.setdefault(id(origin), kind(origin)).lend(thing)
 
 
 def _assigns(fn: FunctionType, name: str) -> bool:
+    """Whether a function assigns this variable of its closure, which must then stay shared."""
     return any(it.opname == "STORE_DEREF" and it.argval == name for it in get_instructions(fn))
 
 
 def _is_idle_cursor(thing: Any) -> bool:
+    """Whether it is a database's cursor without a result: an iterator, but no source yet."""
     return hasattr(thing, "execute") and not getattr(thing, "description", True)
 
 
 def _has_ended(thing: Any) -> bool:
+    """Whether a generator has ended. A listing of dynamokv has its generator in ``pages``."""
     generator = getattr(thing, "pages", thing)
     return not getattr(generator, "gi_frame", getattr(generator, "ag_frame", None))
 
@@ -151,19 +170,20 @@ def _ask(file: Any, method: str) -> Any:
 
 @lru_cache
 def _stand_in_class(kind: Any) -> type:
-    """Its objects hold a target, and the ``_Lender`` that calls the target's methods."""
+    """The class of the stand-ins for objects of this class. Each has one attribute, ``lent``: its
+    target, and the ``_Lender`` that calls the methods of that."""
 
     def get(self: object, name: str) -> Any:
         target, source = object.__getattribute__(self, "lent")
         value = getattr(target, name)
-        if not issubclass(type(value), _METHODS) or _QUESTIONS.match(name):
+        if not issubclass(type(value), _METHODS) or _PASSED_ON.match(name):
             return source.lend_part(value)
         return partial(source.call, target, name)
 
     def special(name: str) -> Callable[..., Any]:
         return lambda self, *arguments, **keywords: get(self, name)(*arguments, **keywords)
 
-    names = [it for it in dir(kind) if _QUESTIONS.match(it) or _USES.match(it)]
+    names = [it for it in dir(kind) if _PASSED_ON.match(it) or _INTERCEPTED.match(it)]
     methods = {name: special(name) for name in names if getattr(kind, name)}
     stand_in = type(kind.__name__, (), {**methods, "__getattribute__": get, "__getattr__": get})
     return IOBase.register(stand_in) if issubclass(kind, IOBase) else stand_in
@@ -174,7 +194,7 @@ class _Lender:
 
     def __init__(self, origin: Any) -> None:
         self._origin = origin
-        self._lent: dict[int, Any] = {}
+        self._lent: dict[int, Any] = {}  # the stand-ins, by the id of their targets
         self._calls: dict[str, None] = {}
 
     def lend(self, target: Any) -> Any:
@@ -194,7 +214,8 @@ class _Lender:
         return self.lend_part(getattr(target, name)(*arguments, **keywords))
 
     def _rewind(self) -> None:
-        """Refuse, unless the function has taken nothing, or has begun by choosing its place."""
+        """Prepare the next attempt. This base class can undo nothing. So it raises, unless the
+        function has taken nothing, or has begun by choosing its place, as it will again."""
         calls = [*self._calls]
         self._calls = {}
         if not all(map(_HARMLESS.match, calls)) and calls[0] not in ("seek", "execute"):
@@ -207,7 +228,8 @@ class _Lender:
 
 
 class _Generator(_Lender):
-    """A generator of the closure, which may be a pool of ids until it ends."""
+    """A generator in the closure. It may be a pool of ids, of which each attempt takes new ones. So
+    it counts as used up only once it has ended."""
 
     def _rewind(self) -> None:
         if _has_ended(self._origin):
@@ -219,8 +241,8 @@ class _Replay(_Lender):
 
     def __init__(self, origin: Any) -> None:
         super().__init__(origin)
-        self._outcomes: list[tuple[Any, Exception | None]] = []
-        self._again: deque[tuple[Any, Exception | None]] = deque()
+        self._outcomes: list[tuple[Any, Exception | None]] = []  # all items and errors so far
+        self._again: deque[tuple[Any, Exception | None]] = deque()  # those yet to be repeated
 
     def call(self, target: Any, name: str, /, *arguments: Any, **keywords: Any) -> Any:
         """``_Lender.call``. A generator stays open: the next attempt may need more of it."""
@@ -279,7 +301,7 @@ class _LentFile(_Replay):
     Its position is not asked before the function uses it: ``tell`` is not thread-safe.
     """
 
-    _start = _end = None
+    _start = _end = None  # its position before the first call of this attempt, and after the last
 
     def call(self, target: Any, name: str, /, *arguments: Any, **keywords: Any) -> Any:
         """``_Lender.call``. Text is iterated by ``readline``, since ``next`` disables ``tell``."""
@@ -288,15 +310,16 @@ class _LentFile(_Replay):
         if name == "__iter__" and type(target).__name__ == "_TemporaryFileWrapper":
             return self.lend(target.file)
         if name == "__next__" and isinstance(target, TextIOWrapper):
+            # The next line, or ``StopIteration`` at the end of the file.
             return next(iter(partial(self.call, target, "readline"), ""))
-        with self._following():
+        with self._tracking_position():
             result = _Lender.call(self, target, name, *arguments, **keywords)
         if type(result) is GeneratorType:  # such as the chunks of an upload
             return self.lend(result)
         return self._awaited(result) if iscoroutine(result) else result
 
     async def _awaited(self, call: Any) -> Any:
-        with self._following():
+        with self._tracking_position():
             return await call
 
     @cached_property
@@ -304,7 +327,7 @@ class _LentFile(_Replay):
         return bool(_ask(self._origin, "seekable")) and _ask(self._origin, "tell") is not None
 
     @contextmanager
-    def _following(self) -> Iterator[None]:
+    def _tracking_position(self) -> Iterator[None]:
         if not self._calls:
             self._start = _ask(self._origin, "tell")
         elif _ask(self._origin, "tell") != self._end:  # others have moved it

@@ -1,13 +1,13 @@
 """``kv.transact``: runs the application's function, once for each attempt.
 
-Its neighbours keep ordinary ways of writing that function from losing data: ``private_buckets``
-notices failures that it has not seen, ``reruns`` restores its arguments, and ``outside_writes``
-refuses the writes by which it would conflict with itself.
+An attempt gives the function a new workspace, in which its reads and writes are kept, and then
+tries to commit those. After a conflict, the next attempt runs the function again.
 
-If the fence of a bucket refuses the commit, the handle learns of the bucket's stored indexes. The
-next attempt then repeats the writes of the function with their entries, but not the function: it
-has lost no conflict, and its arguments may be used up. It runs again only if an index refuses one
-of these writes, because it may catch that error.
+A commit is also refused if a bucket has stored indexes that this handle did not know
+(``FenceRefusal``). The handle then loads them. The next attempt repeats the writes of the function
+with their index entries, but not the function: it has lost no conflict, and its arguments may be
+used up. It runs again only if an index refuses one of these writes, because it may catch that
+error.
 """
 
 from __future__ import annotations
@@ -83,10 +83,17 @@ def transact(
     until = None if timeout is None else scope.clock.monotonic() + budget_ms / 1000
     with TransactionTurn(scope, timeout) as turn:
         while True:
-            known: Any = {"is_upgraded": has_release_0_8(store._session), "until": until}
+            is_upgraded = has_release_0_8(store._session)
             try:
                 return (
-                    yield from run_transaction(scope, budget_ms, function.attempt, turn, **known)
+                    yield from run_transaction(
+                        scope,
+                        budget_ms,
+                        function.attempt,
+                        turn,
+                        is_upgraded=is_upgraded,
+                        until=until,
+                    )
                 )
             except FenceRefusal as refusal:
                 until = until or scope.clock.monotonic() + budget_ms / 1000
@@ -94,7 +101,8 @@ def transact(
 
 
 class _Function(Wait):
-    """The application's function. A wait runs it, and returns its result and its exception."""
+    """The application's function. It is a ``Wait``, so that the driver of the call runs it:
+    ``wait`` on a thread, ``wait_async`` in a task. Both return its result and its exception."""
 
     _session: PrivateSession
     _space: Workspace
@@ -104,10 +112,11 @@ class _Function(Wait):
         self, store: BaseStore, fn: Callable[..., Any], arguments: tuple[Any, ...]
     ) -> None:
         self._store = store
-        self._call = Rerunnable(fn, arguments)
+        self._call = Rerunnable(fn, arguments)  # can rewind the iterators and files that fn uses
         self._has_run = False
-        self._was_refused = False
+        self._was_refused = False  # by a fence, in the last attempt
         self._upkeeps: dict[bytes, IndexUpkeep] = {}
+        # Refuses the writes without ``tx`` by which the function would conflict with itself.
         self._guard = OutsideWrites(store._session)
         if self._guard.outer is not None:
             _warn_of_nesting(fn)
@@ -119,12 +128,14 @@ class _Function(Wait):
         self._space = space
         if self._has_run:
             self._call.restore()
-        self._has_run, self._session = True, PrivateSession(self._store, space)
+        self._has_run = True
+        self._session = PrivateSession(self._store, space)
         self._guard.space = space
         try:
-            result, error = yield self
+            result, error = yield self  # the driver calls ``wait`` or ``wait_async``
         finally:
             self._guard.space = None
+        # A write that it has not waited for, or a failed batch that it has not checked.
         if failure := self._session.unseen_failure(has_raised=error is not None):
             failure.__context__ = failure.__context__ or error
             return None, failure
@@ -143,12 +154,16 @@ class _Function(Wait):
         refused = self._space
         self._space = space
         self._was_refused = False
-        space.reads, space.named = {**refused.reads}, {*refused.named}
+        space.reads = {**refused.reads}
+        space.named = {*refused.named}
         try:
             for scope, item, after in self._session.changes:
                 yield from space.run(partial(IndexUpkeep(scope).write, space, item, after))
         except REFUSALS:
-            space.reads, space.writes, space.named, space.catalog_versions = {}, {}, set(), {}
+            space.reads = {}
+            space.writes = {}
+            space.named = set()
+            space.catalog_versions = {}
             return False
         return True
 

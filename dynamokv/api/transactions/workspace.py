@@ -1,8 +1,11 @@
 """The workspace of one attempt of a transaction: private copies of the keys that it has used.
 
-Requests are decided on these copies by the members' own change function, so no call is written
-twice. Nothing expires in a copy: only the ring decides that. Threads and tasks may share a
-workspace, because each step runs under its lock, and waits for nothing.
+Requests are applied to these copies by ``decide``, the function with which owners apply them, so no
+call is written twice. Nothing expires in a copy: only the ring decides that.
+
+A *step* is a plain function that uses ``workspace[name]``. If that key is not read yet, the step is
+aborted, the key is read, and the step runs again. Threads and tasks may share a workspace, because
+each step runs under its lock, and waits for nothing.
 """
 
 from __future__ import annotations
@@ -53,8 +56,8 @@ class Workspace:
         versions: after the commit, the real version of each new value.
         catalog_versions: by the name of a bucket, the version of the stored indexes that its writes
             keep. Their holds name it, and fail with ``Cause.INDEXED`` unless the fence allows it.
-        decisive: the key that has to be the primary, and the token of its commit, in a write with a
-            ``request`` id.
+        primary, commit_token: in a write with a ``request`` id, the key whose commit has to decide
+            the transaction, and the token of that commit. Otherwise both are empty.
     """
 
     def __init__(self, keys: HeldKeys) -> None:
@@ -66,7 +69,7 @@ class Workspace:
         self.writes: dict[bytes, KeyCopy] = {}
         self.versions: dict[bytes, int] = {}
         self.catalog_versions: dict[bytes, int] = {}
-        self.decisive: tuple[bytes, bytes] | None = None
+        self.primary = self.commit_token = b""
 
     def __getitem__(self, name: bytes) -> KeyCopy:
         """What this attempt sees of a key. Only a step of ``run`` may ask."""
@@ -134,6 +137,7 @@ class Workspace:
         if len(self.named) > limits.TRANSACTION_KEYS_MAX:
             self.check_size()
         is_put = request.action == Action.WRITE and request.content and not request.keeps_expiry
+        # A put without a condition needs no read of its key.
         is_blind = is_put and request.expected == ANY_VERSION
         is_known = name in self.reads or name in self.writes
         before = KeyCopy() if is_blind and not is_known else self[name]

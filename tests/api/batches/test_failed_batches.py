@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from dynamokv import BatchResult, InvalidKey, Unavailable
-from dynamokv.api.batches.failed_batches import unwatched, watched
+from dynamokv.api.batches.failed_batches import unwatched, with_failure_warning
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.testing import Ring
 from tests.documents import run_python
@@ -33,7 +33,7 @@ def failed() -> Any:
     result: BatchResult[int] = BatchResult()
     result["good"] = 1
     result.errors["bad"] = Unavailable(2, 1, (), "down")
-    return watched("batch_get", result)
+    return with_failure_warning("batch_get", result)
 
 
 @pytest.mark.parametrize("kind", ["bucket", "atomic", "large"])
@@ -102,7 +102,7 @@ from dynamokv.api.batches.failed_batches import BatchResult, watched
 def failed(name):
     result = BatchResult()
     result.errors["key"] = ValueError()
-    return watched(name, result)
+    return with_failure_warning(name, result)
 
 kept = failed("kept")
 if os.fork():

@@ -102,7 +102,7 @@ def test_a_reader_that_is_overtaken_follows_the_new_head(ring, monkeypatch):
     assert bucket_at(ring[2]).get("key") == B
 
 
-@pytest.mark.parametrize("step", ["_label", "sweep", "_release"])
+@pytest.mark.parametrize("step", ["_write_label", "sweep", "_release"])
 def test_of_two_writers_one_entry_stays(ring, monkeypatch, step):
     before(monkeypatch, step, lambda: bucket_at(ring[1]).put("key", B))
     bucket_at(ring[0]).put("key", A)
@@ -260,7 +260,7 @@ def test_the_parts_of_a_cancelled_write_go_at_once_and_late_ones_too(ring):
 
 
 def test_a_write_that_fails_after_its_head_keeps_its_parts(ring, monkeypatch):
-    before(monkeypatch, "_label", kill)
+    before(monkeypatch, "_write_label", kill)
     with pytest.raises(Killed):
         bucket_at(ring[0]).put("key", TEXT)
     ring.advance(scope_of(ring[0]).budget_ms / 1000 + 1)

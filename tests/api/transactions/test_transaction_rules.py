@@ -266,10 +266,10 @@ def test_a_dead_caller_leaves_all_or_nothing_and_blocks_for_a_second(
 
 @pytest.mark.parametrize(("action", "expected"), [(HOLD, BEFORE), (RELEASE, AFTER)])
 def test_a_cancelled_caller_leaves_all_or_nothing(kv, bank, monkeypatch, action, expected):
-    def cancelling(keys, name, sent, *options, send=HeldKeys.send):
+    def cancelling(keys, name, sent, *options, send=HeldKeys.send, **more):
         if sent == action and name.endswith(b"b"):
             asyncio.current_task().cancel()
-        return send(keys, name, sent, *options)
+        return send(keys, name, sent, *options, **more)
 
     monkeypatch.setattr(HeldKeys, "send", cancelling)
     with pytest.raises(asyncio.CancelledError):

@@ -93,7 +93,9 @@ def test_endless_conflicts_end_at_the_timeout(store, key):
 )
 def test_limits_are_refused_before_any_hold(node, key, monkeypatch, fn, error):
     bucket, send, actions = node.atomic(key), HeldKeys.send, set()
-    monkeypatch.setattr(HeldKeys, "send", lambda *it: actions.add(it[2]) or send(*it))
+    monkeypatch.setattr(
+        HeldKeys, "send", lambda *it, **more: actions.add(it[2]) or send(*it, **more)
+    )
     with pytest.raises(error, match="nothing was written"):
         node.transact(lambda tx: fn(tx[bucket]))
     assert actions <= {Action.READ}

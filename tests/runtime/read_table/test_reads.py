@@ -15,7 +15,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.atomic.calls import content_here
-from dynamokv.api.plumbing.sessions.connection import HITS_IN_A_ROW, QUIET_RUNS_MAX
+from dynamokv.api.plumbing.sessions.connection import HITS_IN_A_ROW, QUIET_STREAKS_MAX
 from dynamokv.runtime.read_table import files
 from dynamokv.runtime.read_table.table import shown_clock
 from dynamokv.runtime.shared import table_link
@@ -413,7 +413,7 @@ def test_a_forked_child_leaves_the_table_to_its_parent(tmp_path, shared):
 
 
 @pytest.mark.asyncio
-@pytest.mark.parametrize(("frames", "runs"), [(1, 1), (0, QUIET_RUNS_MAX)])
+@pytest.mark.parametrize(("frames", "runs"), [(1, 1), (0, QUIET_STREAKS_MAX)])
 async def test_many_tasks_share_the_local_reads_of_a_round(tmp_path, frames, runs):
     """Also without frames from peers, all tasks but one used to yield for each read."""
 
@@ -423,7 +423,7 @@ async def test_many_tasks_share_the_local_reads_of_a_round(tmp_path, frames, run
             rounds[-1] += 1
 
     async with await dynamokv.join_async(data_dir=tmp_path, **TERM) as kv:
-        runtime, rounds, tasks = runtime_of(kv), [0], 2 * QUIET_RUNS_MAX
+        runtime, rounds, tasks = runtime_of(kv), [0], 2 * QUIET_STREAKS_MAX
         await kv.put("key", 1)
         lease(runtime)
         row = runtime.state.ring.locate(scope_of(kv).name("key"))[0]

@@ -18,6 +18,10 @@ way into the runtime, from its opening to the start of a request, runs in an emp
 Many reads need no request. The runtime's *read table* holds copies of records that read leases keep
 current, and any thread may look into it. The methods for such hits repeat the first test of
 ``running`` inline, because a further function call would be a large part of their time.
+
+Such reads never wait, so a task that keeps reading would starve the member on its event loop. After
+a *streak* of ``HITS_IN_A_ROW`` reads, it therefore makes a request, and ``must_yield`` tells the
+other tasks to let the loop run first. The counts begin again with the next round of the loop.
 """
 
 from __future__ import annotations
@@ -69,9 +73,9 @@ HITS_IN_A_ROW: Final = 32
 """After this many reads of the table, a task or a greenlet lets the others run. One of them may
 be the member, which has to renew its leases, and to confirm the writes of others."""
 
-QUIET_RUNS_MAX: Final = 16
+QUIET_STREAKS_MAX: Final = 16
 """How many tasks may each make that many reads in one round of the event loop, while no frames
-arrive. Otherwise they share one such run, because peers wait for the end of the round."""
+arrive. Otherwise they share one streak, because peers wait for the end of the round."""
 
 POLLS_MAX: Final = 2 * HITS_IN_A_ROW
 """Busy polls of the disk in one round of the event loop. A cold read needs about two."""
@@ -137,9 +141,9 @@ class RingConnection(Access):
         self._closing_task: asyncio.Task[None] | None = None
         self.users = 0
         self._shares_thread = True  # its callers are tasks or greenlets on the loop's thread
-        self._hits = self._runs = 0  # local reads of this run, and the runs of this round
+        self._hits = self._streaks = 0  # the reads of this streak, and the streaks of this round
         self._polls = 0  # of the disk, in this round
-        self._frames_seen = 0  # received before the last round that had a run
+        self._frames_seen = 0  # received before the last round that had a streak
 
     # --- its state, for any thread ----------------------------------------------------------------
 
@@ -340,7 +344,8 @@ class RingConnection(Access):
             switch_interval.lower(self, self._switch_interval)
             self._scheduler = self._scheduler or LoopScheduler(runtime, self.thread)
             self._scheduler.runtime = runtime
-            self._runtime, self.opened = runtime, True  # last, because other threads read them
+            # These two come last, because other threads read them.
+            self._runtime, self.opened = runtime, True
             # A member sets ``needs_successor`` when it has lost its place in the ring.
             if self._again is not None:
                 cast("MemberRuntime", runtime).needs_successor.add_done_callback(
@@ -436,7 +441,7 @@ class RingConnection(Access):
         if self._shares_thread and self._hits >= HITS_IN_A_ROW - 1:
             self._hits = 0
             if not (self.thread or self.must_yield):
-                self._end_runs(runtime, 1)
+                self._count_streaks(runtime, 1)
             return None  # a request lets others run too
         if (began := monotonic()) > runtime.serve_at:
             runtime.serve_in_round()
@@ -460,24 +465,25 @@ class RingConnection(Access):
         """Whether a local read may poll the disk. Tasks then yield before each further read."""
         if self.thread or (runtime := self._runtime) is None or not runtime.calls.runs_here():
             return False
-        self._end_runs(runtime, QUIET_RUNS_MAX)
+        self._count_streaks(runtime, QUIET_STREAKS_MAX)
         self._polls += 1
         return self._polls <= POLLS_MAX
 
-    def _end_runs(self, runtime: Runtime, count: int) -> None:
-        if not self._runs:
+    def _count_streaks(self, runtime: Runtime, count: int) -> None:
+        """Count streaks against this round of the loop, and ask the tasks to yield."""
+        if not self._streaks:
             runtime.loop.call_soon(self._end_round, runtime.executor.frames_received)
         self.must_yield = True
-        self._runs = self._runs + count
+        self._streaks += count
 
     def on_yield(self) -> None:
-        if self._runs < QUIET_RUNS_MAX and (runtime := self._runtime) is not None:
+        if self._streaks < QUIET_STREAKS_MAX and (runtime := self._runtime) is not None:
             self.must_yield = runtime.executor.frames_received != self._frames_seen
 
     def _end_round(self, frames_seen: int) -> None:
         self.must_yield = False
         self._frames_seen = frames_seen
-        self._runs = self._polls = 0
+        self._streaks = self._polls = 0
 
     def copy_for_view(self, name: bytes) -> bytes | None:
         """``copy_of`` for the callers of a view, which may be tasks or greenlets."""
@@ -600,9 +606,8 @@ def _end_started() -> None:
                 left = connection.lifecycle.made_at + OPEN_SECONDS - monotonic()
                 connection.lifecycle.wait(max(0.0, left))
         if connection._scheduler is not None:
-            connection._scheduler.exiting = (
-                True  # locks that are still held end without ``on_lost``
-            )
+            # Locks that are still held end without ``on_lost``.
+            connection._scheduler.exiting = True
         # A connection that fails to close must not keep the others open.
         with contextlib.suppress(DynamoKVError):
             connection.end()

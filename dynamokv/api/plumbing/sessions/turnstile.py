@@ -44,6 +44,7 @@ class Turnstile(dict[Hashable, _Line]):
             del line[turn]
             if not line:
                 del self[loop, lane]
+            # Unless the first task is woken already, wake all up to one that is still opening.
             elif not (next(iter(line)).done() or loop.is_closed()):
                 for following in takewhile(line.__getitem__, line):
                     if not following.done():

@@ -10,7 +10,8 @@ on an event loop. Both take the same steps:
    and raise an error that says whether a write may have been applied.
 4. Count the requests as one call, in the latencies and in the log of slow calls.
 
-In a long round of the loop, a task serves the ring before and after (``process/long_rounds.py``).
+If a round of the loop has lasted past ``serve_at``, a task also handles the frames and deadlines
+that are due, before and after its wait (``runtime/process/long_rounds.py``).
 """
 
 from __future__ import annotations
