@@ -4,9 +4,12 @@ Each sibling holds the whole set as its writer left it, and says which adds that
 item of an add stays unless some sibling has seen that add, and lacks the item. So removed items
 leave no marks, and an add that a removal has not seen wins over it.
 
+For example, two writers read {a}. One removes a, and the other adds b. Their siblings {} and {a, b}
+merge to {b}: the first has seen the add of a, and lacks it, but has not seen the add of b.
+
 Rules:
-    - An add has the dot of the version that first stored it, and a sibling has seen the adds that
-      the context of its writer's read covers. So the only actors are the members.
+    - An add is known by the dot of the version that first stored it. A sibling has seen the adds
+      that the vector clock of its writer's read covers. So a set needs no actor ids for clients.
     - An add also has an id, which its writer chooses. A write that is sent again while its first
       copy is under way gets two dots, and a removal may have seen only one of them. So a sibling
       also lists the ids of the latest adds that it has seen.
@@ -90,17 +93,19 @@ def merge(live: Sequence[SetState], expired: Sequence[SetState], context: Contex
             adds = dict(_not_removed(adds, sibling))
     if FLOOR in context:
         context = _without_old_actors(context, live)
+    # Take the newest id of each sibling, then the second newest of each, and so on.
     by_age = chain.from_iterable(zip_longest(*[sibling.recent for sibling in siblings]))
     recent = [id for id in dict.fromkeys(by_age) if id is not None]
     return SetState(adds, context, recent[:RECENT_ADDS_MAX])
 
 
 def _without_old_actors(seen: Context, live: Sequence[SetState]) -> Context:
-    """A context without the actors that its floor covers, and whose adds were removed below it.
+    """Prune a context: leave out the actors below its floor whose adds are all removed.
 
-    The floor alone would do for this release. But an earlier one knows no floor, and would undo a
-    removal that it merges with a concurrent sibling. So an actor without adds is first retired, and
-    is forgotten when the floor has passed that moment, and with it every such sibling.
+    An earlier release knows no floor. If an actor's entry vanished at once, that release would undo
+    a removal that it merges with a concurrent sibling. So an actor goes in two steps. First it is
+    *retired*: a second entry notes the present time. Both entries are dropped when the floor has
+    passed that time, and with it every such sibling.
     """
     floor = seen[FLOOR]
     latest = max(seen.values())
@@ -108,7 +113,7 @@ def _without_old_actors(seen: Context, live: Sequence[SetState]) -> Context:
     kept: dict[Actor, int] = {}
     for actor, time in seen.items():
         if len(actor) > len(FLOOR):
-            continue
+            continue  # a ``RETIRED`` entry, which is handled with its actor
         if time > floor or actor == FLOOR or actor in adding:
             kept[actor] = time
             continue

@@ -5,7 +5,17 @@ The initiating side drives (``Exchange``). The answering side (``answer``, ``Lis
 state between questions. At the end both hold the union of their records.
 
 ``Exchange.next`` names the next step. The caller performs it at its own pace, or drops the exchange
-at any moment.
+at any moment. If the trees differ, the steps are::
+
+    Ask(CompareRoot)     -> the hashes of the peer's 32 branches
+    Ask(CompareLeaves)   -> which leaves of the differing branches differ
+    Settle, and Ask(CompareLeaves) again
+    Read                 collects a *page* of the own keys in those leaves
+    Ask(CompareRanges)   -> which key ranges of the page differ; only for a long page
+    Ask(CompareKeys)     -> which keys differ
+    Repair               and then the next range, or the next page
+
+``EDGE`` stands for either end of the partition. A *digest* is the hash of a record.
 
 Rules:
     - A difference only causes records to be compared and merged. Concurrent writes, late or
@@ -133,8 +143,8 @@ class Exchange:
         self._version = version
         self._new_id = new_id
         self._digest_of = digest_of
-        self._leaves: list[int] = []
-        self._start = self._end = EDGE
+        self._leaves: list[int] = []  # those that differ
+        self._start = self._end = EDGE  # the key range of the page
         self._page: list[Listed] = []
         # The key ranges of the page that are still to be compared, the next one last.
         self._ranges: list[tuple[bytes, bytes]] = []
@@ -153,15 +163,15 @@ class Exchange:
             return self.next
         match self.next.question, answer:
             case CompareRoot(), Branches():
-                self.next = self._descend(differing(self._tree.branches(), answer.sums))
+                self.next = self._ask_about_leaves(differing(self._tree.branches(), answer.sums))
             case CompareRoot(), Differing(leaves=[]):
                 self.next = Done()
             case CompareLeaves() as question, Differing():
-                self.next = self._narrow(question, answer.leaves)
+                self.next = self._on_differing_leaves(question, answer.leaves)
             case CompareRanges() as question, DifferingRanges():
-                self.next = self._keep_ranges(question, answer.ranges)
+                self.next = self._on_differing_ranges(question, answer.ranges)
             case CompareKeys() as question, Compared():
-                self.next = self._take(question, answer)
+                self.next = self._on_compared_keys(question, answer)
             case _:
                 asked = type(self.next.question).__name__
                 raise ValueError(
@@ -173,7 +183,7 @@ class Exchange:
     def on_settled(self) -> Next:
         """The pause is over: compare the differing leaves again."""
         assert isinstance(self.next, Settle)
-        self.next = self._descend(sorted({leaf // FAN_OUT for leaf in self._leaves}))
+        self.next = self._ask_about_leaves(sorted({leaf // FAN_OUT for leaf in self._leaves}))
         return self.next
 
     def on_rows(self, rows: Rows, following: bytes) -> Next:
@@ -206,23 +216,23 @@ class Exchange:
         self.next = self._next_step()
         return self.next
 
-    def _descend(self, branches: list[int]) -> Next:
+    def _ask_about_leaves(self, branches: list[int]) -> Next:
         if not branches:
             return Done()
         sums = b"".join(map(self._tree.leaves, branches))
-        fields = (self._new_id(), self._version, self._partition, branches, sums)
-        return Ask(CompareLeaves(*fields))
+        return Ask(CompareLeaves(self._new_id(), self._version, self._partition, branches, sums))
 
-    def _narrow(self, question: CompareLeaves, leaves: list[int]) -> Next:
+    def _on_differing_leaves(self, question: CompareLeaves, leaves: list[int]) -> Next:
         if not {leaf // FAN_OUT for leaf in leaves} <= set(question.branches):
             raise ValueError(
                 "the peer's answer names Merkle tree leaves outside the requested branches"
             )
-        if not self._leaves:
+        if not self._leaves:  # the first answer
             self._leaves = leaves
             if leaves and not self._settles:
                 return Read(EDGE)
             return Settle() if leaves else Done()
+        # After the pause, only the leaves that still differ are kept.
         again = table_of(leaves)
         self._leaves = [leaf for leaf in self._leaves if again[leaf]]
         return Read(EDGE) if self._leaves else Done()
@@ -233,6 +243,7 @@ class Exchange:
     def _compare(self, start: bytes, end: bytes) -> Next:
         """Ask about a range of the page: by the sums of its parts if that pays, else by keys."""
         rows = self._between(start, end)
+        # The fields with which both kinds of question begin.
         head = self._new_id(), self._version, self._partition, self._leaves, self.salt, start, end
         narrows = self._narrows and len(self._leaves) <= FEW_DIFFERENCES
         if narrows and (cuts := cut_evenly([row.key for row in rows])):
@@ -242,7 +253,7 @@ class Exchange:
             return Ask(CompareRanges(*head, *cuts, ranges.sums))
         return Ask(CompareKeys(*head, [row.hash for row in rows], [row.digest for row in rows]))
 
-    def _keep_ranges(self, question: CompareRanges, indexes: list[int]) -> Next:
+    def _on_differing_ranges(self, question: CompareRanges, indexes: list[int]) -> Next:
         if any(index >= len(question.sums) for index in indexes):
             raise ValueError("the peer's answer refers to key ranges that the request did not list")
         if len(indexes) > FEW_DIFFERENCES:
@@ -252,10 +263,11 @@ class Exchange:
         self._ranges += [(edges[index], edges[index + 1]) for index in reversed(indexes)]
         return self._next_step()
 
-    def _take(self, question: CompareKeys, answer: Compared) -> Next:
+    def _on_compared_keys(self, question: CompareKeys, answer: Compared) -> Next:
         end = answer.end
         page = self._between(question.start, question.end)
-        if end != question.end and not (end > question.start and is_before(end, question.end)):
+        ends_inside = end > question.start and is_before(end, question.end)
+        if end != question.end and not ends_inside:
             raise ValueError("the peer's answer covers a key range other than the requested one")
         if any(index >= len(page) for index in answer.missing):
             raise ValueError("the peer's answer refers to rows that the request did not list")

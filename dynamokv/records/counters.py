@@ -1,10 +1,12 @@
 """Counters that merge (a PN-counter with observed resets), as the siblings of an ordinary record.
 
-Each sibling is one of three parts (``docs/formats/counters.md``):
+Each sibling is one of three *parts*, whose bytes are in ``docs/formats/counters.md``:
 
 - A *share* is the running total of one actor, which alone replaces it. So concurrent increments
-  are siblings, and a read adds them up. A share that has rested for its time is *closed* for ever.
-- A *base* is the sum of all shares that had closed before its *cut*, and replaces them.
+  are siblings, and a read adds them up. A share that has not grown for ``rest_ms`` is *closed* for
+  ever, and its actor opens a new one.
+- A *base* keeps the record short. An owner *folds* all shares that had closed before some time, its
+  *cut*, into their sum, which replaces them.
 - A *reset* replaces all that it has seen, and notes the last total of each actor as an *offset*.
 
 For example, a reset replaces a's share of 100, while a raises that share to 105. The merge has the
@@ -12,9 +14,10 @@ share of 105 and the offset of 100, so the count is 5.
 
 Rules:
     - Of several bases, only that with the latest cut counts, because two owners may fold at once.
-    - No base counts whose cut is before a reset. Its maker may not have known of the reset.
+    - A base whose cut is before a reset does not count. Its maker may not have known of the reset.
     - Of an actor's offsets, only the latest counts. Otherwise two resets would subtract twice.
-    - Each expiry is summed apart, so that no increment outlives the expiry that it has joined.
+    - Parts with different expiries are summed separately, so that each increment expires with the
+      counter that it was added to.
     - A reset counts even after its own expiry, which only says when the record may be collected.
 """
 
@@ -32,7 +35,9 @@ from dynamokv.records.keys import ROW_PREFIX_BYTES, split_name
 from dynamokv.types import Actor
 from dynamokv.util.classes import NamedTuple
 
-SHARE, BASE, RESET = b"\xffS", b"\xffB", b"\xffR"
+SHARE = b"\xffS"
+BASE = b"\xffB"
+RESET = b"\xffR"
 """The tags of the parts. No CBOR item begins like them."""
 
 AMOUNT_BYTES: Final = 16
@@ -46,7 +51,8 @@ _OFFSET: Final = Struct(">8sQQ16s")
 INCREMENT: Final = b"+"
 """As the context of a put: add the amount that is its value. No token begins like this."""
 
-DELETE, ASSIGN = b"-", b"="
+DELETE = b"-"
+ASSIGN = b"="
 """Before the token of a read, as the context of a put: delete the counter, or give it a count. The
 value is that count, and then a reset with the offsets of what was read."""
 
@@ -91,7 +97,7 @@ class Share(NamedTuple):
 
 
 class FoldedShares(NamedTuple):
-    """A base."""
+    """A base: the ``total`` of the shares that had closed before the hybrid time ``cut``."""
 
     cut: int
     total: int
@@ -183,6 +189,7 @@ class CounterParts:
     def sums(self, shares: Iterable[Version]) -> dict[int, int]:
         """By expiry, the sum of these shares and of the base that counts."""
         by_cut = sorted((base, it.expires_ms) for it, base in self.bases.items())
+        # For each expiry, the base with the latest cut comes last, and so stays in the dict.
         sums = {expires_ms: base.total for base, expires_ms in by_cut if base.cut >= self.cut}
         for it in shares:
             amount = self.shares[it].total - self.offset_of(it)
@@ -191,6 +198,7 @@ class CounterParts:
 
     def count(self, wall_ms: int) -> Count | None:
         """The count at this time; ``None`` if the counter is missing, deleted or expired."""
+        # The sums that have not expired, by their expiry, of which 0 means never.
         live = {end: it for end, it in self.sums(self.shares).items() if not 0 < end <= wall_ms}
         return Count(sum(live.values()), 0 if 0 in live else max(live)) if live else None
 
@@ -209,7 +217,8 @@ def count_of(record: bytes, wall_ms: int) -> Count | None:
 
 
 def is_long(record: bytes) -> bool:
-    """Whether a counter has so many parts or actors that a later horizon is worth a round."""
+    """Whether a counter has so many parts or actors that a round of tombstone collection is worth
+    its cost, because the record can be shortened afterwards."""
     return max(record[records.VERSION_COUNT], record[records.ENTRY_COUNT]) > records.SHORT
 
 
@@ -231,8 +240,8 @@ def with_raised_share(held: bytes, actor: Actor, time: int, amount: bytes, wall_
     """The record after the usual increment, without decoding it: the actor's last write is an open
     share, whose expiry all shares and bases have. Empty in any other case."""
     at, heads = records.version_heads(held)
-    start = 0
-    last = 0
+    start = 0  # where the actor's share begins in the record
+    last = 0  # the time of its dot
     expiries = set()
     for writer, written, _, expires_ms, length in heads:
         tag = held[at : at + 2]
@@ -247,7 +256,8 @@ def with_raised_share(held: bytes, actor: Actor, time: int, amount: bytes, wall_
     _, _, rest_ms, total = _SHARE.unpack_from(held, start)
     head = records.with_later_dot(held, actor, last, time)
     end = start + _SHARE.size
-    if not head or time >= last + (rest_ms << COUNTER_BITS):
+    is_closed = time >= last + (rest_ms << COUNTER_BITS)
+    if not head or is_closed:
         return b""
     total = encode_amount(int.from_bytes(total) + int.from_bytes(amount))
     return head + held[len(head) : end - AMOUNT_BYTES] + total + held[end:]

@@ -1,16 +1,21 @@
-"""The marks of values that the ring may evict. Applications write them, and members look for them.
+"""The first bytes, or *mark*, by which a stored value says that it is a cache entry, which a full
+member may evict. Applications write the mark, and members look for it.
 
-::
+An ordinary value gets a header. The content of an atomic key already begins with a byte for its
+kind, so it gets another kind::
 
-    ordinary value   header 8 bytes | the value as it is stored without the mark
-    atomic content   3 u8 | value                    in place of 0 u8
-                     4 u8 | rest of a head           in place of 2 u8
+                                       not evictable     evictable
+    ordinary value                     value             HEADER | value
+    atomic key, with a value           0 u8 | value      3 u8 | value
+    atomic key, with the head of a     2 u8 | head       4 u8 | head
+      large entry (which names its parts)
 
 Rules:
     - A mark is at the start, which no application chooses. So no other value has one by chance.
-    - Earlier releases take any content but an integer for a value, so they read a marked one. They
-      refuse the header, because its first byte starts no CBOR item.
-    - An integer has no mark. Earlier releases could not read it, and it may be a counter.
+    - Releases without eviction still read a marked atomic key, because they take any kind but that
+      of integers for a value. They refuse a marked ordinary value, because the header's first byte
+      starts no CBOR item.
+    - An atomic integer has no mark. Earlier releases could not read it, and it may be a counter.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
-"""An *intent*: the content of an atomic key that a transaction holds.
+"""The encoding of a write *intent*: what an atomic key contains while a transaction holds it.
 
-::
+A transaction is a two-phase commit. It first replaces the content of each key that it writes by an
+intent, which has the old and the new content. After the commit or the abort, it *releases* the key,
+which leaves one of the two::
 
     intent = 5 u8 | 0xFF | CBOR array of the fields of ``WriteIntent``
 
@@ -24,16 +26,18 @@ from dynamokv.wire.declaration import U64_MAX
 INTENT: Final = b"\x05\xff"
 
 HELD_MS: Final = WALL_MS_MAX - 1
-"""The expiry in the head of an intent's record. By it, a listing knows which keys it must read."""
+"""The expiry that marks the record of an intent. A listing sees expiries but no values, and learns
+from this one that it has to read the key."""
 
 
 class Release(IntEnum):
-    """What a ``RELEASE`` does with the intent that it names. Append only."""
+    """What a release does with the intent that it names. Append only."""
 
     APPLY = 0
     UNDO = 1
     UNDO_IF_LATE = 2
-    """Also returns what the key holds afterwards. No other request shows an intent."""
+    """Undoes it only if its ``patience_ms`` is over. Also returns what the key holds afterwards. No
+    other request shows an intent."""
     UNDO_AFTER_CONFLICT = 3
     """Differs from ``UNDO`` only in the metrics."""
 
@@ -66,6 +70,7 @@ class WriteIntent(NamedTuple):
     catalog_version: int = 0
 
     def encode(self) -> bytes:
+        # The last field, ``catalog_version``, is left out if it is 0.
         return INTENT + cbor2.dumps([*self] if self.catalog_version else [*self[:-1]])
 
 
@@ -83,7 +88,7 @@ def intent_in(content: bytes) -> WriteIntent | None:
 
 
 def without_values(content: bytes) -> bytes:
-    """What remains of a key's content when its value is removed without a request that could wait.
+    """What remains of a key's content if its value is removed without waiting for a transaction.
 
     An intent remains, because the other keys of its transaction may depend on it. It loses its old
     and its new value, so the key is empty after either outcome.
@@ -108,13 +113,13 @@ def _is_valid(it: WriteIntent) -> bool:
     if type(it.others) is not list or type(it.is_committed) is not bool:
         return False
     names = [it.primary, *it.others]
-    contents = (it.old, b"" if it.new is None else it.new)
+    new = b"" if it.new is None else it.new
     times = it.patience_ms, it.new_expires_ms, it.old_expires_ms, it.began_ms
     numbers = *times, it.new_version, it.catalog_version
     return (
-        {*map(type, (it.id, *names, *contents))} == {bytes}
+        {*map(type, (it.id, *names, it.old, new))} == {bytes}
         and {*map(type, numbers)} == {int}
         and 0 <= min(numbers) <= max(numbers) <= U64_MAX
         and all(map(is_atomic_name, names))
-        and not contents[1].startswith(INTENT)
+        and not new.startswith(INTENT)
     )

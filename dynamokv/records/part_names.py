@@ -1,6 +1,9 @@
-"""The names of the parts of a large entry. Each tells its owners the size of the whole entry.
+"""The keys under which a large entry is stored in parts.
 
-::
+A value that is too large for one key is split into *parts*, each an atomic key of its own. The
+entry's key then holds only a *head*, which names the number of parts and their *token*, the unique
+id of that write. The token includes the size of the whole entry, so that the owner of any one part
+knows how much is coming::
 
     key   = "part:" | token in hexadecimal | ":" | number of the part
     token = 0x512ED001 | bytes of all parts u32 | 8 random bytes
@@ -19,20 +22,26 @@ from dynamokv.records.keys import atomic_name
 from dynamokv.records.registers import latest
 
 PARTS_BUCKET: Final = "dynamokv.parts"
-"""The atomic bucket of all parts and labels."""
+"""The atomic bucket of all parts, and of the labels that belong to large entries."""
 
 PART_BYTES: Final = MiB // 2
-"""A part, which is an ordinary value. With its encoding, it stays well below their limit."""
+"""The size of a part. With its encoding, it stays well below the size limit of a value."""
 
 HEAD_KINDS: Final = (b"\2", evictable.HEAD)
+"""The first byte of an atomic key's content that is a head: a lasting one, or an evictable one."""
+
 HEAD_FORMAT: Final = 1
 HEAD_FIELDS: Final = Struct(">B16sH??I16s")
+"""Near the end of a head: its format, the token, the number of parts, and fields that only its
+readers need."""
+
 HEAD_TRAILER: Final = bytes.fromhex("ff8e1d6ac35b97f0")
-"""The layout of a head (``api/large/heads.py``). The trailer is the mark of the default serializer,
-whose readers ignore what is between an item and this mark."""
+"""Ends a head, after its fields. The default serializer ignores what is between a CBOR item and
+these bytes."""
 
 _SIZED: Final = bytes.fromhex("512ed001")
 _PREFIX: Final = atomic_name(PARTS_BUCKET.encode(), b"part:" + _SIZED.hex().encode())
+# The name of a part without its number. The group is the entry's size in hexadecimal.
 _STEM: Final = re.compile(re.escape(_PREFIX) + rb"(0[0-2][0-9a-f]{6})[0-9a-f]{16}:")
 
 
@@ -61,5 +70,6 @@ def parts_beside(name: bytes) -> dict[bytes, int]:
     any other name, and if the token has no size."""
     if not (stem := _STEM.match(name)):
         return {}
+    # Each part's number, with the bytes from its start to the end of the entry.
     rests = enumerate(range(int(stem[1], 16), 0, -PART_BYTES))
     return {b"%b%d" % (stem[0], number): min(rest, PART_BYTES) for number, rest in rests}

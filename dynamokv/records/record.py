@@ -12,6 +12,16 @@ Layout, big-endian::
 
     values, concatenated
 
+The *head* of a record is all that comes before its values. Most functions here are on the path of
+each request, so they slice the bytes instead of decoding them. They use these shortcuts:
+
+    ============================  ==============================================================
+    ``record[2:4] == _ONE``       it has one version
+    ``record[4:6] == _ONE``       its context has one actor
+    ``record[2:5] == _SINGLE``    it has one version, and ``record[5]`` is its number of actors,
+                                  by which tables such as ``_HEADS`` give the slices of its parts
+    ============================  ==============================================================
+
 Rules:
     - Each state has exactly one encoding: sorted, without duplicates, every dot covered by the
       entry of its actor. Anything else is refused, so a record from a peer can be trusted like a
@@ -61,8 +71,8 @@ _PLAIN = Struct(">BBHH8sQ8sQBQI")
 
 _ONE = b"\0\1"
 _SINGLE = _ONE + b"\0"
-"""Bytes 2 to 4 of a record with one version, whose actors are so few that byte 5 counts them. So
-are nearly all records, also of keys that several members write."""
+"""Bytes 2 to 4 of a record with one version and fewer than 256 actors. Nearly all records are like
+that, also those of keys that several members write."""
 
 _SINGLE_START = bytes((RECORD_VERSION, 0)) + _ONE
 _PLAIN_START = _SINGLE_START + _ONE
@@ -76,7 +86,8 @@ _HEADS = [slice(end) for end in _ENDS]
 _VALUES = [slice(end, None) for end in _ENDS]
 _CONTEXTS = [slice(_HEAD.size, end - _VERSION.size) for end in _ENDS]
 _FLAGS_AND_EXPIRY = [slice(end - _VERSION.size + _ENTRY.size, end - 4) for end in _ENDS]
-"""The parts of such a record, by the number of its actors."""
+"""For a record with one version, by its number of actors: the end of its head, and the slices of
+its parts."""
 
 _LASTING = bytes(9)
 """Flags and expiry of a version that is no tombstone and does not expire."""
@@ -96,8 +107,8 @@ VERSION_COUNT, ONE_VERSION = slice(2, 4), _ONE
 
 _FEW_START = bytes((RECORD_VERSION, 0)) + _SINGLE
 _ONE_VALUE = [Struct(f">5sx{_ENTRY.size * actors}s16sB8xI") for actors in range(SHORT_ENTRIES + 1)]
-"""Such a record with a short context, by its number of actors: its start, context, dot, flags and
-length."""
+"""The head of a record with one version and a short context, by its number of actors: its start,
+context, dot, flags and length."""
 
 _NO_LENGTH = bytes(4)
 
@@ -130,6 +141,7 @@ def encode_over(
     flags = TOMBSTONE if tombstone else 0
     length = len(value)
     if not held or (held[4:6] == _ONE and held[_ACTOR] == actor):
+        # A plain record: the header for one version and one actor, the context, and the version.
         fields = (RECORD_VERSION, 0, 1, 1, actor, time, actor, time, flags, expires_ms, length)
         return _PLAIN.pack(*fields) + value
     if held[2:5] != _SINGLE:
@@ -138,6 +150,7 @@ def encode_over(
         return encode(update(KeyState((), context_of(held)), None, new))
     context = held[_CONTEXTS[held[5]]]
     dot = _ENTRY.pack(actor, time)
+    # Find the place of this actor in the sorted context, and replace or insert its entry.
     at = 0
     while b"" < (entry := context[at : at + _ENTRY_BYTES]) < actor:
         at += _ENTRY_BYTES
@@ -222,9 +235,12 @@ def check(record: bytes) -> Context:
 
 
 def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
-    """The time of a record that is one new value over ``held``, as ``encode_over`` makes it for
-    another actor than ``own``; 0 for any other bytes, and for a long context. Such a record is
-    valid, and is its own merge with ``held``. So is one from ``with_later_dot``."""
+    """Recognize the usual replicated write, which can be stored without a merge.
+
+    That is one new value, by another actor than ``own``, which was written directly over ``held``:
+    the result of ``encode_over`` or ``with_later_dot``. Such a record is valid, and is its own
+    merge with ``held``. Returns its time; 0 for any other bytes, and for a long context.
+    """
     try:
         layout = _ONE_VALUE[record[5]]
         start, context, dot, flags, length = layout.unpack_from(record)
@@ -234,7 +250,7 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     actor, time = _ENTRY.unpack(dot)
     if start != _FEW_START or flags or layout.size + length != len(record) or actor == own:
         return _time_beside(record, held, own) if held and len(held) == len(record) else 0
-    if context == dot:
+    if context == dot:  # The writer is the only actor.
         # The dots of an actor sort by time, behind the actor's id.
         return time if not held or (held[4:6] == _ONE and actor < held[_CONTEXT] < dot) else 0
     if not held or held[4]:
@@ -359,8 +375,8 @@ def last_expiry_ms(record: bytes) -> int:
     if record[2:5] == _SINGLE:
         flags_and_expiry = record[_FLAGS_AND_EXPIRY[record[5]]]
         return 0 if flags_and_expiry[0] else int.from_bytes(flags_and_expiry)
-    versions = versions_without_values(record)
-    return max([it.expires_ms for it in versions if not it.tombstone], default=0)
+    _, heads = version_heads(record)
+    return max([expires_ms for _, _, flags, expires_ms, _ in heads if not flags], default=0)
 
 
 def context_of(record: bytes) -> Context:
@@ -378,12 +394,10 @@ def dots_of(record: bytes) -> list[Dot]:
 
 def versions_without_values(record: bytes) -> list[Version]:
     """The versions in a valid record, or in its head, with empty values."""
-    _, _, version_count, actor_count = _HEAD.unpack_from(record)
-    start = _HEAD.size + _ENTRY.size * actor_count
-    found = _VERSION.iter_unpack(record[start : start + _VERSION.size * version_count])
+    _, heads = version_heads(record)
     return [
         Version(Dot(actor, time), b"", flags == TOMBSTONE, expires_ms)
-        for actor, time, flags, expires_ms, _ in found
+        for actor, time, flags, expires_ms, _ in heads
     ]
 
 
@@ -398,8 +412,8 @@ def are_single(found: Iterable[bytes]) -> bool:
 
 
 def beside(record: bytes, joined: bytes) -> bytes:
-    """The encoded context of ``joined``, if the only version of ``record`` has siblings there, or
-    if a later write has replaced it and left others; else ``b""``."""
+    """The encoded context of the merged record ``joined``, if that has several versions although
+    ``record`` has only one; else ``b""``."""
     several = record[VERSION_COUNT] == _ONE < joined[VERSION_COUNT]
     return context_bytes(joined) if several else b""
 

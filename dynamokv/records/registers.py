@@ -42,7 +42,8 @@ class Register(NamedTuple):
         version: of the value, or of the delete. It does not change when another coordinator writes
             the same again.
         expires_ms: 0 for never.
-        crowded_ms: no request that was dropped from ``applied`` began later than this.
+        crowded_ms: no request that was crowded out of ``applied`` began later than this. So a later
+            request that is not listed was certainly not applied.
         applied: the last requests that changed the key, encoded, oldest first.
         content: nothing, if there is no value.
     """
@@ -67,7 +68,7 @@ class Register(NamedTuple):
         if token not in self.applied:
             return None
         at = self.applied.find(token)
-        while at > 0 and at % _APPLIED_BYTES:
+        while at > 0 and at % _APPLIED_BYTES:  # a match inside an entry is no token
             at = self.applied.find(token, at + 1)
         if at < 0:
             return None
@@ -86,8 +87,8 @@ class Register(NamedTuple):
     def requests_with(
         self, token: bytes, version: int, number: int, oldest: int, most: int
     ) -> tuple[int, bytes]:
-        """``crowded_ms`` and ``applied`` with one more request, and without those of versions
-        before ``oldest``. These are ``most`` at most."""
+        """The new ``crowded_ms`` and ``applied`` after one more request. Earlier requests are
+        dropped if their versions are below ``oldest``, or so that at most ``most`` remain."""
         applied = self.applied
         crowded_ms = self.crowded_ms
         for first, made, _ in _APPLIED.iter_unpack(applied):
