@@ -26,6 +26,7 @@ from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.base.read_budget import STEP_BYTES, RowPage
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.util.backoff import Backoff
 
 Rows: TypeAlias = Iterable[tuple[bytes, bytes]]
 
@@ -45,6 +46,15 @@ class BorrowedPage:
         self.cost = page.cost
 
 
+class PartitionRetry:
+    """The backoff of a partition: its ``failures`` in a row, and ``at`` which time to try again."""
+
+    def __init__(self, backoff: Backoff) -> None:
+        self.backoff = backoff
+        self.failures = 0
+        self.at = 0.0
+
+
 class BackgroundTask(Mechanism, ABC):
     """One task of one member.
 
@@ -52,7 +62,7 @@ class BackgroundTask(Mechanism, ABC):
         name: in the status, and for the background rate.
         step_seconds: the pause after a step, unless the step sets ``due`` itself.
         retry_seconds: the first and the longest pause of the backoff.
-        failed: by partition, its consecutive failures and the time of its next attempt.
+        failed: the partitions whose last attempt has failed.
         due: the time of the next step, in the clock's monotonic seconds.
     """
 
@@ -64,7 +74,7 @@ class BackgroundTask(Mechanism, ABC):
     def __init__(self, state: NodeState) -> None:
         self.state = state
         self.due = inf
-        self.failed: dict[int, tuple[int, float]] = {}
+        self.failed: dict[int, PartitionRetry] = {}
         self._pages: list[BorrowedPage] = []
         # What ``on_damage`` has returned during this step.
         self._reports: list[Effect] = []
@@ -140,11 +150,10 @@ class BackgroundTask(Mechanism, ABC):
 
     def back_off(self, partition: int) -> int:
         """Postpone a partition, so that the others go on. Returns its consecutive failures."""
-        (first, longest) = self.retry_seconds
-        (failures, _) = self.failed.get(partition, (0, 0))
-        pause = first * min(1 << failures, longest / first)
-        self.failed[partition] = failures + 1, self.state.clock.monotonic() + pause
-        return failures + 1
+        retry = self.failed.setdefault(partition, PartitionRetry(Backoff(*self.retry_seconds)))
+        retry.failures += 1
+        retry.at = self.state.clock.monotonic() + retry.backoff.take()
+        return retry.failures
 
     def retry_at(self, partition: int) -> float:
-        return self.failed[partition][1] if partition in self.failed else 0.0
+        return self.failed[partition].at if partition in self.failed else 0.0

@@ -27,8 +27,7 @@ yet, the time below which it treats unknown versions as deleted.
 
 A partition that moves away gets its ``MoveProof`` in the joint phase, or else when it has gone.
 From then on it is owed, until ``on_receipt`` reports the last page of ``unproved_rows``. It is then
-*released*, until ``on_deleted`` says that its rows are gone. ``ring.holds`` is true of a partition
-that this member owns, or has begun to copy as a next owner.
+*released*, until ``on_deleted`` says that its rows are gone.
 """
 
 from __future__ import annotations
@@ -108,6 +107,7 @@ class Custody:
     def owes(self, partition: int) -> bool:
         """Whether a partition has moved away, and its rows may not be deleted yet."""
         is_needed = partition in self.proofs or self._is_pinned(partition)
+        # ``holds``: this member owns the partition, or has begun to copy it as a next owner.
         return is_needed and not self._ring.holds(partition)
 
     def _is_pinned(self, partition: int) -> bool:

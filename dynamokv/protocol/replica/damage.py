@@ -55,9 +55,10 @@ class PartitionDamage:
 
 
 class DamagedPartitions(dict[int, PartitionDamage]):
-    """The current damage of each partition of this member. The anti-entropy scheduler calls ``now``
-    before an *exchange*, its comparison and repair with one owner, and ``given_by`` after it.
-    ``MerkleTrees.cannot_read`` calls ``begin`` at the first failed read.
+    """The current damage of each partition of this member. The anti-entropy scheduler calls
+    ``refresh`` before an *exchange*, its comparison and repair with one owner, and
+    ``on_copy_fetched`` after it. ``MerkleTrees.cannot_read`` calls ``begin`` at the first failed
+    read.
 
     Args:
         fresh: anti-entropy's list of partitions to compare. New damage adds its partition to it.
@@ -74,8 +75,9 @@ class DamagedPartitions(dict[int, PartitionDamage]):
         self._fresh.append(partition)
         return damage
 
-    def now(self, partition: int) -> PartitionDamage | None:
-        """The damage of a partition; a new object if the store has quarantined more since."""
+    def refresh(self, partition: int) -> PartitionDamage | None:
+        """Update the damage of a partition from the store, and return it. It is a new object if the
+        store has quarantined more since."""
         damage = self.get(partition)
         if damage is None:
             return None
@@ -89,16 +91,16 @@ class DamagedPartitions(dict[int, PartitionDamage]):
         damage.lost = lost
         return damage
 
-    def given_by(
+    def on_copy_fetched(
         self, peer: NodeId, partition: int, damage: PartitionDamage | None, others: Iterable[NodeId]
     ) -> PartitionDamage | None:
         """Note that anti-entropy has fetched a peer's copy of a damaged partition.
 
-        ``damage`` is what ``now`` returned when that exchange began, and ``others`` are the other
-        owners. Once all have sent their copies, the damage is removed and returned, so that the
-        caller can lift the quarantine. Until then, the result is ``None``.
+        ``damage`` is what ``refresh`` returned when that exchange began, and ``others`` are the
+        other owners. Once all have sent their copies, the damage is removed and returned, so that
+        the caller can lift the quarantine. Until then, the result is ``None``.
         """
-        if damage is None or self.now(partition) is not damage:
+        if damage is None or self.refresh(partition) is not damage:
             # The partition became readable, or more was lost since this exchange began.
             return None
         damage.given.add(peer)

@@ -208,8 +208,9 @@ class ExpiryIndex:
     # --- scanning spans ---------------------------------------------------------------------------
 
     def to_scan(self, horizon: int) -> KeySpan | None:
-        """The rest of the span that is being scanned, or else one that the horizon has reached. It
-        is set apart, because the rows that its scan cannot list form a new span."""
+        """Go on with the span that is being scanned, or else begin one that the horizon has
+        reached. Returns the rest of it. It is set apart, because the rows that its scan cannot list
+        form a new span."""
         spans = self._spans
         if _SCANNED not in spans:
             name = next((name for name, it in spans.items() if it.at <= horizon), None)
@@ -231,7 +232,8 @@ class ExpiryIndex:
     def encode(self) -> bytes:
         """The index as bytes, with its list cut to ``STORED_BYTES``."""
         cut = ExpiryIndex()
-        cut.listed, cut._spans = self.listed.copy(), self._spans.copy()
+        cut.listed = self.listed.copy()
+        cut._spans = self._spans.copy()
         cut._size_bytes = self._size_bytes
         cut.cut_to(STORED_BYTES)
         listed = [KeySpan(at, key, b"") for key, at in cut.listed.items()]

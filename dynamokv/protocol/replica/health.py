@@ -8,19 +8,6 @@ that forbid it. For example, counting in a quorum excludes ``UNPREPARED``. A par
 Other parts of the core must assign no attribute, but report what has happened by the ``on_...``
 methods. Before they use the copy, they ask ``why_not``. The fast path of puts and gets tests only
 ``is_fully_eligible``.
-
-From its neighbours:
-    - ``eligibility.py`` lists each use with its conditions. ``IN_DOUBT`` is about the given
-      partitions, and ``ANY_DOUBT`` about any: it forbids reads without a quorum. ``UNREADABLE``
-      means that a read has failed, and forbids listing or streaming a whole partition. ``DAMAGED``
-      includes loss that no read has met yet, and forbids Paxos promises.
-    - ``doubt.partitions``: for each partition in doubt, the owners with which this member has
-      caught up. ``doubt.begin`` enters partitions, each with no such owner.
-    - ``ring.unprepared``: the unprepared partitions.
-    - ``trees.unreadable``: the partitions in which a read has failed. ``trees.cannot_read`` enters
-      one, and returns whether it is new there. ``unreadable.has_loss`` is true of these, and of
-      those in which the store has *quarantined* a key range, because its file is corrupt.
-    - ``ring.replicas``: the members that take a partition's writes.
 """
 
 from __future__ import annotations
@@ -78,11 +65,12 @@ class ReplicaHealth:
         self._on_damage = on_damage
         self.doubt = PartitionsInDoubt(reader)
         self.refusal = ""
-        self.is_fully_eligible = self.writable = self._takes_writes = self.was_clean = True
+        self.is_fully_eligible = self.was_clean = True
+        self.writable = self._takes_writes = True
         self.stalled = self.holds_off_writes = False
         self.in_grace = self.closing = self.store_forgot = self.store_damaged = False
         self.memory_full: Refusal | None = None
-        self._at_bound: Refusal | None = None  # the same without the ring's cure
+        self._at_bound: Refusal | None = None  # the same without advice about the ring
         self.why_no_time: Callable[[], str] | None = None
 
     def why_not(self, use: Use, partitions: Iterable[int] = ()) -> Condition | None:
@@ -111,6 +99,7 @@ class ReplicaHealth:
     def _why_not_these(self, use: Use, partitions: tuple[int, ...]) -> Condition | None:
         ring = self._ring
         unreadable = self._trees.unreadable
+        # Each condition, with the partitions that are in it.
         for condition, affected in (
             (eligibility.UNPREPARED, ring.unprepared),
             (eligibility.IN_DOUBT, self.doubt.partitions.keys()),
@@ -121,7 +110,8 @@ class ReplicaHealth:
         # After the conditions above, because a write that is under way has to learn of those.
         if self.stalled and eligibility.STALLED in use:
             return eligibility.STALLED
-        # Damage counts only if another owner can repair it. A sole owner serves what it can read.
+        # ``has_loss`` also knows of corrupt files that no read has met yet. Damage counts only if
+        # another owner can repair it. A sole owner serves what it can read.
         waiting = (unreadable.has_loss(it) and len(ring.owners[it]) > 1 for it in partitions)
         return DAMAGED if DAMAGED in use and any(waiting) else None
 
@@ -172,7 +162,7 @@ class ReplicaHealth:
             # A member that started without a topology has doubted every possible partition number.
             doubt.partitions = {p: peers for p, peers in doubt.partitions.items() if p < count}
             doubt.begin(doubt.partitions.keys() & changed, doubt.cause)
-        self._name_cure()
+        self._update_memory_full()
         self._update_eligibility()
 
     def on_prepared(self, partition: int) -> None:
@@ -197,10 +187,11 @@ class ReplicaHealth:
     def on_bound(self, refusal: Refusal | None) -> None:
         """The store has reached its size limit. With ``None``, it has room again."""
         self._at_bound = refusal
-        self._name_cure()
+        self._update_memory_full()
 
-    def _name_cure(self) -> None:
-        """Word the refusal for the present ring; again if another thread has changed it."""
+    def _update_memory_full(self) -> None:
+        """Set ``memory_full`` to the store's refusal, with advice that suits the present ring.
+        Repeat that if another thread has changed the refusal meanwhile."""
         ring = self._ring
         worded = object()
         while (full := self._at_bound) is not worded:

@@ -18,25 +18,12 @@ ended. It also sends each ``page`` to its target, and then calls ``forget``.
 
 The count and the writes run side by side. The totals cover the rows before the count's ``_cursor``,
 so a write updates them only there, and leaves later rows to the count. So ``counted`` says that the
-totals are complete. If a hint cannot be read, its partition becomes ``doubtful``: it counts as
-having hints, so that none of its tombstones is collected. (That is not a replica's being in doubt.)
+totals are complete. A partition with an unreadable hint counts as having hints, so that none of its
+tombstones is collected.
 
-From its neighbours:
-    - A row is *cold* if it has to be fetched from the disk. The *working set* holds the others. A
-      cold read raises ``WouldBlock`` while ``may_retry`` is set, which says that the step has
-      changed nothing yet, and can be repeated. Otherwise the read waits for the disk. ``attempt``
-      sets it for one function that is safe to repeat. ``require`` begins to fetch those of some
-      rows that are cold, and then raises. ``has`` does the same, but returns False instead.
-    - The *read budget's* ``page`` draws rows from an iterator, with ``may_retry`` set, until their
-      number, their size or its time is used up. It takes at least one row, and never draws one that
-      it does not take, so a generator may do its work before each ``yield``. ``is_last`` says that
-      the iterator has ended.
-    - If the *first* row of such a page is cold, ``WouldBlock`` passes through, and the caller tries
-      again later. At a *later* cold row, the page just ends. So an empty page means that there are
-      no rows, never that they are cold.
-    - ``reader.scan`` raises ``StorageError`` at a key range that the store has *quarantined*,
-      because its file is corrupt. ``scan_readable`` skips such ranges. ``reader.staged`` has the
-      rows whose write is queued or under way.
+Hints are read in pages. If the first row of a page is cold (not in memory), ``WouldBlock`` is
+raised, and the caller tries again later. At a later cold row, the page just ends. So an empty page
+means that there are no hints, never that they are cold.
 
 Sources: Dynamo (DeCandia et al., SOSP 2007), section 4.6.
 """
@@ -181,7 +168,8 @@ class HintStore:
         is_cold: the last step of the count has stopped because the first row of a page was cold.
         was_refused: a write of hints has failed before this count. It then returns one stray at a
             time, because a small store may never have room to reassign them all at once.
-        doubtful: partitions with hints that could not be read in the last count.
+        doubtful: partitions with hints that could not be read in the last count. That is unrelated
+            to a replica's being in doubt.
         unhinted: partitions in which an owner missed a write without a hint; anti-entropy has to
             compare them.
         missed_ms: by owner, the wall time of the first write without a hint that it may still lack.
@@ -191,7 +179,7 @@ class HintStore:
             arrive from another region. Until then, anti-entropy does not compare with other
             regions, because that would carry the same records.
         actors: by partition, the *actor* id, its name in vector clocks, under which this member
-            makes versions without owning the partition. ``make_as_fallback`` builds such a version
+            makes versions without owning the partition. The coordinator builds such a version
             on the key's hints, and enters a random id here if there is none. It is never stored.
             This class removes an id as soon as a hint that was made under it may be gone, because a
             version covers all earlier ones of its actor. Suppose that x was written, delivered and
@@ -220,7 +208,9 @@ class HintStore:
         self._budget = budget
         self._working_set = reader.working_set
         # ``_had_none``: the store was known to have no hints when the present count began.
-        self._had_none = self.is_cold = self.was_refused = False
+        self._had_none = False
+        self.is_cold = False
+        self.was_refused = False
         self._clock = clock
         self._counters = counters
         self._target_bytes = target_bytes
@@ -252,6 +242,7 @@ class HintStore:
     def is_empty(self) -> bool:
         """Whether the store is known to have no hint. It need not have been counted."""
         try:
+            # Under ``attempt``, a read raises instead of waiting for the disk.
             return not self._working_set.attempt(any, self._reader.scan(row_keys.HINTS, _END))
         except WouldBlock:
             return self._has_none
@@ -271,10 +262,11 @@ class HintStore:
         partition = row_keys.partition_of(key)
         is_exact = self.counted and not (self.doubtful or self._unreadable_targets)
         is_proved = self._has_none or (is_exact and not (stats and stats.partitions[partition]))
-        return is_proved and not self._working_set.has([hint_key])
+        return is_proved and not self._working_set.has([hint_key])  # whether it is in memory
 
     def require(self, targets: Iterable[NodeId], keys: Sequence[bytes]) -> None:
-        """Read the hints that new ones would replace. Raises ``WouldBlock``."""
+        """Read the hints that new ones would replace. If some are cold, this begins to fetch them,
+        and raises ``WouldBlock``."""
         rows = [row_keys.hint_row(target, key) for target in targets for key in keys]
         self._working_set.require([it for it in rows if not self._is_absent(it)])
 
@@ -331,7 +323,9 @@ class HintStore:
         # Until the count after a start has ended, ``by_target`` may lack some owners.
         for target in sorted({*owners, *self.by_target}):
             at = row_keys.hint_row(target, key)
-            value = None if self._is_absent(at) and at not in self._reader.staged else read(at)
+            # The totals may already count a deletion that is only staged.
+            is_absent = self._is_absent(at) and at not in self._reader.staged
+            value = None if is_absent else read(at)
             if value and value[0] == HintKind.DATA:
                 joined = records.join_records(joined, value[_HEAD.size :])
         return joined
@@ -387,8 +381,9 @@ class HintStore:
         """Add the hints of these keys and their ``new`` records to the totals, and return their
         rows. If ``bounded``, the result is ``None`` when there is no room, the member is departing,
         or an old hint that has to be merged is cold."""
-        # The totals are about to change, so the whole step cannot be repeated any more. But
-        # ``_changes`` only reads, so it may still raise instead of waiting for the disk.
+        # The totals are about to change, so the whole step cannot be repeated any more, and its
+        # cold reads have to wait for the disk. But ``_changes`` only reads, so it may still raise
+        # instead.
         self._working_set.may_retry = False
         try:
             changes = self._working_set.attempt(self._changes, target, keys, new, kind)
@@ -399,7 +394,7 @@ class HintStore:
                 return None
             changes = self._changes(target, keys, new, kind)  # This read waits for the disk.
         # The bytes that the hints add. A replaced hint already has its key.
-        grown = sum(len(it) - len(old) if old else len(at) + len(it) for at, old, it in changes)
+        grown = sum(len(value) + (-len(old) if old else len(at)) for at, old, value in changes)
         if bounded and self._is_departing():
             return None
         # At the limit, refuse the new hints. Old ones are never evicted to make room, because each
@@ -483,6 +478,7 @@ class HintStore:
                 damage = error
                 self.unhinted.update(partitions_of(begin))
                 if not (page.rows or page.gone) and partitions_of(begin):
+                    # This scan skips the key ranges whose files are corrupt.
                     with suppress(StorageError):
                         rest = self._reader.scan_readable(begin, after_partition(begin))
                         self._fill(page, rest, items)
@@ -508,6 +504,7 @@ class HintStore:
                     self._prefetch_records(islice(rest, items))
                     raise
 
+        # The budget stops drawing rows when the page is full, so no hint is added beyond that.
         self._budget.page(HINT_READS, added(), items, limits.HINT_PAGE_BYTES)
 
     def _prefetch_records(self, hints: Iterable[tuple[bytes, bytes]]) -> None:
@@ -623,6 +620,7 @@ class HintStore:
                     # These empty rows charge the page for the reassignment.
                     yield from [(hint_key, b"")] * (items if self.was_refused else STRAY_ITEMS)
 
+        # The budget draws only the rows that it has time for, so only those are counted.
         return self._budget.page(HINT_READS, counted(), items).is_last
 
     def _skip_unreadable(

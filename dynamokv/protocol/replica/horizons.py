@@ -15,7 +15,7 @@ For example, a key is written at 10 and deleted at 20. At horizon 30, its tombst
 late hint then brings the version of time 10, that is unknown and below 30, and so is refused.
 
 A member that loses data cannot reason like this, because the version may be one that it has lost.
-So it drops the horizon (``doubt``), and deletes its row before any other write (``before``). This
+So it drops the horizon, and deletes its row before any other write. This
 module keeps the times, and ``repair/tombstone_gc/`` runs the rounds, which call ``promise``,
 ``fence``, ``adopt`` and ``collect``.
 
@@ -80,9 +80,9 @@ class HorizonTable:
         collected: by partition, the time below which all dead rows may be deleted.
         wanted: by partition, a time above which a horizon would let a long vector clock be pruned.
         heard: members whose watermarks this node knows.
-        drawn: number of fences set so far, which is the ``number`` of the latest.
+        fences_set: number of fences set so far, which is the ``number`` of the latest.
         raised: number of horizons adopted so far.
-        doubtful: partitions whose horizons were dropped, and whose rows have yet to be deleted.
+        dropped: partitions whose horizons were dropped, and whose rows have yet to be deleted.
             Each has the serial number of its drop.
     """
 
@@ -92,13 +92,14 @@ class HorizonTable:
         self.collected: dict[int, int] = {}
         self.wanted: dict[int, int] = {}
         self.heard: set[bytes] = set()
-        self.drawn = self.raised = 0
+        self.fences_set = 0
+        self.raised = 0
         # The highest horizon so far.
         self._highest = 0
         self._fences: dict[int, WriteFence] = {}
-        self.doubtful: dict[int, int] = {}
+        self.dropped: dict[int, int] = {}
         # The serial number of the latest drop, and of the latest for which a deletion was issued.
-        self._doubts = self._doubts_written = 0
+        self._drops = self._drops_written = 0
         self._clock = clock
         self._counters = counters
         self._reader = reader
@@ -120,12 +121,12 @@ class HorizonTable:
         if forgot:
             # The other owners send their horizons again, and this node then catches up with them.
             for partition in list(self.adopted):
-                self.doubt(partition)
-            self._doubts += 1
+                self.drop(partition)
+            self._drops += 1
             # An unreadable row is deleted too: it may be readable at the next start. Rows that the
             # store does not have are left out, because there may be very many.
             there = (p for p in range(partitions) if _may_be_there(self._reader, p))
-            self.doubtful |= dict.fromkeys(there, self._doubts)
+            self.dropped |= dict.fromkeys(there, self._drops)
 
     def _load_watermark(self) -> None:
         row = self._reader.newest(row_keys.WATERMARK_ROW)
@@ -199,9 +200,7 @@ class HorizonTable:
         ``known`` the same for this node's. Writes below the horizon prove nothing, because their
         row may have been collected.
         """
-        if claimed <= known:
-            return False
-        return claimed >= self.adopted.get(row_keys.partition_of(key), 0)
+        return claimed > known and claimed >= self.adopted.get(row_keys.partition_of(key), 0)
 
     # --- raising horizons -------------------------------------------------------------------------
 
@@ -225,16 +224,19 @@ class HorizonTable:
         if self.is_fenced(partition, time, set_by):
             self._fences[partition] = self._fences[partition]._replace(until=until)
             return
-        self.drawn += 1
-        self._fences[partition] = WriteFence(time, set_by, until, self.drawn)
+        self.fences_set += 1
+        self._fences[partition] = WriteFence(time, set_by, until, self.fences_set)
 
-    def is_fenced(self, partition: int, time: int, set_by: bytes, drawn: int | None = None) -> bool:
-        """Whether the fence that ``set_by`` has set for this time is active. ``drawn`` is an
-        earlier value of ``self.drawn``: the fence must then have stood without a break since."""
+    def is_fenced(
+        self, partition: int, time: int, set_by: bytes, fences_set: int | None = None
+    ) -> bool:
+        """Whether the fence that ``set_by`` has set for this time is active. ``fences_set`` is an
+        earlier value of ``self.fences_set``: the fence must then have stood without a break
+        since."""
         fence = self._fence(partition)
         if fence is None or (fence.time, fence.set_by) != (time, set_by):
             return False
-        return drawn is None or fence.number <= drawn
+        return fences_set is None or fence.number <= fences_set
 
     def lift(self, partition: int, time: int, set_by: bytes) -> None:
         """Remove the fence of this round, if it is active."""
@@ -259,7 +261,7 @@ class HorizonTable:
         write that it covers.
         """
         self._fences.pop(partition, None)
-        self.doubtful.pop(partition, None)
+        self.dropped.pop(partition, None)
         self.adopted[partition] = max(horizon, self.adopted.get(partition, 0))
         self.raised += 1
         self._highest = max(horizon, self._highest)
@@ -277,15 +279,15 @@ class HorizonTable:
             del self.wanted[partition]
         return [self._row(partition)]
 
-    def doubt(self, partition: int) -> None:
+    def drop(self, partition: int) -> None:
         """Drop the horizon of a partition, because a write below it may be lost. Call this before
         any further merge, which would refuse the lost write as deleted."""
         self._fences.pop(partition, None)
         self.collected.pop(partition, None)
         if self.adopted.pop(partition, 0):
             self._counters["horizons_forgotten"] += 1
-            self._doubts += 1
-            self.doubtful[partition] = self._doubts
+            self._drops += 1
+            self.dropped[partition] = self._drops
 
     def before(self, effects: list[Effect]) -> list[Effect]:
         """Put the deletion of dropped horizon rows before these effects. The node passes the
@@ -294,27 +296,27 @@ class HorizonTable:
         The disk may refuse it, so every later write repeats it until it is applied. No record may
         be stored while the store still has a dropped horizon.
         """
-        if not self.doubtful:
+        if not self.dropped:
             return effects
         # The deletion of the latest drop was already issued, and no write needs it repeated.
-        if self._doubts == self._doubts_written and not any(type(x) is Write for x in effects):
+        if self._drops == self._drops_written and not any(type(x) is Write for x in effects):
             return effects
-        self._doubts_written = self._doubts
-        rows = [(row_keys.horizon_row(partition), None) for partition in sorted(self.doubtful)]
-        return [Write(self._reader.stage(rows), HorizonsGone(self._doubts)), *effects]
+        self._drops_written = self._drops
+        rows = [(row_keys.horizon_row(partition), None) for partition in sorted(self.dropped)]
+        return [Write(self._reader.stage(rows), HorizonsGone(self._drops)), *effects]
 
     def on_gone(self, gone: HorizonsGone) -> list[Effect]:
         """The store has deleted the horizon rows that had been dropped when this write was
         issued."""
-        self.doubtful = {p: doubt for p, doubt in self.doubtful.items() if doubt > gone.doubts}
+        self.dropped = {p: number for p, number in self.dropped.items() if number > gone.doubts}
         return []
 
 
 def has_ended(horizons: HorizonTable, key: bytes, held: bytes) -> KeptOut | None:
     """Why the expiry of a stored record must not be extended; ``None`` if it may. If it was dead
     below the horizon or a fence, other owners may have dropped it already."""
-    # ``ended``: the time from which the whole record is dead; ``None`` if it never expires.
     partition = row_keys.partition_of(key)
+    # The time from which the whole record is dead; ``None`` if it never expires.
     ended = horizon_rules.collectable_at(held)
     if ended is None:
         return None

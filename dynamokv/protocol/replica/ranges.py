@@ -12,9 +12,6 @@ Rules:
     - No row of an atomic key is left out, because Paxos may never choose one owner's delete. A
       delete that this member has accepted goes into ``doubtful`` instead, with the digest of its
       record. If a majority reports the same one, it is chosen, and the key needs no read.
-
-``state.is_accepted_delete`` is true if an atomic key's record is a delete, under a ballot that is
-no lower than the one that this member has promised.
 """
 
 from __future__ import annotations
@@ -76,29 +73,31 @@ def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) 
                 # The time counts from the first row, for which whole blocks were read.
                 ends_at = monotonic() + STEP_SECONDS
             rows_left -= 1
+            sort_key = key[prefix_bytes:]
             # The walk may also yield a key without a record, which only advances the cursor.
             if record:
                 bytes_left -= size_of(record)  # The caller may read all that is listed at once.
-                # ``is_passing``: each version is a tombstone, or has an expiry.
+                # ``is_passing``: each version is a tombstone, or has an expiry. A delete is
+                # accepted if this member has promised no higher ballot.
                 if is_atomic and is_passing(record) and state.is_accepted_delete(key, record):
-                    doubtful.append(key[prefix_bytes:] + digest(record).to_bytes(DIGEST_BYTES))
+                    doubtful.append(sort_key + digest(record).to_bytes(DIGEST_BYTES))
                 elif is_atomic:
-                    found.append(key[prefix_bytes:])
+                    found.append(sort_key)
                 # An ordinary item is listed if a value outlives the coordinator's time,
                 # ``wall_ms``.
                 elif not is_passing(record) or last_expiry_ms(record) > wanted.wall_ms:
-                    found.append(key[prefix_bytes:])
+                    found.append(sort_key)
                     # This byte of a record counts its versions.
                     if record[VERSION_COUNT] > ONE_VERSION:
-                        doubtful.append(key[prefix_bytes:])
+                        doubtful.append(sort_key)
             is_full = len(found) == wanted.limit or not rows_left or bytes_left <= 0
             if is_full or monotonic() >= ends_at:
-                return RangeFetched(wanted.id, found, cursor=key[prefix_bytes:], doubtful=doubtful)
+                return RangeFetched(wanted.id, found, cursor=sort_key, doubtful=doubtful)
     except WouldBlock:
         # A row has to be fetched from the disk. Unless it is the first, the answer ends before it.
         if ends_at == inf:
             raise
-        return RangeFetched(wanted.id, found, cursor=key[prefix_bytes:], doubtful=doubtful)
+        return RangeFetched(wanted.id, found, cursor=sort_key, doubtful=doubtful)
     except StorageError:
         state.health.on_failed_read([partition_of(prefix)])
         raise

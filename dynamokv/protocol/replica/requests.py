@@ -16,26 +16,6 @@ Most writes simply replace the stored record, and ``serve_replicate`` stores the
 others need ``_merge``. If that has to write much of its own, large values, it goes in steps: a part
 is written, and then the message is received again, with all checks. The last step answers for all
 records.
-
-From its neighbours:
-    - A row is *cold* if it has to be fetched from the disk: reading it raises ``WouldBlock``. The
-      *read budget* limits what listings and repairs read in one step, and its ``paced`` delays an
-      answer whose reads have waited for the disk.
-    - ``time_over`` returns the timestamp of a record that is one new write of another member on top
-      of the stored record, and so is its own merge with that. For any other it returns 0.
-    - ``store.merge_valid`` returns the record to write, ``None`` if nothing is new, or ``KeptOut``.
-      ``store.unsynced`` returns a key's newest record if that is not durable yet.
-    - ``records.beside`` returns the context of the merged record if that has several versions, and
-      the incoming record only one. Otherwise it returns ``b""``.
-    - ``may_change_expiry``: the coordinator of an increment might have chosen another expiry, had
-      it known the merged counter.
-    - ``health.memory_full``: the refusal for writes that add data, while the store is at its limit.
-    - ``ring.clears``: the clear marks. ``is_marked`` says whether one covers a key, and
-      ``as_listed`` shows its cleared versions as expired long ago. ``has_outdated_caches``: some
-      process may still read what it has cached under an earlier topology, such as before the mark.
-    - ``ring.abroad``: the members of other regions.
-    - A ``Scan`` asks for the rows whose names begin with ``prefix``, from the key ``start`` on, in
-      the partitions below ``until``.
 """
 
 from __future__ import annotations
@@ -133,6 +113,7 @@ class _ResumedKeys(list[bytes]):
 
 def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
     """Merge the records into the store, and acknowledge them once they are durable."""
+    # A store at its size limit refuses the writes that add data.
     if (full := state.health.memory_full) and grows(state, message):
         state.counters[full.counter] += 1
         return refuse(peer, message.id, RefusedReason.STORAGE, full.text, NO_ROOM)
@@ -167,16 +148,16 @@ def direct_times(
     state: NodeState, keys: list[bytes], found: list[bytes], purpose: Purpose
 ) -> list[int]:
     """Find the usual writes among the incoming records: single versions by other members, which
-    *directly* replace the stored records (``time_over``). Returns their timestamps, and 0 for each
-    other record, which needs a merge."""
+    *directly* replace the stored records, and so can be stored as they are. Returns their
+    timestamps, and 0 for each other record, which needs a merge."""
     wall_ms = state.clock.wall_ms()
     try:
         held = map(state.reader.newest_head, keys)
         times = [*map(time_over, found, held, repeat(state.dots.actor))]
     except StorageError:
         return [0] * len(keys)
-    # The merge also decides on writes that may be too old for tombstone collection (``let_in``),
-    # or too far ahead of this member's clock (``observe``).
+    # The merge also decides on writes that may be too old for tombstone collection, or too far
+    # ahead of this member's clock.
     new = sorted(filter(None, times))
     if not (new and state.horizons.let_in(new[0]) and state.hybrid.observe(new[-1], wall_ms)):
         return [0] * len(keys)
@@ -189,7 +170,7 @@ def direct_times(
 def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) -> list[Effect]:
     """Merge the records that have no direct time by their vector clocks, and take the others as
     they are. One invalid record refuses the message."""
-    ring, store = state.ring, state.store
+    store = state.store
     is_new = message.purpose is not REPAIR
     rows: list[tuple[bytes, bytes]] = []
     kept_out: set[KeptOut] = set()  # why records are too old to be stored
@@ -217,13 +198,13 @@ def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) 
                 if is_new and _is_below_floor(held, incoming):
                     kept_out.add(KeptOut.OUTDATED)
                 elif is_new and is_counter_row(key) and may_change_expiry(incoming, held):
-                    # The coordinator may have chosen a wrong expiry, and gets the whole counter.
+                    # Unaware of the merged counter, it may have chosen a wrong expiry. Send all.
                     siblings[at] = merged or store.read_for_write(key) or b""
                 elif context := records.beside(incoming, held):
-                    # Versions that the coordinator did not know of. A put without a context has
-                    # to replace them as well, so the acknowledgement names them.
+                    # Siblings that the coordinator did not know of. A put without a context has
+                    # to replace them as well, so the acknowledgement has their context.
                     siblings[at] = context
-                elif is_new and _has_replaced(held, incoming) and _has_copy(ring, peer, key):
+                elif is_new and _has_replaced(held, incoming) and _has_copy(state.ring, peer, key):
                     # The coordinator gets the later write ahead of the acknowledgement. Otherwise
                     # it might reissue its put, and erase a write that had seen it.
                     later = at >= first and (merged or store.read_for_write(key))
@@ -241,7 +222,7 @@ def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) 
     except ValueError as error:
         state.counters["poison_records"] += 1
         return refuse(peer, message.id, RefusedReason.STORAGE, f"damaged record: {error}")
-    if not is_new and peer in ring.abroad:
+    if not is_new and peer in state.ring.abroad:
         # Repair crosses between regions once, and is passed on to the other owners in this one.
         repairs += pass_on(state.ring, state.peers, message.keys, message.records, rows)
     if resume_at:
@@ -287,7 +268,8 @@ def _write_part(
 ) -> Write:
     """Write what the first ``merged`` records of a message have changed."""
     keys = _ResumedKeys(message.keys)
-    keys.merged, stored = merged, PartMerged(peer, message._replace(keys=keys), stored=True)
+    keys.merged = merged
+    stored = PartMerged(peer, message._replace(keys=keys), stored=True)
     state.load.large_records.add_merges(1)
     return Write(state.reader.stage(rows), stored, stored._replace(stored=False))
 
@@ -384,12 +366,14 @@ def _fetch_page(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
     """Answer anti-entropy with the records that one step reads. It asks again for the others."""
     page = state.read_budget.look_up("fetches", state.reader.visible, message.keys)
     shown = records.fitting([record for _, record in page.rows])
+    # If the reads have waited for the disk, the answer is delayed, which slows the peer down.
     return state.read_budget.paced("fetches", [Send(peer, Fetched(message.id, shown))])
 
 
 def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
-    """Answer with one page of a listing."""
-    # ``ring.clears`` has the caches that were cleared, and whose keys are still being deleted.
+    """Answer with one page of a listing: the rows whose names begin with the scan's ``prefix``,
+    from the key ``start`` on, in the partitions below ``until``."""
+    # A cache was cleared, and some process may still read what it has cached before that.
     if state.ring.clears and state.has_outdated_caches():
         text = "a holder of a read lease may still show keys that were cleared"
         return refuse(peer, message.id, RefusedReason.NOT_READY, text)
@@ -422,7 +406,7 @@ def read_rows(
         StorageError: a partition cannot be read.
     """
     held = (it for it in message.partitions if state.node_id in state.ring.replicas(it))
-    return read_partitions(state, message, held, 1, with_values=with_values, task=task)[0]
+    return read_partitions(state, message, held, pages=1, with_values=with_values, task=task)[0]
 
 
 def read_partitions(
@@ -443,7 +427,8 @@ def read_partitions(
         skips_deleted: leave out the rows that have no value, whatever the reader's clock says.
         task: who is charged in the read budget.
     """
-    clears, monotonic = state.ring.clears, state.clock.monotonic
+    clears = state.ring.clears  # the clear marks, whose keys are listed as expired
+    monotonic = state.clock.monotonic
     scan = state.reader.scan_visible if with_values else state.reader.scan_heads
     shown = bytes if with_values else records.without_values
     left = all_rows = 2 * pages * state.settings.scan_page_items  # this answer's budget in rows
@@ -477,8 +462,7 @@ def read_partitions(
                     record = _with_tombstone(key, record)
                     if skips_deleted and last_expiry_ms(record) <= records.LONG_AGO_MS:
                         skipped += 1
-                        # Every ``SKIPPED_PER_ROW``-th skipped row is charged as one row.
-                        left -= not skipped % SKIPPED_PER_ROW
+                        left -= skipped % SKIPPED_PER_ROW == 0  # that many cost as much as one row
                         continue
                 left -= 1
                 keys.append(key)

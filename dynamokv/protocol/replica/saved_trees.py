@@ -19,8 +19,7 @@ journal, equal to the store:
   it shows whether a release that keeps no journal has used the store.
 - Nothing is loaded from a store that has lost unknown rows, or for a quarantined partition.
 
-The store calls ``rows_for`` with each batch of writes, and adds the result to that batch.
-``TreeBuilder`` calls ``upkeep`` once a second, and a clean shutdown calls ``stop``.
+This module writes nothing itself: ``rows_for`` adds its rows to each batch of the store's writes.
 
 Small trees are quickly built, so they are saved only at a clean stop, and deleted at their first
 change. The same holds for all trees of a member that is in memory or has little space.
@@ -28,15 +27,6 @@ change. The same holds for all trees of a member that is in memory or has little
 So a saved tree is in one of three states. It is *current* after it was saved. A large one is
 *behind* from its first logged change, until it is saved again. A discarded one is *obsolete*, until
 a batch has deleted its row.
-
-From its neighbours:
-    - The store calls ``on_refused`` if a batch has failed. It makes the result of
-      ``rows_before_bypass`` durable before it changes rows outside a batch.
-    - ``trees.by_partition`` has the trees in memory, and ``trees.unknown`` the owned partitions
-      that have none yet. A tree's ``hashed_rows`` is a cheap approximation of its ``rows``.
-    - The journal's ``start`` and ``end`` are positions, in bytes logged. ``append`` returns the row
-      for new changes, and ``truncate`` the keys of the rows that lie wholly before a position. Its
-      ``prefix`` is the format's version and the generation.
 
 Source: Mohan et al., "ARIES" (TODS 1992), for fuzzy checkpoints and the table of dirty pages.
 """
@@ -133,7 +123,11 @@ class SavedTrees:
         # The key ranges that may have lost rows. They are noted at once, because a quarantine may
         # end before the trees are loaded.
         self._lost = [(b"", END_OF_TREES)] if is_damaged else list(reader.quarantined())
-        self._is_loaded = self._was_refused = self._is_stopping = False
+        self._is_loaded = False
+        self._was_refused = False
+        self._is_stopping = False
+        # That of the present generation, if there is one. Its ``prefix`` is the version and the
+        # generation, and its positions count the bytes logged.
         self._journal: TreeJournal | None = None
         # For each saved tree: whether its changes are logged.
         self._saved: dict[int, bool] = {}
@@ -146,8 +140,8 @@ class SavedTrees:
         # The bytes logged, times the number of saved trees. Each ``JOURNAL_BYTES`` of this credit
         # pay for saving one tree again.
         self._credit = 0
-        # The upkeeps until the next search, and the size of the store at the last one.
-        self._pause = self._stored_bytes = 0
+        self._pause = 0  # the upkeeps until the next search
+        self._stored_bytes = 0  # the size of the store at the last search
         # Rows that a start would wrongly trust. The next batch deletes the ``_obsolete`` ones. The
         # last batch had those in ``_deleting``, which become obsolete again if it is refused.
         self._obsolete: set[bytes] = set()
@@ -157,7 +151,8 @@ class SavedTrees:
     # --- when to save -----------------------------------------------------------------------------
 
     def upkeep(self) -> bool:
-        """Look for large trees that are not saved. Returns whether a batch has to be written."""
+        """Once a second: look for large trees that are not saved. Returns whether a batch has to be
+        written."""
         self._pause -= 1
         if self._pause > 0:
             return False
@@ -168,15 +163,16 @@ class SavedTrees:
         return bool(self._wanted or self._obsolete)
 
     def stop(self) -> bool:
-        """Let the next batch save the trees that have changed, those with the most rows first.
+        """At a clean stop: let the next batch save the changed trees, the largest first.
 
         Returns whether that should be a batch of its own, after which the caller asks again.
         """
         self._is_stopping = True
         if self._was_refused:
             return False  # Leave the remaining space to the record of the clean shutdown.
-        trees = self._trees.by_partition
-        changed = [it for it in trees if it in self._behind or it not in self._saved]
+        changed = [
+            it for it in self._trees.by_partition if it in self._behind or it not in self._saved
+        ]
         # Peers may keep writing, so a tree that has changed again waits for the last batch.
         first = [it for it in changed if it not in self._saved_by_stop]
         needs_batch = self._has_space and any(map(self._trees.rows, first))
@@ -197,9 +193,10 @@ class SavedTrees:
         if not (self._is_durable and self._has_space):
             return []
         known = self._trees.by_partition
-        owned = len(known) + len(self._trees.unknown)
+        owned = len(known) + len(self._trees.unknown)  # with those that have no tree yet
         if self._stored_bytes >= UNSAVED_BYTES:
             return [it for it in partitions if known[it].rows]
+        # ``hashed_rows`` is a cheap approximation of ``rows``.
         return [it for it in partitions if known[it].hashed_rows * owned >= UNSAVED_ROWS]
 
     # --- ports.BatchExtender ----------------------------------------------------------------------
@@ -259,7 +256,8 @@ class SavedTrees:
         self._give_up()
 
     def rows_before_bypass(self, ranges: Sequence[Range]) -> list[Row]:
-        """Delete the saved trees of these ranges. The next batch repeats that, as it may fail."""
+        """The deletions of the saved trees of these ranges, which have to be durable before rows
+        change there outside a batch. The next batch repeats them, as they may fail."""
         if _overlaps(ranges, TREE_ROWS, END_OF_TREES):
             self._give_up()
             return [(key, None) for key in sorted(self._obsolete)]
@@ -343,7 +341,8 @@ class SavedTrees:
         ring."""
         if self._is_loaded:
             return
-        self._is_loaded, self._stored_bytes = True, self._reader.stored_bytes()
+        self._is_loaded = True
+        self._stored_bytes = self._reader.stored_bytes()
         try:
             self._journal = self._read_seal()
             found, positions = self._read_trees(actor)

@@ -5,23 +5,13 @@ A merge keeps each version that the other record's context does not show to be r
 here writes: the caller, which serves a replicated write or a repair, puts the merged record into a
 ``Write`` effect.
 
-The *actor* id stands for this member in vector clocks. A partition's *horizon* is the time below
+A partition's *horizon* is the time below
 which its tombstones may be gone, so that an unknown older version counts as deleted.
 
 A record's *head* is its context and versions without the values, which is enough for most merges. A
 read of the head returns either the whole record, or its first ``ROW_HEAD_BYTES``. So a result of
 exactly that length may be cut off. The *newest* record includes writes that are still staged, and
 the *visible* one is durable.
-
-From its neighbours:
-    - ``records.replaces``: the incoming record replaces every version of the own.
-      ``records.adds_nothing``: the merge would leave the own one as it is. Both need only its head.
-    - ``horizons.forgets``: the peer's context covers a later write of this member than the own
-      context does (``known_until``), and that write is too new to have been collected.
-    - ``has_ended`` returns a ``KeptOut`` if the own record had expired by the horizon, or by one
-      that the owners are just agreeing on. Otherwise it returns ``None``.
-    - ``ring.may_use`` is called for its side effect: it asks for the ring's level to be raised to
-      that of the feature.
 """
 
 from __future__ import annotations
@@ -108,9 +98,8 @@ class ReplicaStore:
             # Under a new actor id, the write's context does not cover the lost versions, which
             # stay on the other owners as siblings.
             self._dots.take_new_actor()
-            # ``doubt`` drops the horizon, which would refuse old versions when repair brings them
-            # back.
-            self._horizons.doubt(partition)
+            # The horizon would refuse old versions when repair brings them back.
+            self._horizons.drop(partition)
             return None
 
     def unsynced(self, key: bytes) -> bytes | None:
@@ -131,9 +120,10 @@ class ReplicaStore:
         held = self.peek(key, head=True)
         with suppress(ValueError):  # the merge refuses that record
             if incoming and held and len(held) == ROW_HEAD_BYTES:
-                both = incoming, records.check(incoming), held
+                theirs = records.check(incoming)
                 # The own values are needed only if neither record makes the other superfluous.
-                is_enough = records.replaces(*both) or records.adds_nothing(*both)
+                is_replaced = records.replaces(incoming, theirs, held)
+                is_enough = is_replaced or records.adds_nothing(incoming, theirs, held)
                 return held if is_enough else self.peek(key)
         return held
 
@@ -198,7 +188,8 @@ class ReplicaStore:
         admitted = horizons.admit(key, incoming, ours)
         if isinstance(admitted, KeptOut):
             return admitted
-        if horizons.forgets(key, theirs.get(actor, 0), known_until(ours, actor)):
+        # A write below the horizon does not count here, because its row may have been collected.
+        if horizons.forgets(key, claimed=theirs.get(actor, 0), known=known_until(ours, actor)):
             # The peer has a write of this member that this store lacks. Under the same actor id,
             # the next write's vector clock would cover that write, and erase it.
             self._dots.take_new_actor()
@@ -208,15 +199,15 @@ class ReplicaStore:
             # The vector clock is long. Ask for what the next write needs to prune it: a newer
             # horizon, and a ring whose members all read pruned clocks.
             horizons.want(partition_of(key), theirs)
-            self._ring.may_use(Feature.FLOORS)
+            self._ring.may_use(Feature.FLOORS)  # If not, this asks for the ring's level to rise.
         if adds_nothing:
             return None
         # The merge itself. It returns the same object ``held`` if nothing changes.
         joined = records.join_checked(held, ours, admitted, theirs)
         if joined is held:
             return None
-        if held and dominates(ours, theirs) and (ended := has_ended(horizons, key, held)):
+        if held and dominates(ours, theirs) and (refusal := has_ended(horizons, key, held)):
             # The record has changed without a new version, so its expiry was extended. That comes
-            # too late if other owners may already have collected the expired value.
-            return ended
+            # too late if the value had expired by the horizon: other owners may have collected it.
+            return refusal
         return joined

@@ -171,6 +171,10 @@ class PartitionTree:
                 self._passing += 1
                 self._index.add(key, at)
 
+    def written_so_far(self) -> set[bytes]:
+        """The keys that were written since a stream began; none if they are not being noted."""
+        return set() if self.written is None else self.written.union(self.after)
+
     # --- notes of changes, for ``tombstone_gc/notes.py`` ------------------------------------------
 
     def begin_notes(self) -> bytes:
@@ -495,5 +499,5 @@ class MerkleTrees:
             self.fresh.append(partition)
         elif before.written is not None:
             # A stream is under way, so the new tree takes over the keys that were noted for it.
-            tree.written = before.written.union(before.after)
+            tree.written = before.written_so_far()
         return before

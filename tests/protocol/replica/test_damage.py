@@ -31,9 +31,9 @@ def test_what_is_written_again_is_no_new_damage() -> None:
     begun = all_of_them.begin(3)
     assert begun.lost == [(A, D)]
     ranges[:] = [(A, B), (C, D)]
-    assert all_of_them.now(3) is begun
+    assert all_of_them.refresh(3) is begun
     ranges.append((row_key(4, b"b"), row_key(4, b"c")))
-    assert all_of_them.now(3) is begun, "it is of another partition"
+    assert all_of_them.refresh(3) is begun, "it is of another partition"
     assert fresh == [3]
 
 
@@ -44,7 +44,7 @@ def test_what_is_lost_of_other_partitions_is_theirs() -> None:
     ranges[:] = [(B, ELSEWHERE[1])]
     assert all_of_them.begin(3).lost == [(B, end)]
     ranges[:] = [(C, row_key(5, b"a"))]
-    begun = all_of_them.now(3)
+    begun = all_of_them.refresh(3)
     assert begun is not None
     assert begun.lost == [(C, end)]
     assert fresh == [3, 3], "it is no new damage"
@@ -54,24 +54,24 @@ def test_what_is_lost_besides_is() -> None:
     all_of_them, ranges, fresh = damages((A, B))
     begun = all_of_them.begin(3)
     ranges.append((C, D))
-    other = all_of_them.now(3)
+    other = all_of_them.refresh(3)
     assert other is not begun
     assert fresh == [3, 3]
-    assert all_of_them.now(3) is other
+    assert all_of_them.refresh(3) is other
 
 
 def test_what_is_lost_once_more_is() -> None:
     all_of_them, ranges, _ = damages((A, D))
     begun = all_of_them.begin(3)
     ranges[:] = [(A, B), (C, D)]
-    assert all_of_them.now(3) is begun
+    assert all_of_them.refresh(3) is begun
     ranges.append((B, C))
-    assert all_of_them.now(3) is not begun
+    assert all_of_them.refresh(3) is not begun
 
 
 def test_there_may_be_none() -> None:
     all_of_them, _, fresh = damages()
-    assert all_of_them.now(3) is None
+    assert all_of_them.refresh(3) is None
     assert fresh == []
 
 

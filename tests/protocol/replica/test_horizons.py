@@ -225,20 +225,20 @@ def test_a_fence_drawn_again_while_it_is_up_is_the_same_and_lasts_longer() -> No
     lone = SingleNode()
     horizons = lone.state.horizons
     horizons.fence(3, NOW, b"")
-    drawn = horizons.drawn
+    fences_set = horizons.fences_set
     lone.wait(limits.FENCE_SECONDS / 2)
     horizons.fence(3, NOW, b"")
     lone.wait(limits.FENCE_SECONDS * 3 / 4)
-    assert horizons.is_fenced(3, NOW, b"", drawn)
+    assert horizons.is_fenced(3, NOW, b"", fences_set)
     lone.wait(limits.FENCE_SECONDS)
     horizons.fence(3, NOW, b"")
-    assert not horizons.is_fenced(3, NOW, b"", drawn)
+    assert not horizons.is_fenced(3, NOW, b"", fences_set)
 
 
 def test_a_fence_falls_with_what_is_doubtful() -> None:
     horizons = SingleNode().state.horizons
     horizons.fence(3, NOW, b"")
-    horizons.doubt(3)
+    horizons.drop(3)
     assert not horizons.is_fenced(3, NOW, b"")
 
 
@@ -307,7 +307,7 @@ def test_a_doubt_is_written_at_once_and_then_with_whatever_else_is() -> None:
     def written(effects: list[e.Effect]) -> list[tuple[bytes, bytes | None]]:
         return [row for write in of(e.Write, effects) for row in write.rows]
 
-    member.state.horizons.doubt(member.partition)
+    member.state.horizons.drop(member.partition)
     assert gone in written(member.step(e.Tick()))
     assert gone not in written(member.step(e.Tick()))
     assert gone in written(member.put())
@@ -419,7 +419,7 @@ def doubting() -> tuple[Member, bytes]:
     key, row = member.state.horizons.adopt(member.partition, HORIZON)
     assert row is not None
     member.store.rows[key] = row
-    member.state.horizons.doubt(member.partition)
+    member.state.horizons.drop(member.partition)
     member.after(1.0)
     assert rows_of(member.last) == [(key, None)]
     member.durable(failing="full")
@@ -472,7 +472,7 @@ def test_a_horizon_withdrawn_again_is_deleted_again() -> None:
     member, key = doubting()
     first, _ = of(e.Write, member.replicate(OLD))
     member.state.horizons.adopt(member.partition, HORIZON + 5)
-    member.state.horizons.doubt(member.partition)
+    member.state.horizons.drop(member.partition)
     assert isinstance(first.then, e.HorizonsGone)
     assert rows_of(member.step(first.then)) == [(key, None)], "at once"
     assert rows_of(member.put())[0] == (key, None), "and until the deletion is applied"
