@@ -14,14 +14,20 @@ from __future__ import annotations
 
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.process_state import ProcessState
-from dynamokv.protocol.overload.background_rate import Pace
+from dynamokv.protocol.base.ring_map import RingMap
+from dynamokv.protocol.overload.background_rate import BackgroundRate, Pace
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import SlowDown
 
 
 def set_pace(
-    state: ProcessState, *, receives: bool, begins: bool, is_hurried: bool = False
+    background_rate: BackgroundRate,
+    topology: RingRecord,
+    *,
+    receives: bool,
+    begins: bool,
+    is_hurried: bool,
 ) -> None:
     """Choose the pace. The member calls this with each new topology.
 
@@ -30,15 +36,13 @@ def set_pace(
         begins: none did before, and they have yet to be copied. The rate then starts low.
         is_hurried: a member is about to stop, and hands its partitions over.
     """
-    topology = state.ring.record
-    background_rate = state.load.background_rate
     has_leaver = any(member.state is MemberState.LEAVING for member in topology.members)
     # With a deadline, the rate may exceed a low configured limit.
     background_rate.has_deadline = is_hurried and has_leaver
     if is_hurried and any(topology.moves):
         background_rate.pace = Pace.URGENT
     elif _misses_copies(topology):
-        # Those who restore them hurry.
+        # Only the members that restore the missing copies hurry.
         background_rate.pace = Pace.URGENT if receives else Pace.USUAL
     else:
         background_rate.pace = Pace.PATIENT if any(topology.moves) else Pace.USUAL
@@ -47,11 +51,11 @@ def set_pace(
 
 
 def _misses_copies(record: RingRecord) -> bool:
-    """Whether a partition has fewer than ``safe_n`` copies, or has lost its quorum. Any others that
-    it lacks are extra, and can wait."""
+    """Whether a partition, in some region, has lost its majority, or has fewer copies than the
+    ring needs for safety (``safe_n``). Any further copies that it lacks can wait."""
     lost = {member.node_id for member in record.members if member.state is MemberState.LOST}
-    parts = {part for owners in set(record.owners) for part in record.by_region(owners).values()}
-    return any(len(set(it) - lost) < max(record.safe_n, len(it) // 2 + 1) for it in parts)
+    groups = {it for owners in set(record.owners) for it in record.by_region(owners).values()}
+    return any(len(set(group) - lost) < max(record.safe_n, len(group) // 2 + 1) for group in groups)
 
 
 def adapt_rate(state: ProcessState, now: float, lag: float) -> list[Effect]:
@@ -63,16 +67,15 @@ def adapt_rate(state: ProcessState, now: float, lag: float) -> list[Effect]:
     # itself hindered: its requests are slow, or its event loop lags.
     if not state.load.background_rate.tick(now, lag):
         return []
-    return [Send(peer, SlowDown()) for peer in sorted(_receivers(state) & state.peers.up)]
+    return [Send(peer, SlowDown()) for peer in sorted(_receivers(state.ring) & state.peers.up)]
 
 
-def _receivers(state: ProcessState) -> set[NodeId]:
+def _receivers(ring: RingMap) -> set[NodeId]:
     """The new owners of this node's partitions."""
-    ring = state.ring
     found = set[NodeId]()
     moves = ring.topology.moves if ring.topology is not None else ()
     for owners, move in zip(ring.owners, moves, strict=True):
-        if move is not None and state.node_id in owners:
+        if move is not None and ring.node_id in owners:
             found.update(set(move.next_owners).difference(owners))
     return found
 

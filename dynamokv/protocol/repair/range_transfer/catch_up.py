@@ -11,7 +11,7 @@ reading the whole partition on both sides. After a catch-up it mostly finds equa
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from dynamokv import limits
@@ -19,7 +19,7 @@ from dynamokv.protocol.base.effects import ChangesStored, Effect, Write
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopy
 from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
 from dynamokv.wire.message_size import message_bytes
@@ -31,7 +31,7 @@ class CatchUp(Mechanism):
     anti-entropy waits for partitions to leave ``behind``.
 
     Args:
-        copies: its ``moving`` has the partitions that move to this node, each with its phase.
+        incoming: the copies of the partitions that move to this member, each with its phase.
 
     Attributes:
         sources: for each partition whose bulk copy has ended, the owner that sent its last block.
@@ -41,14 +41,14 @@ class CatchUp(Mechanism):
     """
 
     def __init__(
-        self, state: NodeState, copies: PartitionCopies, on_ended: Callable[[], None]
+        self, state: NodeState, incoming: Mapping[int, PartitionCopy], on_ended: Callable[[], None]
     ) -> None:
         self.state = state
         self.sources: dict[int, NodeId] = {}
         self.behind: dict[int, NodeId] = {}
         self.due = math.inf
         self._on_ended = on_ended
-        self._copies = copies
+        self._incoming = incoming
         self._calls = RpcCaller(state.calls, self._on_outcome, require=self._require)
         # The page that is being fetched or stored. The next one waits until it is durable.
         self._page: FetchChanges | None = None
@@ -61,7 +61,7 @@ class CatchUp(Mechanism):
         for partition in sorted(changed):
             self.behind.pop(partition, None)
             source = self.sources.pop(partition, None)
-            copy = self._copies.moving.get(partition)
+            copy = self._incoming.get(partition)
             if source is not None and copy is not None and copy.joint:
                 self.behind[partition] = source
                 self.due = min(self.due, self.state.clock.monotonic())
@@ -72,7 +72,7 @@ class CatchUp(Mechanism):
     def _ask(self, now: float) -> list[Effect]:
         """Ask one source for its next page, if the rate limit of background work allows it."""
         state = self.state
-        rate = self.state.load.background_rate
+        rate = state.load.background_rate
         self.due = math.inf
         if self._page is not None or not self.behind:
             return []
@@ -82,7 +82,7 @@ class CatchUp(Mechanism):
         source = next(iter(self.behind.values()))
         partitions = sorted(p for p, its in self.behind.items() if its == source)
         # A row key begins with the two bytes of its partition.
-        start = self._start if self._start[:2] == partitions[0].to_bytes(2) else b""
+        start = self._start if self._start.startswith(partitions[0].to_bytes(2)) else b""
         self._page = FetchChanges(
             id=state.new_id(), version=state.ring.version, partitions=partitions, start=start
         )
@@ -98,7 +98,7 @@ class CatchUp(Mechanism):
         """The request has its answer, or has timed out. Merge the fetched records, like any others
         from a peer."""
         state = self.state
-        now = self.state.clock.monotonic()
+        now = state.clock.monotonic()
         if type(message) is not ChangesFetched:
             # No retry is needed: anti-entropy finds the same rows.
             return self._end_page(b"")
@@ -112,8 +112,10 @@ class CatchUp(Mechanism):
                     rows.append((key, joined))
         state.counters["repaired_by_exchange_fetched"] += len(rows)
         stored = ChangesStored(message.id, message.following)
-        # Either event leads to ``_end_page``. The second, after a failed write, gives up.
-        return [Write(state.reader.stage(rows), stored, stored._replace(following=b""))]
+        # Either event leads to ``_end_page``. After a failed write, that gives up.
+        return [
+            Write(state.reader.stage(rows), then=stored, otherwise=stored._replace(following=b""))
+        ]
 
     def _end_page(self, following: bytes) -> list[Effect]:
         """End the catch-up of the partitions before the key ``following``, and ask for the next

@@ -2,21 +2,13 @@
 
 A move ends without an owner that is down or cut off, and carries only the writes of a quorum for
 certain. The writes at ``ONE`` or ``ANY`` that such an owner has acknowledged may be nowhere else.
-``state.custody`` knows the partitions that this member still *owes* to their owners, and which of
-their rows may be missing there. These go to all owners that are up, one page at a time. A *receipt*
-is one owner's answer that it has stored a page, or knows its records to be deleted. ``Leftovers``
-deletes a partition after the receipt for its last page.
+So it *owes* these partitions to their owners, and keeps their rows until it has handed them off.
+
+The rows go to all owners that are up, one page at a time. A *receipt* is one owner's answer that it
+has stored a page, or knows its records to be deleted. After the receipt for its last page, a
+partition is *released*: its rows may be deleted.
 
 A page is an ordinary repair, so owners of every release take it.
-
-From its neighbours:
-    - ``ring.stored_epoch``: the latest epoch whose topology is durable here, and with it all writes
-      that were accepted before.
-    - ``peers.full``: the members whose disks refuse writes, this one included.
-    - ``_calls.open``: the owners that have yet to answer the page. Each answer, refusal or timeout
-      goes to ``_on_outcome``.
-    - A page from ``scan`` has its ``rows``, the key ``following`` them, and its ``cost``: the time
-      that the read took, as a number of rows.
 
 Source: Riak's ownership handoff, after which a virtual node deletes its data.
 """
@@ -35,7 +27,7 @@ from dynamokv.protocol.base.effects import Effect, Report
 from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.background_task import BackgroundTask
-from dynamokv.protocol.replica.custody import is_receipt
+from dynamokv.protocol.replica.custody import Custody, is_receipt
 from dynamokv.records import keys as row_keys
 from dynamokv.records import record as records
 from dynamokv.types import NodeId
@@ -68,23 +60,23 @@ class _Shipment:
 
 
 class OwnershipHandoff(BackgroundTask):
-    """The handoff of one member.
-
-    The base class calls ``step`` when it is due. Its ``scan`` reads one page of rows, and
-    ``has_turn`` asks the rate limit of background work. It also keeps the backoff of the partitions
-    that have ``failed``.
+    """The handoff of one member: a background task, which sends one page in a step.
 
     Args:
+        custody: knows the partitions that are owed, and which of their rows the owners may lack.
         on_released: called when a partition's rows may be deleted.
     """
 
     name = "handoff"
     retry_seconds = (RETRY_SECONDS, RETRY_SECONDS)
 
-    def __init__(self, state: NodeState, on_released: Callable[[], None]) -> None:
+    def __init__(self, state: NodeState, custody: Custody, on_released: Callable[[], None]) -> None:
         super().__init__(state)
+        self._custody = custody
+        self._rate = state.load.background_rate
         self._on_released = on_released
         self.handlers = {SourceCopied: self._on_copied}
+        # The requests for the page under way, by owner. Any answer or timeout ends one.
         self._calls: RpcCaller[NodeId] = RpcCaller(state.calls, self._on_outcome, ignores=())
         self._page = _Shipment()
 
@@ -92,7 +84,7 @@ class OwnershipHandoff(BackgroundTask):
         """A new owner has copied these partitions from this member, so that only later writes are
         left to send."""
         for partition, version in zip(message.partitions, message.versions, strict=True):
-            self.state.custody.on_copied(NodeId(peer), partition, version)
+            self._custody.on_copied(NodeId(peer), partition, version)
         return []
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
@@ -106,30 +98,32 @@ class OwnershipHandoff(BackgroundTask):
     def step(self, now: float) -> list[Effect]:
         """Send the next page, once the last one has its answers."""
         state = self.state
-        rate = self.state.load.background_rate
-        owed = state.custody.owed() if state.ring.topology is not None else []
+        owed = self._custody.owed() if state.ring.topology is not None else []
         if not owed or self._calls.open:
             return self.sleep()
         due = [p for p in owed if self.retry_at(p) <= now]
-        if not due or state.health.refusal:  # the latter: this member has no place in the ring
+        # With a ``refusal``, this member has no place in the ring.
+        if not due or state.health.refusal:
             return self.sleep(now + RETRY_SECONDS)
         if not all(map(self._has_all_rows, due)) or not self.has_turn(now):
-            return self.sleep(now + (rate.pause(now) if state.health.writable else RETRY_SECONDS))
+            pause = self._rate.pause(now) if state.health.writable else RETRY_SECONDS
+            return self.sleep(now + pause)
         # An owner refuses a page as a whole. So a partition that has failed gets one of its own.
         fresh = [p for p in due if p not in self.failed]
         effects = self._send(fresh or [min(due, key=self.retry_at)], now)
-        self.due = math.inf if self._calls.open else now + rate.pause(now)
+        self.due = math.inf if self._calls.open else now + self._rate.pause(now)
         return effects
 
     def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
         """Try again later. The damaged rows of a partition that has moved away are given up
-        meanwhile (``own_rows.py``), and the others become readable."""
+        meanwhile, and the others become readable."""
         self.state.counters["damaged_reads"] += 1
         return self._fail(partition, str(error))
 
     def _has_all_rows(self, partition: int) -> bool:
-        """Whether the writes of earlier topologies are in the store. They are once the present one
-        is. A full disk refuses it, so there it is enough that no write is under way."""
+        """Whether the writes of earlier topologies are in the store. They are once the present
+        topology is stored. A full disk refuses that, so there it is enough that no write is under
+        way."""
         state = self.state
         rows = row_keys.partition_range(partition)
         is_stored = state.ring.stored_epoch >= state.ring.epoch
@@ -138,7 +132,6 @@ class OwnershipHandoff(BackgroundTask):
 
     def _send(self, partitions: list[int], now: float) -> list[Effect]:
         """Read a page from the first of these partitions, and send each owner its part."""
-        state = self.state
         effects = list[Effect]()
         self._page = page = _Shipment()
         parts: dict[NodeId, dict[bytes, bytes]] = {}
@@ -150,12 +143,12 @@ class OwnershipHandoff(BackgroundTask):
                 break
             # The rows that the owners may lack, from behind the last receipt. ``scan`` returns
             # ``None`` while they are fetched from the disk, or after ``on_damage``.
-            rows = partial(state.custody.unproved_rows, partition)
+            rows = partial(self._custody.unproved_rows, partition)
             if not (read := self.scan(partition, rows, left, room)):
                 # Beginning a scan costs as much as reading this many rows.
                 left -= limits.TREE_BEGIN_ROWS
                 continue
-            left -= read.cost + 1
+            left -= read.cost + 1  # ``cost`` is the time of the read, as a number of rows
             room -= sum(len(record) for _, record in read.rows)
             if not (sound := {key: it for key, it in read.rows if _is_sound(it)}):
                 self._advance(partition, read.following)
@@ -177,11 +170,17 @@ class OwnershipHandoff(BackgroundTask):
 
     def _ask(self, owner: NodeId, rows: dict[bytes, bytes], now: float) -> list[Effect]:
         state = self.state
-        head = state.new_id(), state.ring.version, 0
-        message = m.Replicate(*head, [*rows], [*rows.values()], m.REPAIR)
+        message = m.Replicate(
+            id=state.new_id(),
+            version=state.ring.version,
+            budget_ms=0,  # set below, from the message's size
+            keys=[*rows],
+            records=[*rows.values()],
+            purpose=m.REPAIR,
+        )
         size = message_bytes(message)
         seconds = limits.HINT_ANSWER_SECONDS + size / limits.LINK_BYTES_PER_SECOND
-        state.load.background_rate.spend(now, size, len(rows))
+        self._rate.spend(now, size, len(rows))
         state.counters["rows_handed_off"] += len(rows)
         message = message._replace(budget_ms=round(seconds * 1000))
         return self._calls.send(owner, owner, message, seconds)
@@ -202,20 +201,21 @@ class OwnershipHandoff(BackgroundTask):
                 effects += self._fail(partition, page.refusal)
             else:
                 self._advance(partition, page.following[partition])
-        self._page, self.due = _Shipment(), self.state.clock.monotonic()
+        self._page = _Shipment()
+        self.due = self.state.clock.monotonic()
         return effects
 
     def _advance(self, partition: int, following: bytes) -> None:
         """A page needs no more sending. ``following`` is the first key of the next; empty if the
         partition is done."""
         self.failed.pop(partition, None)
-        self.state.custody.on_receipt(partition, following)
+        self._custody.on_receipt(partition, following)
         if not following:
             self._on_released()
 
     def _fail(self, partition: int, why: str) -> list[Effect]:
         """Postpone a partition. Of those that keep failing, only the first is logged."""
-        is_news = all(count < FAILURES_LOGGED for count, _ in self.failed.values())
+        is_news = all(retry.failures < FAILURES_LOGGED for retry in self.failed.values())
         if self.back_off(partition) < FAILURES_LOGGED or not is_news:
             return []
         text = (

@@ -1,37 +1,24 @@
-"""Decides when this member's copy of a partition that moves to it is done, and reports that to the
-ring's leader, which then advances the move.
+"""Tracks the partitions that move to this member. It decides when the copy of each is done, and
+reports that to the ring's leader, which then advances the move.
 
-Bulk streams and anti-entropy fill the copy, once ``Leftovers`` has deleted any old rows. This
-module also drives that deletion, for all partitions that this member does not hold. The
-anti-entropy scheduler reports its comparisons (*exchanges*) to ``on_step`` and ``on_equal``. A move
-has two phases:
+A copy begins once any old rows of its partition are deleted. Bulk streams and anti-entropy then
+fill it. It has *equalled* an owner's copy when it has all that the owner held. What is enough
+depends on the phase of the move:
 
-    - *Copying*: only the old owners take writes. The copy has *caught up* once it has equalled that
-      of one owner, or its stream has ended. Few writes arrive after that, but they would make each
-      further comparison read both copies.
-    - *Joint*: a request needs quorums of both the old and the next owners. The copy is *complete*
-      once it was compared, in this phase, with N - W + 1 of the N old owners of each region, itself
+    - *Copying*: only the old owners take writes. The copy is done once it has equalled that of one
+      owner. Few writes arrive after that, but they would make each further comparison read both
+      copies.
+    - *Joint*: a request needs quorums of both the old and the next owners. The copy is done once it
+      has equalled, in this phase, those of N - W + 1 of the N old owners of each region, itself
       included if it is one. One of them has each write that W owners had acknowledged, and an owner
       that has answered in this phase acknowledges no more writes of an earlier topology.
 
-Here a copy has *equalled* an owner's once it has all that the owner held. The end of a stream is
-reported as that too. It counts only for owners in ``horizons.heard`` (see ``_ask_for_horizons``).
+In each phase, a copy goes through these steps::
 
-In each phase, a copy goes through ``on_topology_changed``, which creates it; ``on_equal``, for each
-owner; ``_check_done``, on a tick; a sync of the disk, which ends in ``on_stored``; and ``report``,
-until the leader's next topology ends the phase.
-
-From its neighbours:
-    - ``ring.holds``: this member owns the partition, or has begun to copy it, which it does only
-      after the old rows are gone.
-    - ``ring.replicas``: the members that take a partition's writes. In a joint move, these are its
-      owners and its next owners.
-    - ``leftovers.deletable()``: those of ``leftovers.partitions`` whose rows no owner still needs.
-    - ``health.why_not`` rules out ``COMPARE`` for a partition in doubt, and ``SOURCE`` for one
-      whose damaged rows wait for repair.
-    - ``trees.unknown``: the partitions without a Merkle tree. ``trees.build`` is the tree that is
-      being built, if any.
-    - ``Feature.CUSTODY``: a peer's release knows ``SourceCopied``.
+    on_topology_changed   creates it
+    on_equal              is called for each owner whose copy it has equalled
+    tick                  finds it done, and syncs the disk
+    on_stored, report     tell the leader, until its next topology ends the phase
 """
 
 from __future__ import annotations
@@ -67,7 +54,7 @@ class PartitionCopy:
         mark: tells the leader which phase a report is about. It is ``began`` while copying, and
             the partition's version in the topology while joint.
         equal: owners whose copy this one has equalled.
-        tried: owners with which an exchange has ended.
+        tried: owners with which a comparison has ended.
         since: the last progress, in the clock's monotonic seconds.
         done: it has caught up, or is complete.
         sources: the owners that it had equalled by then.
@@ -87,11 +74,12 @@ class PartitionCopy:
         self.sources: set[NodeId] = set()
 
 
-class PartitionCopies:
-    """The copies of one node.
+class IncomingPartitions:
+    """The partitions that move to one member.
 
     Attributes:
         moving: by partition, the copies of the present moves.
+        leftovers: the old rows that have to be deleted, for which ``tick`` chooses the moments.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
         sends_until: until then, this node counts as the source of a stream, for which the deletion
             of leftovers waits.
@@ -103,7 +91,20 @@ class PartitionCopies:
 
     def __init__(self, state: NodeState) -> None:
         self.state = state
-        self.leftovers = Leftovers(state)
+        self._rate = state.load.background_rate
+        self.leftovers = Leftovers(
+            clock=state.clock,
+            ring=state.ring,
+            reader=state.reader,
+            read_budget=state.read_budget,
+            rate=self._rate,
+            horizons=state.horizons,
+            dots=state.dots,
+            counters=state.counters,
+            owners_may_lack=state.custody.owes,
+            on_emptied=state.custody.on_deleted,
+            on_copy_begins=self._on_copy_begins,
+        )
         self.moving: dict[int, PartitionCopy] = {}
         self.due = math.inf
         self.sends_until = 0.0
@@ -111,7 +112,8 @@ class PartitionCopies:
         self.rows_before = self.bytes_before = 0
         # The copies that are done and on the disk, with their marks.
         self._stored: dict[int, int] = {}
-        self.steps = self._progress = 0  # the latter: ``progress`` as of the last tick
+        self.steps = 0
+        self._progress = 0  # ``progress`` as of the last tick
         self._report_at = 0.0
         self._hurried_until = -math.inf
 
@@ -131,7 +133,7 @@ class PartitionCopies:
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """Begin, continue or end copies, as the new topology says."""
         state = self.state
-        topology = self.state.ring.topology
+        topology = state.ring.topology
         if topology is None:
             self.moving.clear()
             return
@@ -152,6 +154,7 @@ class PartitionCopies:
                 if joint or not owns:
                     mark = topology.versions[partition] if joint else move.began
                     self.moving[partition] = PartitionCopy(move.began, mark, now, joint=joint)
+            # Unless this member owns the partition, or has begun to copy it, any rows have to go.
             if state.ring.holds(partition):
                 self.leftovers.partitions.pop(partition, None)
             else:
@@ -159,26 +162,38 @@ class PartitionCopies:
         begins = was_idle and not all(copy.joint for copy in self.moving.values())
         # The pace says how far copying yields to client requests.
         set_pace(
-            state, receives=bool(self.moving), begins=begins, is_hurried=now < self._hurried_until
+            self._rate,
+            topology,
+            receives=bool(self.moving),
+            begins=begins,
+            is_hurried=now < self._hurried_until,
         )
 
+    def _on_copy_begins(self, partition: int) -> None:
+        """The old rows are gone, so the partition takes writes, and has an empty Merkle tree."""
+        self.state.health.on_prepared(partition)
+        self.state.trees.begin_empty(partition)
+
     def on_equal(self, peer: NodeId, partition: int) -> bool:
-        """This node has all that an owner holds. Returns whether it needs no other proof."""
+        """A comparison or a stream has brought all that this owner holds. Returns whether the copy
+        need not be compared with any other owner."""
         copy = self.moving.get(partition)
         if copy is None:
             return False
-        self.steps += peer not in copy.equal
+        self.steps += int(peer not in copy.equal)
         copy.equal.add(peer)
         copy.since = self.due = self.state.clock.monotonic()
-        return not self._needs_all(partition, copy) and self._is_proved(partition, copy)
+        return not self._awaits_all_owners(partition, copy) and self._has_enough_sources(
+            partition, copy
+        )
 
-    def on_step(self, peer: NodeId, partition: int, is_stalled: bool, is_over: bool) -> None:
-        """An exchange with an owner has taken a step, or has ended (``is_over``). ``is_stalled``:
+    def on_step(self, peer: NodeId, partition: int, *, is_stalled: bool, is_over: bool) -> None:
+        """A comparison with an owner has taken a step, or has ended (``is_over``). ``is_stalled``:
         it has failed, or an answer is overdue."""
         copy = self.moving.get(partition)
-        # Only the first exchange with an owner is progress, because retries may fail forever.
+        # Only the first comparison with an owner is progress, because retries may fail forever.
         if copy is not None and peer not in copy.tried:
-            self.steps += not is_stalled
+            self.steps += int(not is_stalled)
             if is_over:
                 copy.tried.add(peer)
 
@@ -194,10 +209,10 @@ class PartitionCopies:
             for partition, copy in self.moving.items()
             if copy.done or self._check_done(partition, copy, now)
         }
-        deletable = self.leftovers.deletable()
-        pause = self.state.load.background_rate.pause(now)
-        waits = min(pause, limits.UPKEEP_SECONDS) if deletable else limits.UPKEEP_SECONDS
-        self.due = now + waits if deletable or self.moving else math.inf
+        pause = self._rate.pause(now)
+        self.due = now + limits.UPKEEP_SECONDS if self.moving else math.inf
+        if self.leftovers.deletable():
+            self.due = now + min(pause, limits.UPKEEP_SECONDS)
         return effects + self._report_done(done, now) if done else effects
 
     def _delete_leftovers(self, now: float) -> list[Effect]:
@@ -205,13 +220,12 @@ class PartitionCopies:
         missing Merkle trees, sending streams, and the hand-over of a member that is about to
         stop."""
         trees = self.state.trees
-        leftovers = self.leftovers
-        began = {p: copy.began for p, copy in self.moving.items() if p in leftovers.partitions}
-        is_building = trees.unknown and trees.build is not None
-        yields = (is_building or now < max(self.sends_until, self._hurried_until)) and not began
-        if yields or not self.state.load.background_rate.turn(now, "leftovers"):
+        began = {p: it.began for p, it in self.moving.items() if p in self.leftovers.partitions}
+        builds_missing_trees = trees.unknown and trees.build is not None
+        has_urgent_work = builds_missing_trees or now < max(self.sends_until, self._hurried_until)
+        if (has_urgent_work and not began) or not self._rate.turn(now, "leftovers"):
             return []
-        return leftovers.delete_some(began)
+        return self.leftovers.delete_some(began)
 
     def _report_done(self, done: dict[int, int], now: float) -> list[Effect]:
         """Report these copies with their marks; new ones when they are on the disk."""
@@ -231,9 +245,7 @@ class PartitionCopies:
         )
 
     def _ask_for_horizons(self) -> list[Effect]:
-        """Ask owners to repeat a lost greeting, which has their *write watermark*: the time below
-        which members have promised to create no write. This member has to keep that promise too, so
-        a comparison counts only with owners in ``horizons.heard``."""
+        """Ask the owners whose greeting was lost to repeat it, so that their copies count."""
         equal = {peer for copy in self.moving.values() for peer in copy.equal}
         unheard = sorted(equal - self.state.horizons.heard)
         return [Send(peer, KnownEpoch(self.state.ring.epoch, greet=True)) for peer in unheard]
@@ -265,9 +277,9 @@ class PartitionCopies:
             partitions=[*self._stored],
             marks=[*self._stored.values()],
         )
-        if leader == self.state.node_id:
-            return [*self._tell_sources(), e.Requeue(e.Received(leader, message))]
-        return [*self._tell_sources(), Send(leader, message)]
+        is_leader = leader == self.state.node_id
+        to_leader = e.Requeue(e.Received(leader, message)) if is_leader else Send(leader, message)
+        return [*self._tell_sources(), to_leader]
 
     def _tell_sources(self) -> list[Effect]:
         """Tell the owners that give partitions up which of them this node has copied from them, so
@@ -282,54 +294,52 @@ class PartitionCopies:
         return [
             Send(owner, SourceCopied(partitions, [self._stored[it] for it in partitions]))
             for owner, partitions in copied.items()
-            if state.features.supports(owner, Feature.CUSTODY)
+            if state.features.supports(owner, Feature.CUSTODY)  # its release knows the message
         ]
 
     def _check_done(self, partition: int, copy: PartitionCopy, now: float) -> bool:
-        """Whether the copy is done now."""
+        """Decide whether the copy is done now. Records that in ``copy``, and returns it."""
         state = self.state
-        topology = self.state.ring.record
-        if not (copy.equal or copy.joint) or not state.ring.holds(partition):
-            return False
+        has_begun = (copy.equal or copy.joint) and state.ring.holds(partition)
         # A copy is not done while it may lack writes that this node has acknowledged as an owner.
-        if state.health.why_not(eligibility.COMPARE, (partition,)):
+        if not has_begun or state.health.why_not(eligibility.COMPARE, (partition,)):
             return False
-        owners = topology.owners[partition]
+        copy.sources = self._counting_sources(copy)
         # An owner with a full disk cannot store the move, so it answers no comparison.
-        sources = set(state.ring.member_ids) - state.peers.full - {state.node_id}
-        others = sources.intersection(owners)
-        equal = copy.equal & state.horizons.heard
-        timed_out = now - copy.since >= limits.SOURCE_SILENT_SECONDS
-        # Beyond the proof, some copies wait for each other owner, unless it is down or silent.
-        copy.done = self._is_proved(partition, copy) and (
-            not self._needs_all(partition, copy)
-            or all(owner in equal or owner not in state.peers.up or timed_out for owner in others)
-        )
-        copy.sources = equal
+        reachable = state.member_ids_up() - state.peers.full - {state.node_id}
+        missing = reachable.intersection(state.ring.owners[partition]) - copy.sources
+        is_patient = now - copy.since < limits.SOURCE_SILENT_SECONDS
+        waits = missing and is_patient and self._awaits_all_owners(partition, copy)
+        copy.done = self._has_enough_sources(partition, copy) and not waits
         return copy.done
 
-    def _needs_all(self, partition: int, copy: PartitionCopy) -> bool:
-        """Whether this copy is compared with all owners that are up and respond, so that it also
-        gets the writes that only one has acknowledged. New owners do that; in a move without any,
-        the owners that stay."""
+    def _counting_sources(self, copy: PartitionCopy) -> set[NodeId]:
+        """The owners that this copy has equalled, and whose greeting was heard. That names the time
+        below which all members have promised to create no write, which a new owner has to keep."""
+        return copy.equal & self.state.horizons.heard
+
+    def _awaits_all_owners(self, partition: int, copy: PartitionCopy) -> bool:
+        """Whether this copy waits for all owners that are up and respond, so that it also gets the
+        writes that only one has acknowledged. New owners wait like this. In a move that only
+        removes owners, those that stay do."""
         owners = self.state.ring.owners[partition]
         is_shrinking = len(self.state.ring.replicas(partition)) == len(owners)
         return copy.joint and (is_shrinking or self.state.node_id not in owners)
 
-    def _is_proved(self, partition: int, copy: PartitionCopy) -> bool:
+    def _has_enough_sources(self, partition: int, copy: PartitionCopy) -> bool:
         """Whether this copy has equalled those of enough owners."""
         state = self.state
-        ring = self.state.ring
-        sources = copy.equal & state.horizons.heard
+        ring = state.ring
+        sources = self._counting_sources(copy)
         if not copy.joint:
             return bool(sources)
         # A damaged copy does not count itself while another owner may repair it. After the move,
         # that owner would drop the last readable rows.
         damage = state.health.why_not(eligibility.SOURCE, (partition,))
-        is_whole = not (damage and ring.other_owners(partition))
+        awaits_repair = damage and ring.other_owners(partition)
         # Nor does it count while holders of read leases may still read records that they have
         # cached under an earlier topology.
-        if not state.has_outdated_caches() and is_whole:
+        if not state.has_outdated_caches() and not awaits_repair:
             sources.add(state.node_id)
         # Whether these are N - W + 1 owners of each region.
         return have_all_writes(ring.record, ring.owners[partition], sources)

@@ -7,19 +7,18 @@ Without any offer, anti-entropy copies the partition row by row.
 
 If a region has no owner of a partition yet, one of its future owners is the *importer*. It copies
 from another region, and offers its copy to the others in its own, so the data crosses only once.
-``ring.abroad`` are the members of other regions.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.features import PeerFeatures
 from dynamokv.protocol.base.ring_map import RingMap
-from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult, RpcTable
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Refresh, Refused
 from dynamokv.wire.messages.blocks import AskStreams, StreamsOffered
@@ -49,15 +48,19 @@ class Offers:
     """Which owners can stream which partitions. ``StreamReceiver`` calls ``ask``, waits while
     ``awaits`` says so, and then chooses among the ``sources``."""
 
-    def __init__(self, state: NodeState) -> None:
-        self._state = state
+    def __init__(
+        self, ring: RingMap, features: PeerFeatures, calls: RpcTable, new_id: Callable[[], int]
+    ) -> None:
+        self._ring = ring
+        self._features = features
+        self._new_id = new_id
         # By owner, the partitions of its offer.
         self._offered: dict[NodeId, Container[int]] = {}
         # When each owner's offer was first needed, which may be before it can be asked.
         self._since: dict[NodeId, float] = {}
         # Sends and repeats the requests, one for each owner. The ignored answers leave a request
         # open: an owner that refuses, or has a newer topology, may be ready at the next try.
-        self._calls = RpcCaller(state.calls, self._on_outcome, ignores=(Refresh, Refused))
+        self._calls = RpcCaller(calls, self._on_outcome, ignores=(Refresh, Refused))
 
     def sources(self, owners: Sequence[NodeId], partition: int) -> list[NodeId]:
         """Those of these owners that have offered the partition."""
@@ -70,21 +73,19 @@ class Offers:
 
     def ask(self, owners: Sequence[NodeId], now: float) -> list[Effect]:
         """Ask those of these owners whose offer is unknown."""
-        state = self._state
-        features = self._state.features
         unknown = [owner for owner in owners if owner not in self._offered]
         effects: list[Effect] = []
         for owner in unknown:
             self._since.setdefault(owner, now)
             # Until an owner has announced its features, it neither lacks nor supports one.
-            if features.lacks(owner, Feature.STREAMS):
+            if self._features.lacks(owner, Feature.STREAMS):
                 self._offered[owner] = ()
-            elif owner not in self._calls.open and features.supports(owner, Feature.STREAMS):
+            elif owner not in self._calls.open and self._features.supports(owner, Feature.STREAMS):
                 # The peer answers only once its topology is this new. An importer has to know of
                 # the move, whose beginning raises the topology's epoch, but not its version: that
                 # rises only when the members of a quorum change.
-                version = state.ring.epoch if state.ring.abroad else state.ring.version
-                request = AskStreams(state.new_id(), version)
+                version = self._ring.epoch if self._ring.abroad else self._ring.version
+                request = AskStreams(self._new_id(), version)
                 effects += self._calls.send(owner, owner, request, ASK_AGAIN_SECONDS, TRIES)
         return effects
 

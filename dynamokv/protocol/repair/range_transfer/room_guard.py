@@ -1,22 +1,24 @@
 """Admission control at the receiver of a move: it stops copying before its store is full.
 
-The leader plans by the average size of a partition (``ring/room.py``), and a leader of an earlier
-release does not plan for room at all. So each member also guards its own *reserve*, the last part
-of its limit, which is kept for puts. Streams and anti-entropy ask ``holds_back`` before they fetch,
-and anti-entropy also whether it ``refuses`` what has come. ``upkeep`` measures the member's
-``MemberRoom``, which the other members are told.
+The ring's leader plans moves by the average size of a partition, and a leader of an earlier release
+does not plan for room at all. So each member also guards its own *reserve*, the last part of its
+size limit, which is kept for puts. A copy that would reach the reserve goes through two stages:
+
+    - It is *held back*: nothing more is fetched for it. That is all while the member deletes
+      partitions that have moved away, because those will make room.
+    - Otherwise it is *stopped* after ``STOP_SECONDS``. The member reports that, and the leader
+      aborts the move, which frees its rows.
 
 Rules:
-    - Only the first phase of a copy is held back. A joint one lacks only the latest writes, and
-      requests wait for it. Nor is the way back of a member that has stepped aside, which has kept
-      its rows.
-    - A way back leads only to partitions that the member has owned. The record looks the same if a
-      hurried leave has left one owner, and the next one has to copy everything.
-    - While it deletes partitions that have moved away, the member only waits. Otherwise it reports
-      its unfinished copies as *stopped*. The leader then aborts their moves, which frees the rows.
+    - A copy in its joint phase is never held back. It lacks only the latest writes, and requests
+      wait for it.
+    - Nor is a partition that returns. In a region of two members, one may *step aside*: it leaves
+      its partitions to the other, keeps their rows, and takes them back later. This counts only for
+      partitions that it has owned. The topology looks the same if a hurried leave has left one
+      owner, and the next one has to copy everything.
     - A stopped copy that had got rows counts as twice as large from then on. So a partition that
-      cannot fit is tried only a few times. That is forgotten when its owners have shrunk.
-    - A new member whose start waits for its share is refused if it has to stop.
+      cannot fit is tried only a few times. That is forgotten when its owners store less.
+    - If a new member has to stop a copy while its start waits for its partitions, the start fails.
 """
 
 from __future__ import annotations
@@ -28,12 +30,13 @@ from typing import Final, Protocol
 from dynamokv.protocol.base.effects import Effect, JoinFailed, Report
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import IncomingPartitions
 from dynamokv.ring.cures import with_cure
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_plan import home_of, residents_of, stepped_aside
 from dynamokv.ring.room import MemberRoom, partition_bytes, reserve_of
 from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import JoinReason
 
 STOP_SECONDS: Final = 2.0
@@ -47,13 +50,20 @@ SHRUNK_SHARE: Final = 7 / 8
 """The owners of a large partition have shrunk if they store less than this share of before."""
 
 
+class _AssumedSize(NamedTuple):
+    """The size of a partition whose copy was stopped, and what its owners stored at that time."""
+
+    size_bytes: int
+    owners_bytes: int
+
+
 class RoomReports(Protocol):
-    """The members' reports (``agreeing/rooms.py``)."""
+    """What the members tell each other about their room."""
 
     known: Mapping[NodeId, MemberRoom]
 
     def tell(self, room: MemberRoom, now: float) -> list[Effect]:
-        """Take this member's present room."""
+        """Tell the others of this member's present room."""
 
 
 class RoomGuard(Mechanism):
@@ -67,37 +77,41 @@ class RoomGuard(Mechanism):
     def __init__(
         self,
         state: NodeState,
-        copies: PartitionCopies,
+        incoming: IncomingPartitions,
         reports: RoomReports,
         on_room: Callable[[], None],
         awaits_share: Callable[[], bool],
     ) -> None:
         self._state = state
-        self._copies = copies
+        self._incoming = incoming
         self._reports = reports
         self._on_room = on_room
         self._awaits_share = awaits_share
-        self._store = state.store.room
-        self._owned = self._held = self._stopped = frozenset[int]()
-        self._has_held_back = self._has_seen_record = False
+        self._store = state.store.room  # its size and limit; ``None`` if it has no limit
+        # The partitions that this member owns, or takes back after it has stepped aside.
+        self._owned = frozenset[int]()
+        # Those whose rows fill its store: it owns them, has copied them, or has yet to delete them.
+        self._held = frozenset[int]()
+        self._stopped = frozenset[int]()
+        self._has_held_back = False  # since the last upkeep
+        self._has_seen_topology = False
         self._refused: dict[int, int] = {}  # by partition, the size of records that did not fit
         self._growth = 1.0  # what the store needs for a byte of the latest records
-        self._short_since = inf
-        # By partition: its assumed size, and what its owners stored when that was assumed.
-        self._large: dict[int, tuple[int, int]] = {}
+        self._stuck_since = inf  # since when copies lack room that no deletion will bring
+        self._large: dict[int, _AssumedSize] = {}
 
     def holds_back(self, partition: int, coming_bytes: int = 0) -> bool:
-        """Whether nothing more may be copied of this partition now. ``coming_bytes``: of rows that
-        were fetched, and are not in the store yet."""
+        """Ask before a fetch: whether nothing more may be copied of this partition now. If so,
+        ``on_room`` is called later. ``coming_bytes`` were fetched, and are not in the store yet."""
         if not self._is_unfinished(partition):
             return False
         is_held_back = self._refused.get(partition, 0) + coming_bytes >= self._bytes_left()
         self._has_held_back |= is_held_back
         return is_held_back
 
-    def refuses(self, partition: int, records: Sequence[bytes]) -> bool:
-        """Whether these fetched records must not be stored. The partition is then held back until
-        they would fit, or it would fetch them again at once."""
+    def refuse_if_too_large(self, partition: int, records: Sequence[bytes]) -> bool:
+        """Refuse these fetched records if they do not fit, and return whether they were refused.
+        The partition is then held back until they would fit, so as not to fetch them in a loop."""
         self._refused.pop(partition, None)
         if not (sizes := [len(record) for record in records if record]):
             return False
@@ -108,22 +122,21 @@ class RoomGuard(Mechanism):
         return is_refused
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
-        state = self._state
         me = self._state.node_id
-        if self._store is None or (record := state.ring.topology) is None:
+        if self._store is None or (record := self._state.ring.topology) is None:
             return
         owned = [p for p, owners in enumerate(record.owners) if me in owners]
-        way_back = self._owned_before(record) if me in stepped_aside(record) else ()
-        self._owned = frozenset([*owned, *way_back])
+        returning = self._owned_before(record) if me in stepped_aside(record) else ()
+        self._owned = frozenset([*owned, *returning])
         self._held |= self._owned
-        self._has_seen_record = True
+        self._has_seen_topology = True
 
     def _owned_before(self, record: RingRecord) -> list[int]:
         """The partitions that move to this member, and were its own until then. A restart forgets
-        that, so a member of two then assumes it of all whose rows it has kept."""
+        which those are. In a region of two members, it then assumes all whose rows it has kept."""
         state = self._state
-        moving = self._copies.moving
-        if self._has_seen_record:
+        moving = self._incoming.moving
+        if self._has_seen_topology:
             return [it for it in moving if it in self._owned]
         is_pair = len(residents_of(home_of(record, state.node_id))) == 2
         return [it for it in moving if is_pair and state.ring.holds(it)]
@@ -132,30 +145,35 @@ class RoomGuard(Mechanism):
         """Measure the room, and stop or resume the copies."""
         state = self._state
         store = self._store
-        copies = self._copies
+        incoming = self._incoming
         if store is None or store.limit_bytes == inf or not state.ring.is_member(state.node_id):
             return []
-        copied = [p for p, copy in copies.moving.items() if copy.done or copy.joint]
-        leftovers = self._held.intersection(copies.leftovers.partitions)
+        copied = [p for p, copy in incoming.moving.items() if copy.done or copy.joint]
+        leftovers = self._held.intersection(incoming.leftovers.partitions)
         self._held = self._owned.union(copied, leftovers)
         self._refused = {p: size for p, size in self._refused.items() if self._is_unfinished(p)}
         if self._has_held_back:
             self._has_held_back = False
             self._on_room()
         left = self._bytes_left()
-        unfinished = filter(self._is_unfinished, copies.moving)
-        short = frozenset([p for p in unfinished if self._refused.get(p, 0) >= left])
-        is_stuck = short and leftovers.isdisjoint(copies.leftovers.deletable())
-        self._short_since = min(self._short_since, now) if is_stuck else inf
-        effects = self._stop(short if now - self._short_since >= STOP_SECONDS else frozenset())
+        unfinished = filter(self._is_unfinished, incoming.moving)
+        without_room = frozenset([p for p in unfinished if self._refused.get(p, 0) >= left])
+        is_stuck = without_room and leftovers.isdisjoint(incoming.leftovers.deletable())
+        self._stuck_since = min(self._stuck_since, now) if is_stuck else inf
+        is_overdue = now - self._stuck_since >= STOP_SECONDS
+        effects = self._stop(without_room if is_overdue else frozenset())
         self._large = {
-            partition: (size, stored)
-            for partition, (size, stored) in self._large.items()
-            if partition not in self._held and self._stored_by(partition) >= stored * SHRUNK_SHARE
+            partition: assumed
+            for partition, assumed in self._large.items()
+            if partition not in self._held
+            and self._stored_by(partition) >= assumed.owners_bytes * SHRUNK_SHARE
         }
-        large = {partition: size for partition, (size, _) in self._large.items()}
         room = MemberRoom(
-            int(self._used_bytes()), int(store.limit_bytes), self._held, self._stopped, large
+            used=int(self._used_bytes()),
+            limit=int(store.limit_bytes),
+            held=self._held,
+            stopped=self._stopped,
+            large={partition: assumed.size_bytes for partition, assumed in self._large.items()},
         )
         return effects + self._reports.tell(room, now)
 
@@ -171,8 +189,11 @@ class RoomGuard(Mechanism):
             refused = self._refused.get(partition, 0)
             if refused or self._state.trees.rows(partition):
                 size, _ = self._large.get(partition, (average, 0))
-                self._large[partition] = max(2 * size, refused), self._stored_by(partition)
+                self._large[partition] = _AssumedSize(
+                    max(2 * size, refused), self._stored_by(partition)
+                )
         state = self._state
+        # Name the limit that was reached, and what an operator can do about it.
         text = self._store.bound.text(f"member {state.settings.address}")
         text = with_cure(text, state.ring.topology, state.node_id)
         if self._awaits_share():
@@ -182,7 +203,8 @@ class RoomGuard(Mechanism):
         return [Report("ring", "WARNING", f"this member {text}")]
 
     def _is_unfinished(self, partition: int) -> bool:
-        copy = self._copies.moving.get(partition)
+        """Whether the bulk of a partition is still being copied, so that it can be held back."""
+        copy = self._incoming.moving.get(partition)
         return copy is not None and not (copy.joint or copy.done or partition in self._owned)
 
     def _bytes_left(self) -> float:
@@ -194,6 +216,8 @@ class RoomGuard(Mechanism):
         return limit_bytes - reserve_of(limit_bytes) - self._used_bytes() - queued_bytes
 
     def _used_bytes(self) -> float:
+        """The size of the data, without what gives way to it: garbage, cache entries, and the
+        images that are kept for backups."""
         assert self._store is not None
         return max(0.0, self._store.lasting_bytes - self._state.reader.image_bytes)
 

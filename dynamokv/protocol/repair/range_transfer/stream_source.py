@@ -11,9 +11,8 @@ come in this order::
 Each block is read from the store as it is then, so any owner can continue a stream that another has
 begun. Only durable (*visible*) rows are sent: a peer must not learn of a write that may get lost.
 
-A partition's Merkle tree sees each write, so it also notes the written keys. They are first in its
-queue of unhashed changes (``tree.after``), and then in ``tree.written``. That is ``None`` without a
-stream, and after too many writes, which anti-entropy then has to find.
+From a stream's first block on, the partition's Merkle tree notes the keys that are written. After
+too many writes it gives that up, and anti-entropy has to find them.
 
 An *importer* sends blocks too, although it is no owner yet. It fetches a partition from another
 region for all new owners in its own.
@@ -32,7 +31,7 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import BlockRead, Effect, ReadBlock, Send, refuse
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import IncomingPartitions
 from dynamokv.protocol.repair.range_transfer.offers import importer_of
 from dynamokv.protocol.repair.range_transfer.window import WINDOW_BLOCKS_MAX
 from dynamokv.protocol.replica import eligibility
@@ -47,13 +46,12 @@ class StreamSource(Mechanism):
     """Answers the members that copy partitions of this one.
 
     Args:
-        copies: the moves to this member. It also deletes the rows of partitions that have moved
-            away, which waits until ``sends_until``.
+        incoming: the partitions that move to this member, of which it may be the importer.
     """
 
-    def __init__(self, state: NodeState, copies: PartitionCopies) -> None:
+    def __init__(self, state: NodeState, incoming: IncomingPartitions) -> None:
         self.state = state
-        self._copies = copies
+        self._incoming = incoming
         # By peer, the blocks that the store is reading.
         self._reading: Counter[bytes] = Counter()
         self.gated = {
@@ -67,14 +65,13 @@ class StreamSource(Mechanism):
         """Name the partitions that have rows, that this member imports, or whose size is not known
         yet because their Merkle tree is still being built."""
         trees = state.trees
-        least = state.settings.stream_rows_min
         offered = [
             partition
             for partition in range(len(state.ring.owners))
             if self._serves(peer, partition)
             and (
                 partition in trees.unknown
-                or trees.rows(partition) >= least
+                or trees.rows(partition) >= state.settings.stream_rows_min
                 or self._imports(partition)
             )
         ]
@@ -87,18 +84,20 @@ class StreamSource(Mechanism):
         if not is_valid or self._reading[peer] >= WINDOW_BLOCKS_MAX:
             text = "this member cannot send that block now"
             return refuse(peer, message.id, RefusedReason.NOT_READY, text)
-        if self._imports(message.partition) and not self._copies.moving[message.partition].equal:
+        if self._imports(message.partition) and not self._incoming.moving[message.partition].equal:
             # This importer's own copy has not arrived: it is ``equal`` to that of no owner yet. An
             # empty block makes the peer ask again.
             return [
                 Send(peer, blocks.BlockFetched(id=message.id, following=message.start, data=b""))
             ]
         self._reading[peer] += 1
-        self._copies.sends_until = state.clock.monotonic() + PAUSE_SECONDS
+        # The deletion of partitions that have moved away yields to streams.
+        self._incoming.sends_until = state.clock.monotonic() + PAUSE_SECONDS
         tree = state.trees.tree(message.partition)
         if tree is not None and tree.written is None:
-            # The tree notes a key when it hashes its queued writes. Hash the earlier ones first:
-            # the blocks have them, so they need no note.
+            # Begin the notes. The tree notes a key when it hashes its queued writes, which ``root``
+            # makes it do. So hash the earlier ones first: the blocks have them, and they need no
+            # note.
             tree.root()
             tree.written = set()
         size_bytes = min(message.size_bytes, limits.ANSWER_BYTES_MAX)
@@ -143,17 +142,16 @@ class StreamSource(Mechanism):
                 tree.written = None
 
     def _written(self, peer: bytes, ask: blocks.FetchChanges) -> Iterator[bytes]:
-        """The noted keys in order, with those still in the tree's queue (``tree.after``)."""
+        """The keys that were written since their streams began, in order."""
         for partition in sorted(set(ask.partitions)):
             tree = self.state.trees.tree(partition)
-            if tree is not None and tree.written is not None and self._serves(peer, partition):
-                yield from sorted(key for key in tree.written.union(tree.after) if key >= ask.start)
+            if tree is not None and self._serves(peer, partition):
+                yield from sorted(key for key in tree.written_so_far() if key >= ask.start)
 
     def _imports(self, partition: int) -> bool:
         """Whether this member is the importer of a partition."""
-        state = self.state
-        is_copying = partition in self._copies.moving
-        return is_copying and importer_of(state.ring, partition) == state.node_id
+        is_copying = partition in self._incoming.moving
+        return is_copying and importer_of(self.state.ring, partition) == self.state.node_id
 
     def _serves(self, peer: bytes, partition: int) -> bool:
         """Whether this member can stream a partition to this peer: its engine reads blocks, it owns

@@ -12,37 +12,20 @@ region they come from the *importer*, the one member there that fetches it from 
 A stream is no snapshot, because its blocks are read at different times. That is safe, since it runs
 only in the first phase of a move, in which the copy counts in no quorum, and no tombstone of the
 partition is collected. In the second, *joint* phase, ``catch_up`` fetches up to 4,096 keys that
-were written meanwhile, and anti-entropy (the *exchange*) finds any others.
+were written meanwhile, and anti-entropy finds any others.
 
 Anti-entropy copies a partition instead after six failures in a row, or unless both sides have the
 default engine.
 
-``_build`` and ``_install`` return effects, whose completions arrive at ``on_built`` and
-``on_installed``. There is one table at a time. The store installs it only if it has no rows in the
-given key ranges. So those reach to the end of each partition (``_ranges``), which keeps the store's
-last key a safe place to resume. A stream ends when its last block is installed, and the copy then
-counts as equal to that of its source.
-
-From its neighbours:
-    - The *background rate* is the token bucket that keeps copying from delaying client requests.
-      ``turn`` says whether a task may work now, ``pause`` how long it waits otherwise, and
-      ``spend`` charges bytes and rows.
-    - ``_offers`` learns which partitions each owner can stream. ``awaits`` is true while one of the
-      given members has not answered, and still has time to.
-    - ``_window`` bounds the open requests: ``is_open`` says whether any more may be sent, and
-      ``has_room`` whether one may go to a given source.
-    - ``_calls.open`` has the streams that await a block. ``_on_block`` gets the answer, or a
-      ``NoAnswer``.
-    - ``trees.by_partition`` has the known Merkle trees. A new copy gets an empty one once the rows
-      of any earlier copy are deleted, so its stream waits for that. ``trees.unreadable`` has the
-      partitions in which a read has failed.
-    - ``reader.can_stream``: this member's storage engine can read and install blocks.
+There is one table at a time. Each is installed only if the store has no later row in its
+partitions. So the store's last key of a partition is always a safe place to resume. A stream ends
+when its last block is installed, and the copy then counts as equal to that of its source.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -57,7 +40,7 @@ from dynamokv.protocol.base.nearby import nearest
 from dynamokv.protocol.base.rpc import NoAnswer, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.range_transfer.catch_up import CatchUp
-from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopy
 from dynamokv.protocol.repair.range_transfer.offers import Offers, importer_of
 from dynamokv.protocol.repair.range_transfer.window import StreamWindow
 from dynamokv.records.keys import partition_of, partition_range
@@ -78,7 +61,7 @@ SMALLEST_BLOCK: Final = 1 / 16
 """The share of a full block that is asked for at a low background rate."""
 
 ROWS_PER_CHARGE: Final = 16
-"""Streamed rows that cost the background rate as much as one row of an exchange."""
+"""Streamed rows that cost the background rate as much as one row of anti-entropy."""
 
 FAILURES_MAX: Final = 6
 """Failures in a row after which a stream is given up: two for each of three owners."""
@@ -97,8 +80,7 @@ class PartitionStream:
     Attributes:
         start: the first key of the next block; ``None`` until it is looked up.
         source: the member that was last chosen to send it.
-        owner: the owner that these rows come from: the source, or else the importer's source. So
-            ``source != owner`` means that the source is an importer.
+        owner: the owner that these rows come from: the source, or else the importer's source.
     """
 
     partition: int
@@ -106,6 +88,10 @@ class PartitionStream:
     failures: int = 0
     source: NodeId | None = None
     owner: NodeId | None = None
+
+    @property
+    def is_from_importer(self) -> bool:
+        return self.source != self.owner
 
     @property
     def end(self) -> bytes:
@@ -143,7 +129,7 @@ class StreamReceiver(Mechanism):
         may_write: whether this run's start is recorded on the disk. Before that, a restart would
             trust the Merkle trees of the last clean shutdown, which lack any streamed rows.
         lacks_room: whether a partition has to wait for room, given the bytes on their way.
-        copies: its ``moving`` has the partitions that move to this node, each with its phase, and
+        incoming: the copies of the partitions that move to this member, each with its phase, and
             with the owners whose copies it is known to equal.
 
     Attributes:
@@ -155,7 +141,7 @@ class StreamReceiver(Mechanism):
     def __init__(
         self,
         state: NodeState,
-        copies: PartitionCopies,
+        incoming: Mapping[int, PartitionCopy],
         on_ended: Callable[[int, NodeId | None], None],
         on_caught_up: Callable[[], None],
         may_write: Callable[[], bool],
@@ -163,15 +149,18 @@ class StreamReceiver(Mechanism):
     ) -> None:
         self.state = state
         self.by_partition: dict[int, PartitionStream] = {}
-        self.catch_up = CatchUp(state, copies, on_caught_up)
+        self.catch_up = CatchUp(state, incoming, on_caught_up)
         self.due = math.inf
         self._on_ended = on_ended
         self._may_write = may_write
         self._lacks_room = lacks_room
-        self._copies = copies
-        # Which owners can stream which partitions, and how many blocks may be requested at a time.
-        self._offers = Offers(state)
-        self._window = StreamWindow(state)
+        self._incoming = incoming
+        self._rate = state.load.background_rate  # the rate limit of background work
+        # Which owners can stream which partitions.
+        self._offers = Offers(state.ring, state.features, state.calls, state.new_id)
+        # How many blocks may be requested at a time.
+        self._window = StreamWindow(state.round_trips, state.features, self._rate)
+        # The open requests for blocks, by stream.
         self._calls = RpcCaller(state.calls, self._on_block)
         self._fetch_at = 0.0  # no block is requested before this time
         # The importers that had nothing to send, and when they are asked again.
@@ -185,14 +174,14 @@ class StreamReceiver(Mechanism):
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """End the streams of changed partitions, and begin those of new copies."""
-        moving = self._copies.moving
+        moving = self._incoming
         streams = self.by_partition
         for partition in [p for p in streams if p in changed or p not in moving]:
             self._forget(streams.pop(partition))
             # Its request may have filled the window, and no outcome will start the next stream.
             self.due = self.state.clock.monotonic()
         new = [p for p in changed if p in moving and not moving[p].joint]
-        if new and self.state.reader.can_stream:
+        if new and self.state.reader.can_stream:  # only the default engine can
             in_order = {p: streams.get(p) or PartitionStream(p) for p in sorted([*streams, *new])}
             streams.clear()
             streams.update(in_order)
@@ -200,7 +189,7 @@ class StreamReceiver(Mechanism):
             self.due = self.state.clock.monotonic()
 
     def holds_back(self, partition: int) -> bool:
-        """Whether an exchange of this partition would copy what is on its way."""
+        """Whether anti-entropy has to wait, because it would copy what is on its way."""
         return partition in self.by_partition or partition in self.catch_up.behind
 
     def on_peer_down(self, peer: NodeId) -> None:
@@ -240,9 +229,7 @@ class StreamReceiver(Mechanism):
 
     def tick(self, now: float) -> list[Effect]:
         # The floor of the background rate depends on this.
-        self.state.load.background_rate.is_streaming = bool(
-            self.by_partition or self.catch_up.behind
-        )
+        self._rate.is_streaming = bool(self.by_partition or self.catch_up.behind)
         return self._fetch_and_build(now) if now >= self.due else []
 
     def _fetch_and_build(self, now: float) -> list[Effect]:
@@ -291,14 +278,15 @@ class StreamReceiver(Mechanism):
             if self._offers.awaits(importer if sources else owners, now):
                 break
             # The owners with which this copy has already been found equal, if any.
-            equal = self._copies.moving[partition].equal
+            equal = self._incoming[partition].equal
             if equal or not sources or partition in state.trees.unreadable:
                 # The copy already equals that of an owner, or cannot be streamed.
                 self._end(stream, min(equal, default=None))
             elif partition in state.trees.by_partition:
-                # The partition has a Merkle tree, to which the hashes of the blocks can be added.
+                # The blocks' hashes need a Merkle tree, which a copy gets once any old rows are
+                # gone.
                 source = self._choose_source(stream, sources)
-                has_room = self._window.has_room(source, is_importer=source != stream.owner)
+                has_room = self._window.has_room(source, is_importer=stream.is_from_importer)
                 if source in busy or not has_room:
                     busy.add(source)
                 else:
@@ -307,9 +295,8 @@ class StreamReceiver(Mechanism):
 
     def _choose_source(self, stream: PartitionStream, offering: list[NodeId]) -> NodeId:
         """One of these owners, another after each failure; or else the partition's importer."""
-        state = self.state
         partition = stream.partition
-        offering = [owner for owner in offering if owner not in state.peers.slow] or offering
+        offering = [owner for owner in offering if owner not in self.state.peers.slow] or offering
         stream.owner = offering[(partition + stream.failures) % len(offering)]
         importer = self._offers.sources(self._importer(stream), partition)
         stream.source = importer[0] if importer else stream.owner
@@ -326,14 +313,13 @@ class StreamReceiver(Mechanism):
     def _ask(self, stream: PartitionStream, source: NodeId, now: float) -> list[Effect]:
         """Request the next block of a stream, whose size follows the background rate."""
         state = self.state
-        rate = self.state.load.background_rate
         pieces = self._pieces + (self._table.pieces if self._table is not None else [])
         if self._lacks_room(stream.partition, sum(len(piece.block.data) for piece in pieces)):
             self._fetch_at = now + RETRY_SECONDS
             return []
         # Background tasks share a rate limit that protects requests, and take turns under it.
-        if not rate.turn(now, "streams"):
-            self._fetch_at = now + rate.pause(now)
+        if not self._rate.turn(now, "streams"):
+            self._fetch_at = now + self._rate.pause(now)
             return []
         if stream.start is None:
             # Continue behind the last row that the store has. So a stream stores no progress, and
@@ -343,7 +329,7 @@ class StreamReceiver(Mechanism):
             try:
                 last = state.trees.rows(stream.partition) and state.reader.last_key(first, end)
             except WouldBlock:
-                self._fetch_at = now + rate.pause(now)
+                self._fetch_at = now + self._rate.pause(now)
                 return []
             except StorageError:
                 state.health.on_failed_read([stream.partition])
@@ -351,17 +337,16 @@ class StreamReceiver(Mechanism):
                 return []
             stream.start = last + b"\0" if last else first
         full = state.settings.stream_block_bytes
-        size = max(round(full * SMALLEST_BLOCK), rate.part_of(full))
-        version = state.ring.version
+        size = max(round(full * SMALLEST_BLOCK), self._rate.part_of(full))
         message = FetchBlock(
             id=state.new_id(),
-            version=version,
+            version=state.ring.version,
             partition=stream.partition,
             start=stream.start,
             size_bytes=size,
         )
         seconds = limits.EXCHANGE_RETRY_SECONDS + size / limits.LINK_BYTES_PER_SECOND
-        self._window.enter(stream.partition, source, is_importer=source != stream.owner)
+        self._window.enter(stream.partition, source, is_importer=stream.is_from_importer)
         return self._calls.send(stream, source, message, seconds)
 
     def _on_block(self, call: Rpc[PartitionStream], message: RpcResult) -> list[Effect]:
@@ -372,16 +357,15 @@ class StreamReceiver(Mechanism):
         if message is NoAnswer.TIMEOUT:
             self._window.adapt(source, now - call.began, now)
         self._window.leave(stream.partition)
+        empty_block = BlockFetched(id=asked.id, following=asked.start, data=b"")
         # ``following`` is the key at which the next block starts. A valid block advances it.
         if type(message) is BlockFetched and asked.start < message.following <= stream.end:
-            self.state.load.background_rate.spend(now, len(message.data))
+            self._rate.spend(now, len(message.data))
             block = Block(asked.start, message.following, message.data)
             self._pieces.append(_Piece(stream, source, block, now))
             stream.start = block.following
             self._window.adapt(source, now - call.began, now)
-        elif source != stream.owner and message == BlockFetched(
-            id=asked.id, following=asked.start, data=b""
-        ):
+        elif source != stream.owner and message == empty_block:
             # The importer's own copy has not arrived yet, which is no failure.
             self._paused[source] = now + IMPORTER_SECONDS
         elif message is not NoAnswer.PEER_DOWN:
@@ -417,7 +401,7 @@ class StreamReceiver(Mechanism):
         """
         has_direct_blocks = any(piece.source == piece.stream.owner for piece in self._pieces)
         unfinished = (it for it in reversed(self.by_partition.values()) if it.start != it.end)
-        return any(it.source == it.owner or not has_direct_blocks for it in unfinished)
+        return any(not (it.is_from_importer and has_direct_blocks) for it in unfinished)
 
     def on_built(self, event: e.TableBuilt) -> list[Effect]:
         table = self._table
@@ -431,11 +415,12 @@ class StreamReceiver(Mechanism):
 
     def _install(self, table: _Table, now: float) -> list[Effect]:
         state = self.state
-        summaries = table.summaries
         if not all(self._is_running(piece.stream) for piece in table.pieces):
             return [e.DiscardTable(), *self._give_up(table, "", now)]
         # As in any record from a peer, timestamps advance the clock, unless they are too far ahead.
-        if not state.hybrid.observe(max(it.latest for it in summaries), state.clock.wall_ms()):
+        if not state.hybrid.observe(
+            max(it.latest for it in table.summaries), state.clock.wall_ms()
+        ):
             state.counters["clock_drift_refused"] += 1
             reason = "it has a timestamp that is too far ahead of this member's clock"
             return [e.DiscardTable(), *self._give_up(table, reason, now)]
@@ -462,7 +447,7 @@ class StreamReceiver(Mechanism):
         state = self.state
         for (stream, source, block, _), summary in zip(table.pieces, table.summaries, strict=True):
             state.trees.ingested(stream.partition, summary, table.seed)
-            state.load.background_rate.spend(now, 0, summary.rows // ROWS_PER_CHARGE)
+            self._rate.spend(now, 0, summary.rows // ROWS_PER_CHARGE)
             for name in ("streamed_rows", "filled_rows", "repaired_by_exchange_fetched"):
                 state.counters[name] += summary.rows
             state.counters["copied_bytes"] += len(block.data)
@@ -472,7 +457,7 @@ class StreamReceiver(Mechanism):
                 self._end(stream, source)
         if any(summary.has_own for summary in table.summaries):
             # The table has a write of this node's own, so the node has lost data. Under the same
-            # *actor* id, its name in vector clocks, it could reuse a version.
+            # actor id, it could reuse a version.
             state.dots.take_new_actor()
         # A write that was queued during the installation has not seen the table's row, and would
         # replace it. Merge the two before that write reaches the store.
@@ -504,7 +489,8 @@ class StreamReceiver(Mechanism):
 
 
 def _ranges(pieces: Sequence[_Piece]) -> list[Range]:
-    """For each stream of these pieces, which are in key order, the rest of its partition."""
+    """For each stream of these pieces, which are in key order, the rest of its partition. The
+    store installs the table only if it has no rows in these ranges."""
     # In reverse order, so that the first block of each stream is the one that stays in the dict.
     starts = {piece.stream.end: piece.block.start for piece in reversed(pieces)}
     return sorted((start, end) for end, start in starts.items())

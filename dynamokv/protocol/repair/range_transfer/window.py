@@ -8,15 +8,16 @@ time, each of another partition. That depends on the *source*, the member that s
     - An *importer*, which fetches a partition from another region for all new owners in this one,
       gets a few requests at a time.
 
-``StreamReceiver`` calls ``enter`` before each request, and ``leave`` and ``adapt`` after it. The
-``id`` of a request is its partition.
+``StreamReceiver`` calls ``enter`` before each request, and ``leave`` and ``adapt`` after it.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.base.features import PeerFeatures
+from dynamokv.protocol.overload.background_rate import BackgroundRate
+from dynamokv.protocol.overload.round_trips import RoundTrips
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.features import Feature
 
@@ -38,8 +39,12 @@ class StreamWindow:
         size: how many of them may be at distant sources.
     """
 
-    def __init__(self, state: ProcessState) -> None:
-        self._state = state
+    def __init__(
+        self, round_trips: RoundTrips, features: PeerFeatures, rate: BackgroundRate
+    ) -> None:
+        self._round_trips = round_trips
+        self._features = features
+        self._rate = rate
         self.size = 1.0
         # The requests under way, by kind of source. The dicts have the source of each.
         self._near: set[int] = set()
@@ -50,7 +55,7 @@ class StreamWindow:
     def is_open(self) -> bool:
         """Whether the one slot for near sources is free, or the window for far ones has room.
         While neither is, the receiver asks nobody. ``has_room`` decides for a given source."""
-        has_far = bool(self._state.round_trips.distances)  # It lists only far members.
+        has_far = bool(self._round_trips.distances)  # It lists only far members.
         return not self._near or (has_far and len(self._far) + 1 <= self.size)
 
     def has_room(self, source: NodeId, *, is_importer: bool = False) -> bool:
@@ -58,23 +63,22 @@ class StreamWindow:
             return [*self._importers.values()].count(source) < IMPORTER_BLOCKS
         return len(self._far) + 1 <= self.size if self._is_far(source) else not self._near
 
-    def enter(self, id: int, source: NodeId, *, is_importer: bool = False) -> None:
+    def enter(self, partition: int, source: NodeId, *, is_importer: bool = False) -> None:
         if is_importer:
-            self._importers[id] = source
+            self._importers[partition] = source
         elif self._is_far(source):
-            self._far[id] = source
+            self._far[partition] = source
         else:
-            self._near.add(id)
+            self._near.add(partition)
 
-    def leave(self, id: int) -> None:
-        self._near.discard(id)
-        self._far.pop(id, None)
-        self._importers.pop(id, None)
+    def leave(self, partition: int) -> None:
+        self._near.discard(partition)
+        self._far.pop(partition, None)
+        self._importers.pop(partition, None)
 
     def adapt(self, source: NodeId, seconds: float, now: float) -> None:
         """Grow or shrink the window for a request that was answered, or has timed out, after
         ``seconds``."""
-        state = self._state
         if not self._is_far(source):
             return
         # An answer takes one round trip, plus its time in the link's queue. Allowing two round
@@ -83,16 +87,15 @@ class StreamWindow:
         # repeats TCP's slow start. Otherwise a window of one block that rotates over the sources
         # would never grow.
         round_trips = 2 if source in self._far.values() else SLOW_START_ROUND_TRIPS
-        is_in_time = seconds < round_trips * state.round_trip(source)
+        is_in_time = seconds < round_trips * self._round_trips.seconds.get(source, 0.0)
         # Blocks count against the rate limit of background work only when they arrive. So the
         # window also shrinks while that rate is used up.
-        if is_in_time and state.load.background_rate.may_work(now):
+        if is_in_time and self._rate.may_work(now):
             self.size = min(WINDOW_BLOCKS_MAX, self.size + 1)
         else:
             self.size = max(1, self.size - 1 / 2)
 
     def _is_far(self, source: NodeId) -> bool:
-        state = self._state
-        is_distant = source in state.round_trips.distances
+        is_distant = source in self._round_trips.distances
         # A member of an earlier release counts as near, because it would refuse a second request.
-        return is_distant and state.features.supports(source, Feature.REGIONS)
+        return is_distant and self._features.supports(source, Feature.REGIONS)

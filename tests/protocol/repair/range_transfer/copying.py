@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import IncomingPartitions
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
@@ -56,7 +56,7 @@ class Copying(Bench):
         return super().step(event)
 
     @property
-    def copies(self) -> PartitionCopies:
+    def copies(self) -> IncomingPartitions:
         return self.node.life.transfers
 
     def settle(self, seconds: float = 0.1) -> list[e.Effect]:

@@ -102,7 +102,8 @@ def window_to(level):
     peer = next(it for it in node.state.ring.member_ids if it != node.me)
     node.state.round_trips.measure(peer, ROUND_TRIP)
     node.state.features.levels[peer] = level
-    return StreamWindow(node.state), peer, node.state
+    state = node.state
+    return StreamWindow(state.round_trips, state.features, state.load.background_rate), peer, state
 
 
 def blocks_allowed(window, peer):

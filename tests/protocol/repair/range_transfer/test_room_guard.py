@@ -25,8 +25,8 @@ def full_guard(monkeypatch):
 
 def test_an_answer_without_records_needs_no_room(monkeypatch):
     guard, _ = full_guard(monkeypatch)
-    assert guard.refuses(PARTITION, [b"record"])
-    assert not guard.refuses(PARTITION, [b""])
+    assert guard.refuse_if_too_large(PARTITION, [b"record"])
+    assert not guard.refuse_if_too_large(PARTITION, [b""])
 
 
 def test_a_copy_that_stops_before_its_first_row_does_not_count_as_large(monkeypatch):
@@ -75,4 +75,4 @@ def test_only_a_member_that_has_kept_its_rows_becomes_the_second_owner_without_r
     if restarts:
         member = Copying(growing, node_id=taker, store=member.store, bounded=bounded)
     assert member.state.ring.holds(0)
-    assert member.node.room_guard.refuses(0, [bytes(LIMIT)]) != has_kept_rows
+    assert member.node.room_guard.refuse_if_too_large(0, [bytes(LIMIT)]) != has_kept_rows
