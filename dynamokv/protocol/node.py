@@ -148,7 +148,7 @@ class MemberNode:
             life.transfers.on_equal,
             life.transfers.on_step,
             self._is_held_back,
-            lambda *fetched: self.room_guard.refuses(*fetched),
+            lambda *fetched: self.room_guard.refuse_if_too_large(*fetched),
         )
         self.room_guard = RoomGuard(
             state, life.transfers, life.changes.rooms, anti_entropy.wake, life.awaits_share
@@ -160,13 +160,13 @@ class MemberNode:
         self.stream_source = StreamSource(state, life.transfers)
         self.streams = StreamReceiver(
             state,
-            life.transfers,
+            life.transfers.moving,
             on_ended=anti_entropy.on_stream_ended,
             on_caught_up=anti_entropy.wake,
             may_write=lambda: life.identity.is_durable,
             lacks_room=self.room_guard.holds_back,
         )
-        self.handoff = OwnershipHandoff(state, life.transfers.wake)
+        self.handoff = OwnershipHandoff(state, state.custody, life.transfers.wake)
         self.catching_up = CatchingUp(state, collector.resync.is_open)
         self.stale_disk = StaleDiskDetection(state, high_water, self._on_loss, anti_entropy.wake)
         self.read_leases = ReadLeases(state)

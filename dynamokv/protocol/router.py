@@ -262,7 +262,7 @@ class RequestRouter:
             # ``doubtful``: horizons were dropped, because this member may have lost data below
             # them. The review deletes them from the disk before any other write. ``request`` needs
             # no such test: a coordinator that finds a record lost also takes a new actor.
-            return node.review(effects) if has_to_store or state.horizons.doubtful else effects
+            return node.review(effects) if has_to_store or state.horizons.dropped else effects
         # Repair gets answers of the same types. Its requests are in ``state.calls``.
         if kind in _OF_KEYS and (message.id, peer) not in state.calls.open:
             return self.after_request(self._dispatch(peer, message))
@@ -302,7 +302,7 @@ class RequestRouter:
         state = self._state
         return not state.health.is_fully_eligible or bool(
             state.dots.has_new_actor  # its new id in version vectors has to be stored
-            or state.horizons.doubtful  # dropped horizons have to be deleted from the disk
+            or state.horizons.dropped  # dropped horizons have to be deleted from the disk
             or self._node.gate.parked  # requests wait for a newer topology
             or self._node.stale_disk.awaited  # a peer has yet to confirm that this disk is current
         )

@@ -18,7 +18,7 @@ import dynamokv
 from dynamokv import backup
 from dynamokv.bulk import attempts
 from dynamokv.limits import MiB
-from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import IncomingPartitions
 from dynamokv.ring.record import MovePhase
 from dynamokv.runtime.commits.images import Images, has_images
 from dynamokv.storage.lsm import space
@@ -170,13 +170,13 @@ def test_a_backup_begins_while_partitions_are_joint(bank, monkeypatch):
         moves = enumerate(state.ring.record.moves)
         return {at for at, it in moves if it and it.phase is MovePhase.JOINT}
 
-    def check_unless_joint(self, partition, *more, check=PartitionCopies._check_done):
+    def check_unless_joint(self, partition, *more, check=IncomingPartitions._check_done):
         return partition not in joint(self.state) and check(self, partition, *more)
 
     bank.open()
     state = runtime_of(bank.members[0]).state
     with ThreadPoolExecutor(1) as pool, monkeypatch.context() as patch:
-        patch.setattr(PartitionCopies, "_check_done", check_unless_joint)
+        patch.setattr(IncomingPartitions, "_check_done", check_unless_joint)
         joined = pool.submit(bank.add)
         before = until(lambda: joint(state), "joint partitions")
         bank.check_backup()

@@ -14,7 +14,7 @@ from dynamokv.bulk import attempts, snapshot
 from dynamokv.bulk.pace import Pacer
 from dynamokv.protocol.repair.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.repair.hinted_handoff.delivery import HintDelivery
-from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import IncomingPartitions
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import COMMIT, RELEASE
@@ -259,7 +259,7 @@ def test_a_join_costs_no_attempt(ring, kv, bank, tmp_path, steps):
 def test_a_member_that_leaves_is_no_source(ring, kv, bank, tmp_path, steps, monkeypatch):
     ring.add()
     leaver = min(ring, key=lambda it: it.session.process.state.node_id)
-    monkeypatch.setattr(PartitionCopies, "_check_done", lambda *_: False)
+    monkeypatch.setattr(IncomingPartitions, "_check_done", lambda *_: False)
     with pytest.raises(TimeoutError):
         leaver.leave(timeout=2)
     assert backup.create(kv, tmp_path).consistent

@@ -4,24 +4,24 @@ from __future__ import annotations
 
 from typing import Any
 
-from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import IncomingPartitions
 from tests.support.handles import runtime_of
 from tests.waiting import until
 
 HALF_WAY = """
-from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import IncomingPartitions
 
-def check_even(self, partition, *more, check=PartitionCopies._check_done):
+def check_even(self, partition, *more, check=IncomingPartitions._check_done):
     return partition % 2 == 0 and check(self, partition, *more)
 
-PartitionCopies._check_done = check_even
+IncomingPartitions._check_done = check_even
 """
 """The first lines of a program whose member never finishes the copy of an odd partition."""
 
 
 def join_half_way(monkeypatch: Any) -> None:
     """The same for the members of this process."""
-    monkeypatch.setattr(PartitionCopies, "_check_done", PartitionCopies._check_done)
+    monkeypatch.setattr(IncomingPartitions, "_check_done", IncomingPartitions._check_done)
     exec(HALF_WAY, {})  # noqa: S102
 
 

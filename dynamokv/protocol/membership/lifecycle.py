@@ -99,7 +99,7 @@ from dynamokv.protocol.membership.own_rows import OwnRowRepair
 from dynamokv.protocol.membership.phase import ENDED, Phase
 from dynamokv.protocol.membership.replies import AS_NEW, refuse_join, turn_away
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import IncomingPartitions
 from dynamokv.protocol.repair.recovery.high_water import HighWaterTable
 from dynamokv.protocol.repair.recovery.survivors import doubt_after_loss
 from dynamokv.protocol.replica.identity import Identity
@@ -240,7 +240,7 @@ class Lifecycle(Mechanism):
         self.state = state
         self.reach = reach
         self.seeker: Seeker | None = None
-        self.transfers = PartitionCopies(state)
+        self.transfers = IncomingPartitions(state)
         self.move_rate = MoveRate(state.ring, state.clock)
         self.ballots = Ballots(state, votes)
         self.changes = Changes(state, self.ballots, reach)

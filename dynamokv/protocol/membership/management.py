@@ -55,7 +55,7 @@ from dynamokv.protocol.membership.replies import (
     unknown_member,
 )
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import IncomingPartitions
 from dynamokv.ring.record import MemberState, RingMember, named
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
@@ -111,7 +111,7 @@ class Manager:
         state: NodeState,
         join_server: JoinServer,
         recovery: Recovery,
-        copies: PartitionCopies,
+        copies: IncomingPartitions,
         regrouping: Regrouping,
     ) -> None:
         self.state = state

@@ -113,7 +113,7 @@ class OwnRowRepair:
         for partition in state.trees.by_partition.keys() & held:
             if _overlaps(quarantined, row_keys.partition_range(partition)):
                 # Drop its horizon, which would refuse the old writes that repair brings back.
-                state.horizons.doubt(partition)
+                state.horizons.drop(partition)
                 state.health.on_failed_read([partition])
 
     def _rows(self, topology: RingRecord) -> list[Row]:

@@ -13,7 +13,7 @@ import pytest
 import dynamokv
 from dynamokv.api.for_adapters.background import BackgroundAsyncNode
 from dynamokv.protocol.membership.agreeing.changes import Changes
-from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import IncomingPartitions
 from tests.support.half_joins import HALF_WAY, await_alone, await_owners, join_half_way, owners
 from tests.support.small_rings import small_environment
 from tests.waiting import until_async
@@ -117,7 +117,7 @@ def test_a_newcomer_leaves_whose_fellow_has_just_finished(first, new, monkeypatc
     three owned had no majority."""
     slow = set()
 
-    def check(copies, partition, *more, check=PartitionCopies._check_done):
+    def check(copies, partition, *more, check=IncomingPartitions._check_done):
         """The first newcomer finishes once there is a second, which stands still half-way."""
         members, me = copies.state.ring.member_ids, copies.state.node_id
         slow.update(members[2:])
@@ -137,7 +137,7 @@ def test_a_newcomer_leaves_whose_fellow_has_just_finished(first, new, monkeypatc
         await finished.aclose()
         await asyncio.wait([two])
 
-    monkeypatch.setattr(PartitionCopies, "_check_done", check)
+    monkeypatch.setattr(IncomingPartitions, "_check_done", check)
     asyncio.run(scale_out_and_in())
     assert slow.isdisjoint(owners(first))
     assert serves_all(first)

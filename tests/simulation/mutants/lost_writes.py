@@ -197,7 +197,7 @@ LOST_WRITES = (
         "a former owner deletes rows that no owner has",
         Edit(
             "dynamokv.protocol.repair.range_transfer.leftovers:Leftovers.deletable",
-            "self.state.custody.owes(it)",
+            "self._owners_may_lack(it)",
             "False",
         ),
         "protocol/repair/range_transfer/test_handoff.py::test_the_rows_stay_until_an_owner_has_them",
@@ -282,7 +282,8 @@ LOST_WRITES = (
     Mutant(
         "one source is enough",
         Edit(
-            "dynamokv.protocol.repair.range_transfer.incoming_partitions:PartitionCopies._is_proved",
+            "dynamokv.protocol.repair.range_transfer.incoming_partitions:"
+            "IncomingPartitions._has_enough_sources",
             "have_all_writes(ring.record, ring.owners[partition], sources)",
             "bool(sources)",
         ),
@@ -292,7 +293,8 @@ LOST_WRITES = (
     Mutant(
         "a copy is reported before it is durable",
         Edit(
-            "dynamokv.protocol.repair.range_transfer.incoming_partitions:PartitionCopies._report_done",
+            "dynamokv.protocol.repair.range_transfer.incoming_partitions:"
+            "IncomingPartitions._report_done",
             "[e.Write(e.NO_ROWS, e.CopiesStored(done), None, synced=True)]",
             "self.on_stored(e.CopiesStored(done))",
         ),

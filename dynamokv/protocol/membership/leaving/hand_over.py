@@ -56,7 +56,7 @@ from dynamokv.protocol.membership.leaving.attendance import RESTART_SECONDS
 from dynamokv.protocol.membership.leaving.removals import too_few_without
 from dynamokv.protocol.membership.replies import done, refused
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.range_transfer.incoming_partitions import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.incoming_partitions import IncomingPartitions
 from dynamokv.ring.record import MemberState, RingRecord, ids_in_state
 from dynamokv.ring.record_plan import depends_on, home_of
 from dynamokv.types import NodeId
@@ -115,7 +115,7 @@ class HandOver:
         self,
         state: NodeState,
         changes: Changes,
-        copies: PartitionCopies,
+        copies: IncomingPartitions,
         ask_leader: Callable[[ChangeRequest], list[Effect]],
     ) -> None:
         self.stop: OwnStop | None = None

@@ -49,8 +49,9 @@ class ComparisonsAbroad:
         """Whether this node's copy has to be compared with all owners: it is damaged, may have lost
         acknowledged writes (is *in doubt*), or has to be proved complete for a move."""
         state = self._state
-        in_doubt = state.health.doubt.partitions
-        is_unsure = partition in state.trees.unreadable or partition in in_doubt
+        is_unsure = (
+            partition in state.trees.unreadable or partition in state.health.doubt.partitions
+        )
         return is_unsure or is_proving(state.ring, partition)
 
     def awaits_hints(self, peer: NodeId, now: float) -> bool:
@@ -71,26 +72,25 @@ class ComparisonsAbroad:
         missed a write (the keys of ``hints.missed_ms``). Owners that have just returned are left to
         ``after_link_changes``.
         """
-        state = self._state
         ring = self._state.ring
-        chosen = {*self.delegates(partition), *state.hints.missed_ms} - self.returned.keys()
+        chosen = {*self.delegates(partition), *self._state.hints.missed_ms} - self.returned.keys()
         return [it for it in ring.other_owners(partition) if it not in ring.abroad or it in chosen]
 
     def after_link_changes(self, now: float) -> Iterator[tuple[NodeId, int]]:
         """The owners and partitions to compare now, because links came back or broke."""
         state = self._state
-        for peer, partition in self._shared(self.returned, now):
+        for peer, partition in self._pop_due(self.returned, now):
             if self.is_routine(peer, partition):
                 yield peer, partition
         # The peer may have been relaying writes to other owners of its region. These would be lost
         # without a hint, so compare with the delegate of that region, which may be this node's.
-        for peer, partition in self._shared(self.broken, now):
+        for peer, partition in self._pop_due(self.broken, now):
             region = state.ring.record.region_of[peer]
             delegate = delegates(state.ring, state.peers, partition).get(region)
             if delegate is not None and delegate != state.node_id:
                 yield delegate, partition
 
-    def _shared(self, times: dict[NodeId, float], now: float) -> Iterator[tuple[NodeId, int]]:
+    def _pop_due(self, times: dict[NodeId, float], now: float) -> Iterator[tuple[NodeId, int]]:
         """Remove the members that are due from ``times``. Yields each with every partition that it
         shares with this node."""
         state = self._state

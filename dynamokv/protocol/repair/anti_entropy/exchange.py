@@ -14,17 +14,11 @@ module carries that out:
 The session reports the result of each (``on_answer``, ``on_settled``, ``on_rows``,
 ``on_repaired``), and the ``Exchange`` then has another ``next``, or none at the end.
 
-The scheduler drives a session. It calls ``step`` when that is ``due``, ``require`` and then
-``on_outcome`` for each answer, and ``on_stored`` when fetched records are on the disk. Only one
-request or write is under way at a time. A fetch or a push may cover only some of its keys, so
-``_page_keys`` says how many to take off the list when it has ended.
+Only one request or write is under way at a time. A fetch or a push may cover only some of its keys,
+and the rest follow in later pages.
 
-Two limits keep an exchange from delaying requests. The *background rate* is a token bucket:
-``turn`` says whether to go on, ``spend`` pays, ``pause`` says when to ask again, and ``part_of``
-shrinks a count while the rate is low. The *read budget* bounds the reading of one step. Its
-``page`` and ``look_up`` return the first ``rows`` of what was asked, and say whether these reach
-the end (``is_last``), or stop at a row that is not in memory (``is_cold``). If even the first is
-cold, they raise ``WouldBlock``. To compare a record takes only its *head*, the part without values.
+Two limits keep an exchange from delaying requests. It pays for its rows and bytes under the rate
+limit of background work (the *background rate*), and the *read budget* cuts each read to one page.
 """
 
 from __future__ import annotations
@@ -60,15 +54,11 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.features import Feature
 
-BUDGET_MS = round(
-    (limits.EXCHANGE_RETRY_SECONDS + limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND)
-    * limits.EXCHANGE_TRIES
-    * 1000
-)
-"""The time budget of a fetch or a push: enough for all attempts at the largest answer."""
-
 ANSWER_SECONDS = limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND
 """Additional seconds allowed for an answer that carries records."""
+
+BUDGET_MS = round((limits.EXCHANGE_RETRY_SECONDS + ANSWER_SECONDS) * limits.EXCHANGE_TRIES * 1000)
+"""The time budget of a fetch or a push: enough for all attempts at the largest answer."""
 
 COMPARED_ROW_BYTES = limits.BACKGROUND_ROW_BYTES // 8
 """Cost of a row that is compared, for the background rate."""
@@ -87,11 +77,11 @@ class PartitionReader:
     """
 
     def __init__(self, state: NodeState, task: str, partition: int, *, damaged: bool) -> None:
-        reader = state.reader
         self._budget = state.read_budget
         self._task = task
         self.cost = 0
-        self._scan = reader.scan_readable if damaged else reader.scan_heads
+        # To compare a record takes only its *head*, the part without the values.
+        self._scan = state.reader.scan_readable if damaged else state.reader.scan_heads
         self.partition = partition
         self._first, self._end = row_keys.partition_range(partition)
         # The open scan, and the row read beyond the last piece, with which the next piece begins.
@@ -114,6 +104,7 @@ class PartitionReader:
             scan = self._scan(start + b"\0" if ahead else start or self._first, self._end)
         # One row more is read, whose key is the one that follows.
         page = self._budget.page(self._task, scan, count + 1 - len(ahead))
+        # The page may end early, at a row that is not in memory.
         self._rows = None if page.is_cold else scan
         rows = ahead + page.rows
         self.cost = page.cost
@@ -164,11 +155,16 @@ class ExchangeSession:
         self.damage = damage
         self._state = state
         self._calls = calls
+        self._rate = state.load.background_rate
+        # An empty or moving copy is expected to differ, so it skips the pause of ``Settle``.
+        should_be_equal = state.trees.rows(partition) > 0 and not state.ring.is_moving(partition)
         self._exchange = Exchange(
-            *(tree, partition, self.version, state.new_id, records.digest),
-            # An empty or moving copy is expected to differ, so it skips the pause of ``Settle``.
-            settles=damage is not None
-            or (state.trees.rows(partition) > 0 and not state.ring.is_moving(partition)),
+            tree,
+            partition,
+            self.version,
+            state.new_id,
+            digest_of=records.digest,
+            settles=damage is not None or should_be_equal,
             # Earlier releases cannot narrow a difference down to ranges of keys.
             narrows=state.features.supports(peer, Feature.KEY_RANGES),
         )
@@ -205,9 +201,8 @@ class ExchangeSession:
     def step(self, now: float) -> list[Effect]:
         """Perform the next step. None is due while an answer or the disk is awaited."""
         action = self._exchange.next
-        background_rate = self._state.load.background_rate
-        if type(action) in (Read, Repair) and not background_rate.turn(now, "exchanges"):
-            self.due = now + background_rate.pause(now)
+        if type(action) in (Read, Repair) and not self._rate.turn(now, "exchanges"):
+            self.due = now + self._rate.pause(now)
             return []
         try:
             if type(action) is Read:
@@ -290,7 +285,7 @@ class ExchangeSession:
         else:
             wanted = self._fetch if type(sent) is m.Fetch else self._push
             del wanted[: self._page_keys]
-            self.unpushed += type(sent) is m.Replicate
+            self.unpushed += int(type(sent) is m.Replicate)
             self._skip()
         self.due = now
         return []
@@ -303,7 +298,7 @@ class ExchangeSession:
     def _on_fetched(self, sent: m.Fetch, message: m.Fetched, now: float) -> list[Effect]:
         """Merge the records that arrived. The remaining keys are fetched when these are durable."""
         state = self._state
-        store = self._state.store
+        store = state.store
         found = message.records
         if not 0 < len(found) <= len(sent.keys):
             return self.give_up()
@@ -320,7 +315,7 @@ class ExchangeSession:
             try:
                 taken = store.merge_valid(key, record, store.validate(record)) if record else None
             except ValueError as error:
-                state.counters["poison_records"] += not isinstance(error, ClockDrift)
+                state.counters["poison_records"] += int(not isinstance(error, ClockDrift))
                 self._skip()
                 continue
             # ``FENCED``: a tombstone collection in progress refuses such old versions for now.
@@ -328,7 +323,7 @@ class ExchangeSession:
                 self._skip()
                 continue
             joined = taken if isinstance(taken, bytes) else None
-            self._page_changes += joined is not None
+            self._page_changes += int(joined is not None)
             held = record and (joined or store.read_for_write(key, head=True))
             if record and records.digest(held) == records.digest(record):
                 self._equal.add(key)
@@ -338,7 +333,7 @@ class ExchangeSession:
             if pending is not None:
                 rows.append((key, pending))
         # Pay for the bytes, and get back what was paid in advance for rows that did not come.
-        state.load.background_rate.spend(now, message_bytes(message), len(found) - len(sent.keys))
+        self._rate.spend(now, message_bytes(message), len(found) - len(sent.keys))
         size_bytes = sum(map(len, found))
         state.counters["copied_bytes"] += size_bytes
         # As many keys as fit into a hurried page, at the size of these records.
@@ -363,7 +358,9 @@ class ExchangeSession:
             case Settle():
                 self.due = now + limits.EXCHANGE_SETTLE_SECONDS
             case Repair(fetch, push):
-                self._fetch, self._push, self._equal = list(fetch), list(push), set()
+                self._fetch = list(fetch)
+                self._push = list(push)
+                self._equal = set()
                 self.due = now
             case Read():
                 self.due = now
@@ -378,30 +375,29 @@ class ExchangeSession:
             self._state.health.on_failed_read([self.partition])
             return self.give_up()
         # Rows that are only compared cost something too, because the peer reads as many.
-        self._state.load.background_rate.spend(now, len(rows) * COMPARED_ROW_BYTES)
+        self._rate.spend(now, len(rows) * COMPARED_ROW_BYTES)
         self._exchange.on_rows(rows, following)
         return self._prepare_next(now)
 
     def _repair(self, now: float) -> list[Effect]:
         """Fetch the next keys; when none are left, push the next ones; when both lists are empty,
         go on."""
-        background_rate = self._state.load.background_rate
-        version = self.version
         if self._fetch:
-            count = min(self._batch_keys, background_rate.part_of(limits.TREE_STEP_ROWS))
+            # ``part_of`` shrinks the page while the rate is low.
+            count = min(self._batch_keys, self._rate.part_of(limits.TREE_STEP_ROWS))
             # While a stopping member hands its data over, pages are small in bytes too. The votes
             # that end the hand-over share their links, and would wait behind every full page.
-            count = min(count, self._hurried_keys) if background_rate.has_deadline else count
+            count = min(count, self._hurried_keys) if self._rate.has_deadline else count
             keys = self._fetch[:count]
             self._page_keys = len(keys)
             # Pay for the rows in advance, and for their bytes on arrival. Otherwise all exchanges
             # would fetch at once, and hold up both event loops.
-            background_rate.spend(now, 0, len(keys))
+            self._rate.spend(now, 0, len(keys))
             # The list of digests is empty, so that the peer always sends its records.
             return self._send(
                 m.Fetch(
                     id=self._state.new_id(),
-                    version=version,
+                    version=self.version,
                     budget_ms=BUDGET_MS,
                     keys=keys,
                     digests=[],
@@ -409,17 +405,15 @@ class ExchangeSession:
                 )
             )
         if shown := self._to_push():
-            keys = [*shown]
-            found = [*shown.values()]
             message = m.Replicate(
                 id=self._state.new_id(),
-                version=version,
+                version=self.version,
                 budget_ms=BUDGET_MS,
-                keys=keys,
-                records=found,
+                keys=[*shown],
+                records=[*shown.values()],
                 purpose=m.REPAIR,
             )
-            background_rate.spend(now, message_bytes(message), len(message.keys))
+            self._rate.spend(now, message_bytes(message), len(message.keys))
             return self._send(message)
         del self._push[: self._page_keys]  # none of these has a record to push
         if self._push:
@@ -434,8 +428,9 @@ class ExchangeSession:
         store may still lose."""
         self._push = [key for key in self._push if key not in self._equal]
         keys = self._push[: self._batch_keys]
-        budget = self._state.read_budget
-        page = budget.look_up("exchanges", self._visible, keys, limits.SCAN_PAGE_BYTES)
+        page = self._state.read_budget.look_up(
+            "exchanges", self._visible, keys, limits.SCAN_PAGE_BYTES
+        )
         self._page_keys = len(page.rows)
         return {key: record for key, record in page.rows if record}
 

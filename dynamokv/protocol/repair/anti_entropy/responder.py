@@ -10,10 +10,6 @@ at growing intervals (``StillReading``). A release without that message gets the
 read so far, and asks again for the rest.
 
 No state is kept between questions. If one is dropped or its answer is lost, the peer repeats it.
-
-``trees.tree`` is ``None`` while a partition's tree is being built, and for the damaged partitions
-in ``trees.unreadable``. A ``PartitionReader`` returns the next ``piece`` of rows from the listing's
-``start`` on. The listing's ``on_rows`` takes them, and returns the answer once it is complete.
 """
 
 from __future__ import annotations
@@ -34,6 +30,7 @@ from dynamokv.protocol.repair.anti_entropy.exchange import PartitionReader
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.damage import UNREADABLE
 from dynamokv.records import record as records
+from dynamokv.util.backoff import Backoff
 from dynamokv.wire.messages import RefusedReason
 from dynamokv.wire.messages.features import Feature
 
@@ -51,13 +48,13 @@ NOTICE_SECONDS_MAX: Final = 256.0
 @dataclass(slots=True)
 class _Job:
     """A listing in progress: ``reading`` supplies the rows, from which ``listing`` computes the
-    answer. Its peer has to hear of it at ``notice_at``, in monotonic seconds, and ``interval`` is
-    the last time between two such notices."""
+    answer. Its peer has to hear of it at ``notice_at``, in monotonic seconds, and ``intervals`` has
+    the times between later notices."""
 
     listing: Listing | RangeListing
     reading: PartitionReader
     notice_at: float
-    interval: float = NOTICE_SECONDS
+    intervals: Backoff
 
 
 class ExchangeResponder:
@@ -78,7 +75,7 @@ class ExchangeResponder:
         state = self.state
         trees = state.trees
         partition = question.partition
-        tree = trees.tree(partition)
+        tree = trees.tree(partition)  # ``None`` while it is being built, and after damage
         damaged = partition in trees.unreadable
         known = damaged or tree is not None
         if type(question) is merkle.CompareRoot and damaged:
@@ -110,7 +107,9 @@ class ExchangeResponder:
         if len(self._jobs) < limits.EXCHANGE_LISTINGS_MAX:
             now = state.clock.monotonic()
             reading = PartitionReader(state, _TASK, partition, damaged=damaged)
-            self._jobs.setdefault((peer, question.id), _Job(listing, reading, now + NOTICE_SECONDS))
+            intervals = Backoff(2 * NOTICE_SECONDS, NOTICE_SECONDS_MAX)
+            job = _Job(listing, reading, notice_at=now + NOTICE_SECONDS, intervals=intervals)
+            self._jobs.setdefault((peer, question.id), job)
             self.due = min(self.due, now)
         return []
 
@@ -118,11 +117,10 @@ class ExchangeResponder:
         """Tell a member which of many partitions have equal roots. Those in which this node may
         have lost acknowledged writes are left out: to equal such a copy proves nothing."""
         state = self.state
-        trees = self.state.trees
-        if not self.state.ring.is_member(peer):
+        if not state.ring.is_member(peer):
             return []
         pairs = zip(question.partitions, question.roots, strict=False)
-        equal = (p for p, root in pairs if trees.root(p) == root)
+        equal = (p for p, root in pairs if state.trees.root(p) == root)
         same = [p for p in equal if not state.health.why_not(eligibility.COMPARE, (p,))]
         return [Send(peer, merkle.SameRoots(question.id, same))]
 
@@ -138,22 +136,20 @@ class ExchangeResponder:
         rate = self.state.load.background_rate
         while left > 0 and self._jobs and not rate.is_resting(now, _TASK):
             left -= limits.TREE_BEGIN_ROWS
-            at, job = next(iter(self._jobs.items()))
-            (peer, id) = at
-            listing = job.listing
+            (peer, id), job = next(iter(self._jobs.items()))
             reading = job.reading
             try:
-                rows, following = reading.piece(listing.start, max(1, left))
-                found = listing.on_rows(rows, following)
+                rows, following = reading.piece(job.listing.start, max(1, left))
+                found = job.listing.on_rows(rows, following)
             except WouldBlock:
                 break
             except StorageError as error:
                 self.state.health.on_failed_read([reading.partition])
-                del self._jobs[at]
+                del self._jobs[peer, id]
                 return effects + refuse(peer, id, RefusedReason.STORAGE, str(error))
             left -= reading.cost
             if found is not None:  # the listing has its answer
-                del self._jobs[at]
+                del self._jobs[peer, id]
                 effects.append(Send(peer, found))
         if not self._jobs:
             self.due = math.inf
@@ -164,9 +160,9 @@ class ExchangeResponder:
         effects: list[Effect] = []
         for (peer, id), job in [it for it in self._jobs.items() if it[1].notice_at <= now]:
             if self.state.features.supports(peer, Feature.KEY_RANGES):
-                job.interval = min(2 * job.interval, NOTICE_SECONDS_MAX)
-                job.notice_at = now + job.interval
-                effects.append(Send(peer, merkle.StillReading(id, round(job.interval * 1000))))
+                interval = job.intervals.take()
+                job.notice_at = now + interval
+                effects.append(Send(peer, merkle.StillReading(id, round(interval * 1000))))
             elif isinstance(job.listing, Listing) and (found := job.listing.so_far()):
                 del self._jobs[peer, id]
                 effects.append(Send(peer, found))

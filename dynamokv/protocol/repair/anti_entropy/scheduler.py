@@ -20,25 +20,9 @@ room) to ``sessions`` (in progress). ``_start`` finds the room, within the *back
 token bucket that keeps repair from delaying requests. If many pairs are due, ``_roots`` first
 compares their roots in one message, and the equal ones need no session.
 
-An ``ExchangeSession`` runs one exchange. It gets ``step`` when it is ``due``, and its answers by
-``on_outcome``, until it is ``over``. It is ``at_the_root`` until its first answer. It may have
-``failed``, perhaps because the peer ``refused``. It counts the keys that it has ``repaired``, those
-``skipped`` as unrepairable, and among these the ``unpushed`` ones, which the peer would not store.
-From these, ``_after_step`` decides what it has shown, and what follows.
-
-A success shows that this node has all that the peer holds. ``_note_equal`` tells those that wait
-for this:
-
-    - ``health.doubt``, which lets a partition count again after enough such exchanges;
-    - ``state.unacknowledged``, which has the writes that were sent to an owner and never confirmed.
-      It is kept only in a ring with several regions;
-    - ``on_equal``, for moves. A move waits until each future owner has *proved* its copy in this
-      way.
-
-``state.trees`` has the known trees (``by_partition``), the partitions whose tree is still being
-built (``unknown``), those that others want compared (``fresh``), and the damaged ones
-(``unreadable``). For a damaged one, ``unreadable.now`` returns the present damage, and ``given_by``
-notes a peer's copy. That returns the damage once all other owners have given theirs.
+A *session* runs one exchange. When it is over, ``_after_step`` decides what it has shown, and what
+follows. A success shows that this node has all that the peer holds. That is how a partition in
+doubt catches up, and how a future owner *proves* its copy, for which its move waits.
 """
 
 from __future__ import annotations
@@ -47,7 +31,7 @@ import math
 from collections import Counter
 from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from itertools import chain
-from typing import Final, get_args
+from typing import Final, Protocol, get_args
 
 from dynamokv import limits
 from dynamokv.merkle.messages import CompareRoot, CompareRoots, Question, StillReading
@@ -89,7 +73,8 @@ class SlowRounds:
             for peer in peers:
                 # One side of a pair drives. It alternates by partition, so both do half of the
                 # work.
-                if (node_id < peer) ^ bool(partition & 1) or peer in abroad:
+                is_even = partition % 2 == 0
+                if (node_id < peer) == is_even or peer in abroad:
                     partitions.setdefault(peer, []).append(partition)
         self._rounds = {peer: _Round(mine) for peer, mine in partitions.items()}
 
@@ -104,9 +89,8 @@ class SlowRounds:
     def compared_at(self) -> float | None:
         """The end of the last complete round, for the peer with the oldest one, in monotonic
         seconds; None until every peer has had a round."""
-        ends = [each.ended for each in self._rounds.values()]
-        known = [end for end in ends if end is not None]
-        return min(known) if known and len(known) == len(ends) else None
+        ends = [each.ended for each in self._rounds.values() if each.ended is not None]
+        return min(ends, default=None) if len(ends) == len(self._rounds) else None
 
 
 class _Round:
@@ -129,7 +113,7 @@ class _Round:
         for _ in range(int(self._credit / limits.EXCHANGE_ROUND_SECONDS)):
             self._credit -= limits.EXCHANGE_ROUND_SECONDS
             due.append(self._partitions[self._at])
-            self._at = (self._at + 1) % len(self._partitions)
+            self._at = (self._at + 1) % count
             if not self._at:
                 self.ended = now
         return due
@@ -139,14 +123,18 @@ TREE_WAIT_SECONDS: Final = 0.2
 """Pause before a next owner asks again for a partition whose tree the owner is still building."""
 
 
+class StepListener(Protocol):
+    def __call__(self, peer: NodeId, partition: int, *, is_stalled: bool, is_over: bool) -> None:
+        """``is_stalled``: the exchange has failed, or an answer is overdue."""
+
+
 class AntiEntropyScheduler(Mechanism):
     """Schedules the exchanges of one node.
 
     Args:
         on_equal: called when this node has all that a peer holds of a partition. It returns whether
             the partition need not be compared with others.
-        on_step: called after each step of an exchange, with its peer and partition, whether it is
-            stalled, and whether it is over.
+        on_step: called after each step of an exchange.
         is_held_back: whether a partition has to wait, because a bulk copy (*stream*) is filling it,
             or its copy has no room.
         lacks_room: whether the copy of a partition has no room for these fetched records.
@@ -163,7 +151,7 @@ class AntiEntropyScheduler(Mechanism):
         self,
         state: NodeState,
         on_equal: Callable[[NodeId, int], bool],
-        on_step: Callable[[NodeId, int, bool, bool], None],
+        on_step: StepListener,
         is_held_back: Callable[[int], bool],
         lacks_room: Callable[[int, Sequence[bytes]], bool],
     ) -> None:
@@ -251,6 +239,7 @@ class AntiEntropyScheduler(Mechanism):
         comparisons that are scheduled or in progress, and partitions whose trees are not known
         yet."""
         trees = self.state.trees
+        # ``fresh`` partitions are about to be scheduled, and ``unknown`` ones have no tree yet.
         due = sum(map(len, self._scheduled.values())) + len(self._later) + self._abroad.waiting
         return due + len(self.sessions) + len(trees.fresh) + len(trees.unknown)
 
@@ -258,7 +247,7 @@ class AntiEntropyScheduler(Mechanism):
         """Forget that an owner has missed writes, once it is up and all comparisons with it have
         ended. Only the metric of the replication lag depends on this."""
         state = self.state
-        missed = self.state.hints.missed_ms
+        missed = state.hints.missed_ms
         for peer in [*missed]:
             # ``unhinted``: partitions in which some owner has missed a write that has no hint.
             is_down = peer not in state.peers.up
@@ -290,6 +279,7 @@ class AntiEntropyScheduler(Mechanism):
     def _note_equal(self, peer: NodeId, partition: int) -> None:
         """This node has all that a peer holds. If that is proof enough, it asks no other one."""
         self.state.health.doubt.on_equal(peer, partition)
+        # In a ring with regions, the writes that this owner never confirmed are tracked until now.
         self.state.unacknowledged.on_compared(peer, partition)
         if self.on_equal(peer, partition):
             for scheduled in self._scheduled.values():
@@ -310,8 +300,7 @@ class AntiEntropyScheduler(Mechanism):
     @property
     def due(self) -> float:
         """When ``tick`` has something to do, in the clock's monotonic seconds."""
-        state = self.state
-        if state.trees.fresh:
+        if self.state.trees.fresh:
             return self._step_at
         due = min(self._rounds_at, self._later_at, self.responder.due)
         if self._startable:
@@ -356,6 +345,7 @@ class AntiEntropyScheduler(Mechanism):
         self._startable = True
         self._roots.on_topology_changed(changed)
         pairs = chain(self.sessions, self._later)
+        # The partitions for which some comparison was under way or waiting.
         due = {partition for _, partition in pairs}.union(*self._scheduled.values())
         for session in [each for each in self.sessions.values() if each.partition in changed]:
             self._drop(session)
@@ -385,39 +375,40 @@ class AntiEntropyScheduler(Mechanism):
     def _run_rounds(self, now: float) -> None:
         """Continue the slow rounds. Schedule partitions in which an owner missed a write and no
         hint for it could be stored."""
-        ring = self.state.ring
+        state = self.state
+        ring = state.ring
         self.forget_caught_up()
-        self._rounds_at = self.state.deadlines.next_upkeep(now)
+        self._rounds_at = state.deadlines.next_upkeep(now)
         if self._new_rounds:
             others = {p: ring.other_owners(p) for p in range(len(ring.owners))}
-            self.rounds = SlowRounds(self.state.node_id, others, ring.abroad)
+            self.rounds = SlowRounds(state.node_id, others, ring.abroad)
             self._new_rounds = False
-        for partition in sorted(self.state.hints.unhinted):
+        for partition in sorted(state.hints.unhinted):
             for peer in self._abroad.after_missed_write(partition):
                 self._schedule(peer, partition)
-        self.state.hints.unhinted.clear()
+        state.hints.unhinted.clear()
         # After a link has changed, the delegates compare first, so that records cross only once.
-        ready = self.state.peers.up.difference(self._abroad.returned, self._abroad.broken)
+        ready = state.peers.up.difference(self._abroad.returned, self._abroad.broken)
         # Compare with the owners whose acknowledgement of a write has not come.
-        lost = self.state.unacknowledged.due_comparisons(now, ready, self.sessions)
+        lost = state.unacknowledged.due_comparisons(now, ready, self.sessions)
         for peer, partition in chain(lost, self._abroad.after_link_changes(now)):
             self._schedule(peer, partition)
-        for partition in list(self.state.trees.unreadable):
+        for partition in list(state.trees.unreadable):
             # Refresh the damage from the store's *quarantine*, the key ranges that it cannot read.
             # A lost row may have been written again, and lost again.
-            self.state.trees.unreadable.now(partition)
+            state.trees.unreadable.refresh(partition)
         self.schedule_doubted()
         # Each write advances the hybrid clock.
         before = self._written_at
-        self._written_at = self.state.hybrid.last
+        self._written_at = state.hybrid.last
         # Without writes, the roots are almost certainly equal. The round then takes as long, but
         # goes in a few large steps of one message each. Writes have to be hashed first, so with
         # them, a step is the smallest that goes in one message.
         least = ROOTS_MAX if before == self._written_at else limits.EXCHANGES_PER_PEER + 1
-        for peer, partition in self.rounds.next(self.state.peers.up, now, least):
+        for peer, partition in self.rounds.next(state.peers.up, now, least):
             if self._abroad.is_routine(peer, partition):
                 self._schedule(peer, partition)
-        self.state.trees.compared_at = self.rounds.compared_at()
+        state.trees.compared_at = self.rounds.compared_at()
 
     def _start(self, now: float) -> list[Effect]:
         """Start scheduled comparisons within the limits, unless foreground requests are being
@@ -455,7 +446,7 @@ class AntiEntropyScheduler(Mechanism):
                 del scheduled[partition]
                 self._roots.forget(peer, partition)
                 tree: Sums | None = state.trees.tree(partition)
-                damage = state.trees.unreadable.now(partition)
+                damage = state.trees.unreadable.refresh(partition)
                 if damage is not None:
                     # Treat the readable rows as all there is. Meanwhile the partition answers no
                     # healthy peer, and its quarantine keeps reads away.
@@ -496,12 +487,16 @@ class AntiEntropyScheduler(Mechanism):
             return self._on_question_from_abroad(peer, question)
         partition = question.partition
         may_wait = partition in state.trees.by_partition and not ring.is_moving(partition)
-        may_wait &= partition not in state.health.doubt.partitions
-        if may_wait and type(question) is CompareRoot:
+        if (
+            may_wait
+            and partition not in state.health.doubt.partitions
+            and type(question) is CompareRoot
+        ):
             was_due = partition in self._scheduled.get(peer, ())
             self._scheduled.get(peer, {}).pop(partition, None)
             session = self.sessions.get((peer, partition))
-            # Both sides have started. One exchange repairs both: that of the lower id goes on.
+            # Both sides have started, and this one has no answer yet. One exchange repairs both:
+            # that of the lower id goes on.
             if session is not None and session.at_the_root and peer < state.node_id:
                 self._drop(session)
                 was_due = True
@@ -515,7 +510,7 @@ class AntiEntropyScheduler(Mechanism):
         on their way: as hints, or in this node's own exchange with it."""
         state = self.state
         partition = question.partition
-        now = self.state.clock.monotonic()
+        now = state.clock.monotonic()
         if type(question) is CompareRoot and peer in state.ring.owners_of(partition):
             own = self.sessions.get((peer, partition))
             # Both sides have started. That of the lower id goes on, and this one compares later.
@@ -546,7 +541,7 @@ class AntiEntropyScheduler(Mechanism):
 
     def _on_overdue(self, session: ExchangeSession) -> None:
         """Report the session as stalled, but not over."""
-        self.on_step(session.peer, session.partition, True, False)
+        self.on_step(session.peer, session.partition, is_stalled=True, is_over=False)
 
     def on_stored(self, event: ExchangeStored) -> list[Effect]:
         """The records that a session fetched are durable, or the disk refused them."""
@@ -571,28 +566,29 @@ class AntiEntropyScheduler(Mechanism):
     def _after_step(self, session: ExchangeSession, effects: list[Effect]) -> list[Effect]:
         """If the session has ended, count it, and schedule the next one where a difference may
         remain."""
+        state = self.state
         peer = session.peer
         partition = session.partition
-        self.on_step(peer, partition, session.failed, session.over)
+        self.on_step(peer, partition, is_stalled=session.failed, is_over=session.over)
         if not session.over or self.sessions.get((peer, partition)) is not session:
             return effects
         failed = session.failed
+        # ``skipped`` counts the keys that could not be repaired.
         if not failed and not session.skipped:
-            others = self.state.ring.other_owners(partition)
-            unreadable = self.state.trees.unreadable
+            others = state.ring.other_owners(partition)
             # A damaged partition's quarantine ends only after an exchange with every other owner
             # since the damage: any of them may hold the only other copy of an acknowledged write.
             # Rows that none could restore stay lost.
-            mended = unreadable.given_by(peer, partition, session.damage, others)
+            mended = state.trees.unreadable.on_copy_fetched(peer, partition, session.damage, others)
             if mended is not None:
-                self.state.counters["partitions_mended"] += 1
+                state.counters["partitions_mended"] += 1
                 effects = [*effects, LiftQuarantine(mended.lost)]
             self._note_equal(peer, partition)
         elif not failed and session.skipped == session.unpushed:
             # The only keys left unrepaired are those that the peer refused to store, as with a full
             # disk. So this node has all that the peer holds.
-            self.state.health.doubt.on_equal(peer, partition)
-        self.state.counters["exchanges_given_up" if failed else "exchanges"] += 1
+            state.health.doubt.on_equal(peer, partition)
+        state.counters["exchanges_given_up" if failed else "exchanges"] += 1
         self._follow_up(session)
         self._drop(session)  # last, because it marks any session as failed
         return effects
@@ -601,7 +597,6 @@ class AntiEntropyScheduler(Mechanism):
         """Schedule the exchanges that are due because of how this one has ended."""
         peer = session.peer
         partition = session.partition
-        failed = session.failed
         now = self.state.clock.monotonic()
         moves = self.state.ring.is_moving(partition)
         is_abroad = peer in self.state.ring.abroad
@@ -611,7 +606,7 @@ class AntiEntropyScheduler(Mechanism):
                 self._compare_later(delegate, partition, now + limits.EXCHANGE_AGAIN_SECONDS)
         # After a repair outside a move, compare until the roots are equal. Retry after a failure,
         # also if the peer has ``refused`` because it has no tree yet.
-        if (session.repaired and not moves) or failed:
+        if (session.repaired and not moves) or session.failed:
             waits = session.refused and moves and not session.damage
             pause = TREE_WAIT_SECONDS if waits else limits.EXCHANGE_AGAIN_SECONDS
             self._compare_later(peer, partition, now + pause)

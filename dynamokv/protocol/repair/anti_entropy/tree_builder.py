@@ -1,17 +1,11 @@
 """Builds missing Merkle trees in the background, and slowly rebuilds each known one to verify it.
 
 This *scrub* reads the whole store, so it finds silent corruption. This module decides when and
-how much is read: one partition at a time, in bounded steps. ``state.trees`` does the hashing, and
-holds the known trees (``by_partition``), the partitions without one (``unknown``), and the
-``build`` in progress.
+how much is read: one partition at a time, from a snapshot of the store, in bounded steps.
 
 Each partition has a time *slot* in the weekly *pass* of the scrub, by the wall clock. So a member
 that restarts goes on with its pass, and an idle one writes no cursor. The setting
 ``tree_check_interval`` replaces that by one partition in each interval.
-
-A build reads a snapshot of the partition. ``trees.begin`` asks for that, and the build's ``rows``
-are ``None`` until it has come. ``trees.grow`` adds a page, and ``trees.finish`` installs the tree,
-and returns the one that it replaces.
 """
 
 from __future__ import annotations
@@ -37,12 +31,8 @@ LOOK_BACK_MS: Final = 900_000
 class TreeBuilder(BackgroundTask):
     """Builds and verifies the Merkle trees of one node.
 
-    The base class calls ``step`` when it is ``due``, and first sets ``due`` to ``step_seconds``
-    later, which here sets ``_step_at``. Its ``scan`` returns one page: the ``rows``, their
-    ``cost``, and whether any are ``following``. It returns ``None`` while the page is being
-    fetched, and after a failed read, for which it calls ``on_damage``. ``back_off`` enters a
-    partition in ``failed``, and returns the number of its failures in a row. ``retry_at`` says when
-    to try it again.
+    It is a background task whose ``due`` is computed from the work that is left. An assignment to
+    ``due`` only sets the earliest time of the next step.
     """
 
     name = "trees"
@@ -63,6 +53,7 @@ class TreeBuilder(BackgroundTask):
     def due(self) -> float:
         """When the next step is, in the clock's monotonic seconds."""
         trees = self.state.trees
+        # ``unknown`` partitions have no tree, and ``failed`` ones wait for their next attempt.
         if trees.build is not None or (trees.unknown and not self.failed):
             return self._step_at
         due = self._check_at if trees.by_partition else math.inf
@@ -75,10 +66,9 @@ class TreeBuilder(BackgroundTask):
         self._step_at = at
 
     def step(self, now: float) -> list[Effect]:
-        trees = self.state.trees
         effects = list[Effect]()
-        # This task *rests* for a while after its reads have waited for the disk.
-        # Nothing is read while background work has to yield to client requests.
+        # Nothing is read while background work has to yield to client requests, nor for a while
+        # after this task's reads have waited for the disk.
         rate = self.state.load.background_rate
         if not rate.may_work(now) or rate.is_resting(now, "trees"):
             self._check_at = max(self._check_at, self._step_at)
@@ -86,7 +76,7 @@ class TreeBuilder(BackgroundTask):
         # This step's budget, in rows. Beginning a partition costs some too.
         left = limits.TREE_STEP_ROWS
         while left > 0:
-            build = trees.build or self._begin(now)
+            build = self.state.trees.build or self._begin(now)
             left -= limits.TREE_BEGIN_ROWS
             # Stop if nothing is due, or the build still waits for its snapshot of the store.
             # If the snapshot has failed (``error``), go on: reading it reports the damage.
@@ -120,7 +110,7 @@ class TreeBuilder(BackgroundTask):
     def _begin_slot(self, now: float) -> TreeBuild | None:
         """Scrub the partition of the next slot, if that has begun."""
         state = self.state
-        partitions = len(self.state.ring.owners)
+        partitions = len(state.ring.owners)
         slot_ms = PASS_MS // partitions
         wall_ms = state.clock.wall_ms()
         self._check_at = now + min(POLL_SECONDS, slot_ms / 1000 / 2)
@@ -135,7 +125,7 @@ class TreeBuilder(BackgroundTask):
     def _grow(self, build: TreeBuild, left: int, effects: list[Effect], now: float) -> int:
         """Read the next rows into the tree. Returns how many rows this step may still read."""
         if not (page := self.scan(build.partition, build.remaining, left)):
-            return 0
+            return 0  # The rows are being fetched from the disk, or ``on_damage`` was called.
         self.state.trees.grow(build, page.rows)
         if not page.following:
             self._finish(build, effects, now)
@@ -146,18 +136,18 @@ class TreeBuilder(BackgroundTask):
         self.state.trees.forget(partition)
         # Drop the *horizon*, the time up to which tombstones were collected, or restored rows would
         # count as deleted.
-        self.state.horizons.doubt(partition)
+        self.state.horizons.drop(partition)
         self.state.trees.cannot_read(partition)
         self.state.counters["trees_unreadable"] += 1
         text = f"cannot build the Merkle tree of partition {partition}, which cannot be read"
-        is_news = self.back_off(partition) == 1
+        is_news = self.back_off(partition) == 1  # its first failure in a row
         return [Report("trees", "WARNING", f"{text}: {error}")] if is_news else []
 
     def _finish(self, build: TreeBuild, effects: list[Effect], now: float) -> None:
         """Put the new tree in place. If an earlier one differs from it, that one was wrong."""
         trees = self.state.trees
         counters = self.state.counters
-        before = trees.finish()
+        before = trees.finish()  # the tree that it replaces
         self.failed.pop(build.partition, None)
         counters["trees_built"] += 1
         if before is None:

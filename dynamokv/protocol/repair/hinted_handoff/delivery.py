@@ -16,14 +16,9 @@ A member that leaves cannot wait for a target that is down. Once it is *departin
 it owns nothing any more, it sends such hints to a member that stays. That member keeps them for all
 owners.
 
-``state.hints`` stores the hints, and ``by_target`` has their totals, which are right once it is
-``counted``. For each target, ``deliver`` reads a ``HintPage``: the hints' own ``rows``, the
-``keys`` and ``records`` to send, the hints by reference whose records are ``gone``, and the cursor
-of the ``next`` page. It sends that at its turn in the *background rate*, the token bucket that
-keeps repair from delaying requests. After the acknowledgement, ``hints.forget`` returns the rows
-that delete the hints. It spares those that have changed meanwhile, unless they were read in the
-same step (``are_new``). Where a hint is given up, its partition is added to ``hints.unhinted``, and
-anti-entropy compares it.
+Each target gets one page at a time, within the rate limit of background work. A hint is deleted
+only after its page was acknowledged. Where a hint has to be given up, anti-entropy compares its
+partition instead.
 
 A partition's *horizon* is the time below which its tombstones may be gone, so that owners refuse
 unknown older versions as deleted. It does not rise while a member has a hint of the partition.
@@ -33,7 +28,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Container, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from dynamokv import limits
@@ -53,6 +48,7 @@ from dynamokv.ring.preference_list import fallback_order
 from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_plan import voters_of
 from dynamokv.types import NodeId
+from dynamokv.util.backoff import Backoff
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 
@@ -79,9 +75,11 @@ def fallback_replicas(
     partition = row_keys.partition_of(row)
     move = state.ring.record.moves[partition]
     # Future owners of the partition are no fallbacks: they will need copies of their own.
-    taking = {*state.ring.replicas(partition), *(move.next_owners if move is not None else ())}
+    own_copies = {*state.ring.replicas(partition), *(move.next_owners if move is not None else ())}
     # ``why_not`` gives the reason why a member cannot be asked now, such as overload.
-    able = {node for node in state.peers.up if not state.why_not(node)} - taking - {state.node_id}
+    able = (
+        {node for node in state.peers.up if not state.why_not(node)} - own_copies - {state.node_id}
+    )
     # A fallback has to be as durable as the owners, and must not be departing.
     able &= state.ring.stand_ins(state.ring.requested[partition])
     if not able:
@@ -213,10 +211,9 @@ def _receivers(state: NodeState, target: NodeId) -> list[NodeId]:
 def read_hints(state: NodeState, keys: Iterable[bytes]) -> list[bytes]:
     """What this member's durable hints hold of these keys, as far as one answer has room. Raises
     ``StorageError``."""
-    replicas = state.ring.replicas
-    hints = state.hints
     return records.fitting(
-        hints.durable_record(key, replicas(row_keys.partition_of(key))) for key in keys
+        state.hints.durable_record(key, state.ring.replicas(row_keys.partition_of(key)))
+        for key in keys
     )
 
 
@@ -235,7 +232,7 @@ class DeliveryProgress:
 
     Attributes:
         cursor: where the next page begins.
-        failures: failed attempts since the last acknowledgement.
+        backoff: the pauses after failed attempts. An acknowledgement resets it.
         turn: all failed attempts. After each, a departing member tries the next receiver.
         items: the most hints in the next page.
         wait_until: no page is sent before this time.
@@ -243,7 +240,7 @@ class DeliveryProgress:
     """
 
     cursor: bytes = row_keys.HINTS
-    failures: int = 0
+    backoff: Backoff = field(default_factory=lambda: Backoff(1.0, limits.HINT_RETRY_SECONDS_MAX))
     turn: int = 0
     items: int = limits.HINT_PAGE_ITEMS
     wait_until: float = 0.0
@@ -251,10 +248,8 @@ class DeliveryProgress:
 
     def back_off(self, now: float) -> None:
         """Retry after a pause that doubles with each failure."""
-        self.failures += 1
         self.turn += 1
-        pause = min(2.0 ** (self.failures - 1), limits.HINT_RETRY_SECONDS_MAX)
-        self.wait_until = now + pause
+        self.wait_until = now + self.backoff.take()
 
 
 class HintDelivery(Mechanism):
@@ -273,15 +268,17 @@ class HintDelivery(Mechanism):
         # ``ignores=()``: even a ``Refresh``, which normally leaves a call open, ends it.
         self.calls = RpcCaller(state.calls, self._on_outcome, ignores=(), require=self._require)
         self.due = 0.0
+        self._rate = state.load.background_rate
+        # When the hints are counted again, because some could not be read.
         self._look_again_at = math.inf
-        self._look_pause = LOOK_FIRST_SECONDS
+        self._look_backoff = Backoff(LOOK_FIRST_SECONDS, LOOK_AGAIN_SECONDS)
         self.gated = {m.Hint: serve_hint, m.Renewal: serve_hint, m.FetchHints: serve_fetch_hints}
         self.events = {HintsRefused: self.on_refused}
 
     def tick(self, now: float) -> list[Effect]:
         """Count the hints if that is needed, then send the pages that are due."""
         state = self.state
-        hints = self.state.hints
+        hints = state.hints
         if now < self.due:
             return []
         self.due = state.deadlines.next_upkeep(now)
@@ -293,22 +290,20 @@ class HintDelivery(Mechanism):
         if now >= self._look_again_at:
             self.recount()
         if not hints.counted:
-            # A task *rests* after its reads have waited for the disk. ``is_cold``: the count's next
-            # rows are being fetched.
-            rests = state.load.background_rate.is_resting(now, HINT_READS)
+            # The count rests for a while after its reads have waited for the disk.
+            rests = self._rate.is_resting(now, HINT_READS)
             effects += [] if rests else self._count_hints()
-            rests |= hints.is_cold
             if effects or not hints.counted:
                 # Continue in a later tick, so that requests are served in between, and no page has
-                # hints that this step reassigns.
-                self.due = now + (
-                    state.load.background_rate.pause(now) if effects or rests else 0.0
-                )
+                # hints that this step reassigns. ``is_cold``: the next rows are being fetched.
+                pauses = effects or rests or hints.is_cold
+                self.due = now + self._rate.pause(now) if pauses else now
                 return effects
-            # ``doubtful`` has the partitions with unreadable hints.
-            self._look_again_at = now + self._look_pause if hints.doubtful else math.inf
-            longer = min(2 * self._look_pause, LOOK_AGAIN_SECONDS)
-            self._look_pause = longer if hints.doubtful else LOOK_FIRST_SECONDS
+            if hints.doubtful:  # some hints could not be read
+                self._look_again_at = now + self._look_backoff.take()
+            else:
+                self._look_again_at = math.inf
+                self._look_backoff.reset()
         for target in list(hints.by_target):
             effects += self.deliver(target)
         return effects
@@ -322,7 +317,7 @@ class HintDelivery(Mechanism):
     def deliver(self, target: NodeId) -> list[Effect]:
         """Send the next page, if a receiver is up, and the last page is acknowledged."""
         state = self.state
-        hints = self.state.hints
+        hints = state.hints
         if target not in hints.by_target or not hints.counted or state.health.refusal:
             return []
         now = state.clock.monotonic()
@@ -331,15 +326,14 @@ class HintDelivery(Mechanism):
         # One page at a time, so that a returning member is not overloaded.
         if target in self.calls.open or now < progress.wait_until or not receivers:
             return []
-        background_rate = state.load.background_rate
-        rests = background_rate.is_resting(now, HINT_READS)
-        if rests or not background_rate.turn(now, ("hints", target)):
-            self.due = min(self.due, now + background_rate.pause(now))
+        rests = self._rate.is_resting(now, HINT_READS)
+        if rests or not self._rate.turn(now, ("hints", target)):
+            self.due = min(self.due, now + self._rate.pause(now))
             return []
         try:
             page = hints.page(target, progress.cursor, progress.items)
         except WouldBlock:
-            self.due = min(self.due, now + background_rate.pause(now))
+            self.due = min(self.due, now + self._rate.pause(now))
             return []
         except StorageError:
             state.counters["damaged_reads"] += 1
@@ -350,33 +344,29 @@ class HintDelivery(Mechanism):
             if page.gone and state.health.writable:
                 # The page has ended among hints without a record, and others may follow.
                 progress.cursor = page.next
-                self.due = min(self.due, now + background_rate.pause(now))
+                self.due = min(self.due, now + self._rate.pause(now))
             else:
                 self.recount()  # The totals have promised hints that are not there.
             return effects
         progress.page = page
-        # The id, the topology's version, and a time budget that is set below, from the size.
-        head = state.new_id(), state.ring.version, 0
-        message: m.Replicate | m.Hint = m.Replicate(*head, page.keys, page.records)
         receiver = receivers[progress.turn % len(receivers)]
-        if receiver != target:
-            # It names the epoch, so the receiver first learns that this member is departing.
-            message = m.Hint(
-                id=message.id,
-                version=state.ring.epoch,
-                budget_ms=0,
-                target=target,
-                keys=page.keys,
-                records=page.records,
-            )
-        elif target in state.ring.abroad:
-            # A ``Hint`` that names its receiver as the target is merged there by ``_take_page``.
-            message = m.Hint(*head, target, page.keys, page.records)
+        message = self._message_of(page, target, receiver)
         size = message_bytes(message)
         seconds = limits.HINT_ANSWER_SECONDS + size / limits.LINK_BYTES_PER_SECOND
         message = message._replace(budget_ms=round(seconds * 1000))
-        background_rate.spend(now, size, len(message.keys))
+        self._rate.spend(now, size, len(message.keys))
         return effects + self.calls.send(target, receiver, message, seconds)
+
+    def _message_of(self, page: HintPage, target: NodeId, receiver: NodeId) -> m.Replicate | m.Hint:
+        """The message that carries a page. The caller sets its time budget, from its size."""
+        ring = self.state.ring
+        id = self.state.new_id()
+        if receiver == target and target not in ring.abroad:
+            return m.Replicate(id, ring.version, budget_ms=0, keys=page.keys, records=page.records)
+        # A target in another region merges a ``Hint`` for itself, in ``_take_page``. Any other
+        # receiver is sent the epoch, so that it first learns that this member is departing.
+        version = ring.version if receiver == target else ring.epoch
+        return m.Hint(id, version, budget_ms=0, target=target, keys=page.keys, records=page.records)
 
     # --- the outcome of a page --------------------------------------------------------------------
 
@@ -408,13 +398,13 @@ class HintDelivery(Mechanism):
     def _on_taken(self, target: NodeId, progress: DeliveryProgress) -> list[Effect]:
         """The receiver stores the records durably, or knows that they were deleted. Delete the
         hints, and send the next page."""
-        state = self.state
         page = progress.page
         progress.cursor = page.next
-        progress.failures = 0
+        progress.backoff.reset()
         progress.items = min(progress.items * 2, limits.HINT_PAGE_ITEMS)
-        state.counters["hints_delivered"] += len(page.rows)
-        return self._store(state.hints.forget(page.rows)) + self.deliver(target)
+        self.state.counters["hints_delivered"] += len(page.rows)
+        # ``forget`` spares the hints that have changed since they were sent.
+        return self._store(self.state.hints.forget(page.rows)) + self.deliver(target)
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """If owners have changed, count all hints again, and ignore the acknowledgements of
@@ -457,6 +447,7 @@ class HintDelivery(Mechanism):
         to find out what their target misses."""
         state = self.state
         state.counters["hints_dropped"] += len(page.gone)
+        # ``unhinted`` has the partitions that it compares for that reason.
         state.hints.unhinted.update(StoredHint.read(at, value).partition for at, value in page.gone)
         return self._store(state.hints.forget(page.gone, are_new=True))
 
@@ -470,18 +461,17 @@ class HintDelivery(Mechanism):
         hint for every present owner. One by reference is not needed, because its row stays until an
         owner has it."""
         state = self.state
-        hints = self.state.hints
         kept: dict[bytes, bytes] = {}
         for at, value in strays:
             hint = StoredHint.read(at, value)
             if hint.kind is HintKind.DATA:
                 kept[hint.key] = records.join_records(kept.get(hint.key), hint.content)
-        state.load.background_rate.spend(state.clock.monotonic(), 0, len(strays))
+        self._rate.spend(state.clock.monotonic(), 0, len(strays))
         added = _keep_for_owners(state, kept)
         # A hint with data may replace a stray by reference, in the same row.
         replaced = dict(added)
         gone = [it for it in strays if it[0] not in replaced]
-        return self._store(hints.forget(gone, are_new=True) + added)
+        return self._store(state.hints.forget(gone, are_new=True) + added)
 
     def _store(self, rows: list[Row]) -> list[Effect]:
         """The write of changed hint rows, if there are any."""

@@ -23,9 +23,16 @@ _MERKLE_QUESTIONS: Final = frozenset(get_args(Question))
 
 _ALWAYS_REFUSED: Final = frozenset(
     {
-        *(m.GetRequest, m.PutRequest, m.AtomicRequest, m.AtomicBatch),
-        *(m.ListRange, m.FetchRange),
-        *(Prepare, PrepareAll, Accept, AcceptAll),
+        m.GetRequest,
+        m.PutRequest,
+        m.AtomicRequest,
+        m.AtomicBatch,
+        m.ListRange,
+        m.FetchRange,
+        Prepare,
+        PrepareAll,
+        Accept,
+        AcceptAll,
     }
 )
 """Requests to coordinate, range queries, and the messages to a Paxos acceptor."""

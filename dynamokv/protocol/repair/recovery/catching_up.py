@@ -2,9 +2,8 @@
 
 A partition is *in doubt* while this member may lack writes of it that it has acknowledged, and then
 counts in no quorum. Anti-entropy fetches the copies of the other owners, and notes each finished
-comparison: ``health.doubt.partitions`` has, for each partition in doubt, the owners compared so
-far, and ``has_news`` says that it has changed. On its ticks, this module ends the doubt of the
-partitions that have been compared with all.
+comparison. On its ticks, this module ends the doubt of the partitions that have been compared with
+all owners.
 """
 
 from __future__ import annotations
@@ -54,7 +53,7 @@ class CatchingUp(Mechanism):
         if now < self.due:
             return []
         state = self._state
-        doubt = self._state.health.doubt
+        doubt = state.health.doubt
         self._reviewed_at = now
         doubt.has_news = False
         own = _own_partitions(state)
@@ -66,13 +65,12 @@ class CatchingUp(Mechanism):
 
     def _has_caught_up(self, partition: int) -> bool:
         state = self._state
-        ring = self._state.ring
         # ``holds`` is false at a future owner that has not begun its copy.
-        if not ring.holds(partition) or _owners_to_compare(state, partition):
+        if not state.ring.holds(partition) or _owners_to_compare(state, partition):
             return False
         # An only owner has nobody who could restore its unreadable rows.
-        is_repaired = partition not in state.trees.unreadable or not ring.other_owners(partition)
-        return is_repaired and not self._is_resyncing(partition)
+        awaits_repair = partition in state.trees.unreadable and state.ring.other_owners(partition)
+        return not (awaits_repair or self._is_resyncing(partition))
 
     def _report(self, now: float) -> list[Effect]:
         """Log the beginning and the end of a recovery, and reminders in between."""
@@ -85,7 +83,7 @@ class CatchingUp(Mechanism):
         if before is not None and now < before + REMIND_SECONDS:
             return []
         self._reported_at = now
-        state.counters["doubts"] += before is None
+        state.counters["doubts"] += int(before is None)
         return [Report("storage", "WARNING", why_in_doubt(state))]
 
 
@@ -108,7 +106,8 @@ def _owners_to_compare(state: NodeState, partition: int) -> set[NodeId]:
     # A quorum of them is not enough: any one may be the only other holder of a write. Owners that
     # are in doubt themselves are compared too, because no better copy is left. ``other_owners``
     # leaves out those that the ring has given up as permanently gone.
-    return set(state.ring.other_owners(partition)) - state.health.doubt.partitions[partition]
+    compared = state.health.doubt.partitions[partition]
+    return set(state.ring.other_owners(partition)) - compared
 
 
 def doubt_status(state: NodeState) -> dict[str, Any] | None:

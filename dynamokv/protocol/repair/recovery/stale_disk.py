@@ -21,20 +21,6 @@ has received a counter since the copy was made.
     Marked(41)  <- witness     if the store has less than 41, it is stale
     Mark(42)    -> witness     once the member has stored 42
     Marked(42)  <- witness     once the witness has stored it
-
-For each peer, ``high_water`` has the counter that this member has ``told`` it, the value that the
-peer has ``confirmed`` (``None`` before its first answer), and the highest counter ``heard`` from
-the peer. ``should_rise`` says that this member has started, or may have taken writes, since it last
-raised ``told``.
-
-From its neighbours:
-    - ``peers.linked``: the members with a working connection.
-    - ``health.in_grace``: the grace period runs, which this module begins and ends by ``on_grace``.
-    - ``health.doubt.partitions``: the partitions in doubt, which ``on_loss`` fills.
-    - ``health.writable``: the disk takes writes. ``holds_off_writes``: it hangs, so no more are
-      queued. ``store_damaged``: the engine itself has found that it may have lost writes.
-    - ``trees.was_written``: the Merkle trees set it at each write, and ``upkeep`` resets it.
-    - ``settings.remove_after``: if set, the leader removes members that are absent for that long.
 """
 
 from __future__ import annotations
@@ -75,6 +61,8 @@ class StaleDiskDetection(Mechanism):
     """The counters of one member, and the messages that wait for them.
 
     Args:
+        high_water: for each peer, the counter that this member has ``told`` it, the value that it
+            has ``confirmed``, and the highest counter that was ``heard`` from it.
         on_loss: called when a witness remembers more than the store holds; returns effects.
         on_heard: called when a member has left ``state.peers.unheard``.
 
@@ -101,8 +89,8 @@ class StaleDiskDetection(Mechanism):
         self._held: list[Received] = []
         self.due = inf
         self._was_in_doubt = False
-        # The *actor id* names this member in vector clocks. It is taken from the store only after a
-        # clean stop, so only then can it be stale (``distrust_actor``).
+        # The actor id is taken from the store only after a clean stop, so only then can it be stale
+        # (``distrust_actor``).
         self._first_actor = state.dots.actor if state.health.was_clean else None
 
     def start(self) -> None:
@@ -115,12 +103,12 @@ class StaleDiskDetection(Mechanism):
     def on_topology_changed(self, _: frozenset[int]) -> None:
         """Choose the witnesses."""
         state = self._state
-        ring = self._state.ring
+        ring = state.ring
         # All members with which this one owns some partition.
         shared = {one for owners in set(ring.owners) if state.node_id in owners for one in owners}
         # Each ``Mark`` also says whether its sender is in doubt, which ``peers.in_doubt`` records.
         if state.settings.remove_after and ring.topology is not None:
-            # The leader removes absent members by itself, so it has to know who is in doubt.
+            # With this setting, the leader removes absent members, and has to know who is in doubt.
             shared.update(ring.topology.voters)
         if state.settings.has_witnesses:  # a member without files needs none
             self._witnesses = sorted(shared.intersection(ring.member_ids) - {state.node_id})
@@ -215,10 +203,10 @@ class StaleDiskDetection(Mechanism):
     def upkeep(self, now: float) -> list[Effect]:
         """Raise the counters if there may have been writes, and repeat what was not answered."""
         state = self._state
-        peers = self._state.peers
-        trees = self._state.trees
+        peers = state.peers
+        trees = state.trees
         self.awaited &= peers.unheard & peers.linked
-        # The Merkle trees see each write, except in partitions whose tree is still unknown.
+        # The Merkle trees set ``was_written`` at each write, except in partitions without a tree.
         if trees.was_written or trees.unknown or state.health.doubt.partitions:
             trees.was_written = False
             for counters in self.high_water.values():
@@ -238,16 +226,18 @@ class StaleDiskDetection(Mechanism):
         counters = self.high_water[peer]
         in_doubt = bool(state.health.doubt.partitions)
         if counters.confirmed is None:
-            # A mark of 0 only asks what the witness remembers. If the counter rose before the first
-            # answer, a restored store could count past that value, and go unnoticed.
+            # The witness has not answered yet. A mark of 0 only asks what it remembers. If the
+            # counter rose before that answer, a restored store could count past that value, and go
+            # unnoticed.
             return [Send(peer, Mark(run=self._run, mark=0, in_doubt=in_doubt))]
         is_current = counters.confirmed == counters.told and not counters.should_rise
         if is_current or not state.health.writable:
             return []
-        counters.told = counters.told + 1
+        counters.told += 1
         counters.should_rise = False
         # The counter is sent only once it is durable, and with it all earlier writes.
-        return [self._store(peer, Send(peer, Mark(self._run, counters.told, in_doubt)), None)]
+        mark = Mark(run=self._run, mark=counters.told, in_doubt=in_doubt)
+        return [self._store(peer, then=Send(peer, mark), otherwise=None)]
 
     def on_mark(self, peer: bytes, message: Mark) -> list[Effect]:
         """As a witness: remember a member's counter, and answer with the highest one so far."""
@@ -257,19 +247,20 @@ class StaleDiskDetection(Mechanism):
             # It may be a former member, which will learn that from the topology.
             return [Send(peer, Marked(message.run, mark=0, epoch=state.ring.epoch))]
         counters = self.high_water[peer]
-        # A counter below the highest one marks a delayed message, whose ``in_doubt`` is outdated.
-        if not 0 < message.mark < counters.heard:
-            (state.peers.in_doubt.add if message.in_doubt else state.peers.in_doubt.discard)(peer)
+        is_delayed = 0 < message.mark < counters.heard  # then its ``in_doubt`` is outdated
+        if not is_delayed:
+            in_doubt = state.peers.in_doubt
+            (in_doubt.add if message.in_doubt else in_doubt.discard)(peer)
         counters.heard = max(counters.heard, message.mark)
         if state.health.holds_off_writes:
-            return []  # The answer has to wait for the disk. The peer asks again.
+            return []  # The disk hangs, and the answer would wait for it. The peer asks again.
         answer = Send(peer, Marked(message.run, counters.heard, state.ring.epoch))
         if not message.mark:
             # The peer has just started. An empty write delays the answer until all queued writes
             # are applied here. They may include some that the peer has acknowledged and then lost,
             # and it has to find those when it compares its copy with this one.
             return [Write(NO_ROWS, then=answer, otherwise=answer)]
-        return [self._store(peer, answer, answer)]
+        return [self._store(peer, then=answer, otherwise=answer)]
 
     def on_marked(self, peer: bytes, message: Marked) -> list[Effect]:
         """Compare what a witness remembers with what the store holds."""
@@ -284,11 +275,11 @@ class StaleDiskDetection(Mechanism):
             counters.told = message.mark
             is_damaged = state.health.store_damaged or counters.was_unreadable
             effects += self._on_loss(DoubtCause.DAMAGE if is_damaged else DoubtCause.OLDER_COPY)
-        if message.epoch > state.ring.epoch and counters.confirmed is None:
+        is_first = counters.confirmed is None
+        if is_first and message.epoch > state.ring.epoch:
             # The witness has a newer topology. Fetch that before its first answer counts;
             # ``upkeep`` then asks again.
             return [*effects, Send(peer, state.features.topology_request)]
-        is_first = counters.confirmed is None
         counters.confirmed = max(message.mark, counters.confirmed or 0)
         return effects + self._stop_waiting_for(peer) + (self._ask(peer) if is_first else [])
 

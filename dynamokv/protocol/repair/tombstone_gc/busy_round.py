@@ -33,15 +33,6 @@ Why it is safe: what a plain round proves for a whole partition at once is prove
       pause, the roots differ, and a later round tries again. They also differ if a coordinator's
       first write of a busy key since C is still on its way at ``CONFIRM``.
 
-The driver's order of calls, in which each pause ends in ``resume``:
-    - ``start`` begins the notes, and pauses.
-    - The base class's ``_ask_to_settle`` sends ``SETTLE``. After the last answer it calls
-      ``_settled``, which pauses here.
-    - ``_list_busy_keys`` takes the keys noted so far from ``_notes.changed``, and pauses.
-    - The base class's ``_settled`` begins ``CONFIRM``. Behind the driver's own fence, it stores the
-      result of ``_present_roots`` in ``_roots``, and sends each owner its ``_round``.
-
-``give_up`` ends the round without a result.
 """
 
 from __future__ import annotations
@@ -71,9 +62,8 @@ which an owner looks at in one step."""
 class BusyRoundDriver(RoundDriver):
     """One busy round, on the member that drives it.
 
-    The base class sends the steps and collects the answers. Its ``time`` is C, and ``left`` are the
-    partitions that are still in the round. It builds each message with ``_round``, from the
-    ``_roots`` that ``_present_roots`` has returned behind the driver's own fence.
+    It is a plain round with three pauses: before ``SETTLE``, and before and after it lists the busy
+    keys. Its ``time`` is C, and ``left`` are the partitions that are still in the round.
     """
 
     def __init__(
@@ -111,9 +101,10 @@ class BusyRoundDriver(RoundDriver):
 
     def _list_busy_keys(self) -> list[Effect]:
         room = BUSY_BYTES_MAX
-        adopted = self.state.horizons.adopted
         # The list is bounded. Partitions with the lowest horizons come first, so each gets a turn.
-        for partition in sorted(self.left, key=lambda p: (adopted.get(p, 0), p)):
+        for partition in sorted(
+            self.left, key=lambda p: (self.state.horizons.adopted.get(p, 0), p)
+        ):
             keys = self._notes.changed(partition)
             size = sum(map(len, keys)) + KEY_COST_BYTES * len(keys)
             if size <= room:
@@ -126,6 +117,8 @@ class BusyRoundDriver(RoundDriver):
         return self._pause(super()._settled) if self.left else self.give_up()
 
     def _present_roots(self) -> dict[int, bytes]:
+        """The roots that ``CONFIRM`` compares. They are taken once the driver's own fence is set,
+        and kept in ``_roots``."""
         return self._notes.roots_below(self.time, self.left, self._busy_keys)
 
     def _round(
@@ -136,25 +129,18 @@ class BusyRoundDriver(RoundDriver):
         if target == self.state.node_id or step not in (RoundStep.SETTLE, RoundStep.CONFIRM):
             return super()._round(id, step, target, partitions)
         # ``SETTLE`` compares nothing, so its lists of roots and busy keys are empty.
-        if step == RoundStep.SETTLE:
-            return BusyRound(
-                id=id,
-                epoch=self.epoch,
-                step=step,
-                time=self.time,
-                partitions=sorted(partitions),
-                roots=[],
-                keys=[],
-            )
-        owned = {p for p in partitions if target in self.state.ring.owners[p]}
-        keys = [key for key in self._busy_keys if partition_of(key) in owned]
-        asked = sorted(owned)
+        roots = []
+        keys = []
+        if step == RoundStep.CONFIRM:
+            partitions = {p for p in partitions if target in self.state.ring.owners[p]}
+            roots = [self._roots[p] for p in sorted(partitions)]
+            keys = [key for key in self._busy_keys if partition_of(key) in partitions]
         return BusyRound(
             id=id,
             epoch=self.epoch,
             step=step,
             time=self.time,
-            partitions=asked,
-            roots=[self._roots[p] for p in asked],
+            partitions=sorted(partitions),
+            roots=roots,
             keys=keys,
         )

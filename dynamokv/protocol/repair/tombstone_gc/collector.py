@@ -14,28 +14,13 @@ A horizon also shortens long version vectors (*contexts*): one *floor* replaces 
 ``RoundDriver`` sends the steps of a *plain* round. ``BusyRoundDriver`` is for partitions that are
 written all the time: the owners note which keys change, and compare only their older versions.
 
-A member answers the first three steps only when its earlier writes have reached the store. To wait
-for that, it queues a ``Write``, which may be empty. The second argument says what follows it: the
-answer is sent, or a ``WriteBarrier`` event brings the message back to ``on_write_barrier``. The
-answer, ``Agreed``, lists the partitions for which the round may go on. The driver performs each
-step too, as its own ``peer``.
+A member answers the first three steps with ``Agreed``, which lists the partitions for which the
+round may go on. It answers only when its earlier writes have reached the store. To wait for that,
+it queues a ``Write``, which may be empty, and goes on in ``on_write_barrier``. The driver performs
+each step too, as its own ``peer``.
 
 Times are those of the hybrid logical clock. A row is *dead* below a time if it has only tombstones
 and values that have expired by then.
-
-From its neighbours:
-    - ``state.horizons`` keeps the promise, the fences and the horizons: this member's in
-      ``adopted``, and those that all owners have in ``collected``. A fence is known by its time and
-      its driver, and expires by itself if the round is not heard of again.
-    - The driver gets each answer by ``on_agreed``, except its own to ``CONFIRM``, which goes to
-      ``on_fenced``. It moves the partitions that fail from ``left`` to ``dropped``, and sets
-      ``done`` at the end. A busy one also pauses until ``due``, and then needs ``resume``.
-    - The sweeper deletes what is dead below ``collected``. ``begin`` starts a sweep only if there
-      may be such rows, and it ``is_under_way`` until they are gone. ``has_dead`` says whether rows
-      may be dead below a given time, and ``wants`` whether they are also worth a round.
-    - ``ring.members_epoch`` is the epoch at which the ring's members last changed. ``ring.agrees``
-      says whether the topology of a given epoch names the same owners of a partition as this
-      member's. ``ring.departing`` are the leaving members that only have hints left to hand on.
 """
 
 from __future__ import annotations
@@ -68,7 +53,7 @@ class TombstoneCollector(Mechanism):
     """Tombstone garbage collection of one member.
 
     Attributes:
-        sweeper: deletes dead rows.
+        sweeper: deletes the rows that are dead below the horizon that all owners have.
         gossip: exchanges ``Horizons`` with peers, so that an owner learns of a round it has missed.
         resync: removes the deleted values that this member still holds after such a missed round.
     """
@@ -79,7 +64,7 @@ class TombstoneCollector(Mechanism):
         self.resync = Resync(state)
         self.gossip = HorizonGossip(state, self.sweeper, self.resync)
         self._notes = ChangeNotes(state)
-        # The partitions for which a plain round has failed, with their roots at its end.
+        # The partitions for which a plain round has failed, with their Merkle roots at its end.
         self._failed_roots: dict[int, bytes | None] = {}
         self._barrier = ReadBarrier(reads, state.new_id)
         self._calls = RpcCaller(state.calls, self._on_outcome)
@@ -99,8 +84,9 @@ class TombstoneCollector(Mechanism):
     @property
     def due(self) -> float:
         """When ``tick`` has something to do, in the clock's monotonic seconds."""
-        due = min(self._round_at, self._gossip_at, self.sweeper.due, self.resync.due)
-        due = min(due, self._barrier.due)
+        due = min(
+            self._round_at, self._gossip_at, self.sweeper.due, self.resync.due, self._barrier.due
+        )
         return due if self._driver is None else min(due, self._driver.due)
 
     def tick(self, now: float) -> list[Effect]:
@@ -109,7 +95,7 @@ class TombstoneCollector(Mechanism):
         effects: list[Effect] = []
         driver = self._driver
         if isinstance(driver, BusyRoundDriver) and now >= driver.due:
-            effects += self._after_step(driver.resume())
+            effects += self._after_step(driver.resume())  # its pause is over
         grace = self.state.settings.tombstone_grace
         if now >= self._round_at:
             self._round_at = now + min(limits.COLLECT_SECONDS, grace)
@@ -127,18 +113,18 @@ class TombstoneCollector(Mechanism):
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """End the round if one of its partitions has changed. Every member removes the fences of
         those on the same change, so no message is needed."""
+        state = self.state
         driver = self._driver
-        ring = self.state.ring
+        ring = state.ring
         # ``driver.left`` has the partitions that are still in the round. The round also ends if the
         # members have changed since it began, because each member has to agree.
         if driver is not None and (driver.left & changed or driver.epoch < ring.members_epoch):
             self._driver = None
             self._calls.cancel_all()
-            self.state.counters["rounds_given_up"] += 1
+            state.counters["rounds_given_up"] += 1
         if changed:
             self.sweeper.cancel(changed)
             self.resync.cancel_all()
-        state = self.state
         moved = self._moving
         self._moving = set(filter(ring.is_moving, changed | moved)) if ring.owners else set()
         # A partition with rows gets a round after each move. Long vector clocks are pruned only
@@ -155,41 +141,40 @@ class TombstoneCollector(Mechanism):
         still take the small rows of a round, and nothing else would ever free it.
         """
         state = self.state
-        topology = self.state.ring.topology
-        if self._driver is not None or topology is None:
+        if self._driver is not None or state.ring.topology is None:
             return []
         grace_ms = round(state.settings.tombstone_grace * 1000)
         # The proposed horizon is the grace period ago. ``time_at`` turns milliseconds into a hybrid
         # logical time, whose low bits are a counter. A new id fills these bits, because a fence is
         # known by its time and driver: two rounds must differ even if the clock stands still.
         time = time_at(max(0, state.clock.wall_ms() - grace_ms)) + state.new_id() % time_at(1)
-        needed = {*self._collectable(time), *self._with_long_contexts(time)}
+        needed = {*self._sweep_or_choose(time), *self._with_long_contexts(time)}
         partitions = sorted(needed)[: limits.ROUND_PARTITIONS_MAX]
         all_up = state.peers.up.issuperset(state.ring.member_ids)
         if not partitions or not all_up:
             return []
         others = [member for member in state.ring.member_ids if member != state.node_id]
         arguments = self._calls, self.serve_round, time, partitions
-        is_busy = self._is_busy(partitions)
-        features = state.features
-        if is_busy and all(features.supports(member, Feature.BUSY_ROUNDS) for member in others):
+        is_busy = self._take_turn_for_busy_round(partitions)
+        if is_busy and all(state.features.supports(it, Feature.BUSY_ROUNDS) for it in others):
             self._driver = BusyRoundDriver(state, self._notes, *arguments)
         else:
             self._driver = RoundDriver(state, *arguments)
         return self._after_step(self._driver.start())
 
-    def _is_busy(self, partitions: list[int]) -> bool:
+    def _take_turn_for_busy_round(self, partitions: list[int]) -> bool:
         """Whether a plain round has failed for one of these, and it has been written since.
 
-        Then the next is a busy round, which tolerates writes. The two kinds take turns, because a
-        plain round may succeed between two bursts that are too large for a busy one.
+        Then the next is a busy round, which tolerates writes. The failures are forgotten, so that
+        the two kinds take turns: a plain round may succeed between two bursts that are too large
+        for a busy one.
         """
         earlier = {p: self._failed_roots.pop(p) for p in partitions if p in self._failed_roots}
         return any(self.state.trees.root(p) != root for p, root in earlier.items())
 
-    def _collectable(self, time: int) -> list[int]:
-        """Partitions that this member drives, and that have a dead row below this time. One that
-        still has such rows below its present horizon is swept first."""
+    def _sweep_or_choose(self, time: int) -> list[int]:
+        """Choose the partitions that this member drives, and whose dead rows below this time are
+        worth a round. If one still has dead rows below its present horizon, sweep it first."""
         state = self.state
         sweeper = self.sweeper
         found = []
@@ -199,7 +184,7 @@ class TombstoneCollector(Mechanism):
                 continue
             if state.ring.is_moving(partition):
                 continue
-            sweeper.begin(partition)
+            sweeper.begin(partition)  # only if it has something to delete
             if sweeper.is_under_way(partition):
                 continue
             if owners[0] == state.node_id and sweeper.wants(partition, time):
@@ -209,7 +194,7 @@ class TombstoneCollector(Mechanism):
     def _with_long_contexts(self, time: int) -> list[int]:
         """Partitions that this member drives, in which this horizon would shorten a context."""
         state = self.state
-        ring = self.state.ring
+        ring = state.ring
         # ``horizons.wanted`` has, by partition, the time that a horizon must pass to be of use.
         wanted = [p for p, above in state.horizons.wanted.items() if above < time]
         return [p for p in wanted if ring.owners[p][0] == state.node_id and not ring.is_moving(p)]
@@ -240,7 +225,7 @@ class TombstoneCollector(Mechanism):
         Otherwise a power cut could break a promise that others rely on.
         """
         state = self.state
-        ring = self.state.ring
+        ring = state.ring
         if not ring.is_member(peer):
             state.counters["unexpected_messages"] += 1
             return []
@@ -253,12 +238,15 @@ class TombstoneCollector(Mechanism):
             case RoundStep.SETTLE:
                 return self._settle(peer, message)
             case RoundStep.CONFIRM:
+                # A fence expires by itself if its round is not heard of again.
                 for partition in mine:
                     state.horizons.fence(partition, message.time, peer)
                 # Writes from before the fence may still be queued, and change the roots. So
-                # ``_confirm`` compares after them. It gets ``drawn``, the serial number of the
-                # latest fence, to detect a fence that has expired and was set again meanwhile.
-                return [e.Write(e.NO_ROWS, e.WriteBarrier(peer, message, state.horizons.drawn))]
+                # ``_confirm`` compares after them. It gets the number of fences so far, to detect a
+                # fence that has expired and was set again meanwhile.
+                return [
+                    e.Write(e.NO_ROWS, e.WriteBarrier(peer, message, state.horizons.fences_set))
+                ]
             case RoundStep.HOLD:
                 # This question belongs to no round. A peer that has missed a round is about to
                 # delete old versions that this member lacks. It asks whether this member still has
@@ -314,8 +302,9 @@ class TombstoneCollector(Mechanism):
             for p in partitions
             if horizons.is_fenced(p, time, peer) or horizons.adopted.get(p) == time
         ]
-        staged = self.state.reader.stage(rows)
-        return [e.Write(staged, e.WriteBarrier(peer, message), synced=bool(rows))]
+        return [
+            e.Write(self.state.reader.stage(rows), e.WriteBarrier(peer, message), synced=bool(rows))
+        ]
 
     def _adopted(self, peer: bytes, message: Round | BusyRound) -> list[Effect]:
         """Answer ``ADOPT``, whose horizons are durable, once this member's earlier reads end.
@@ -324,13 +313,11 @@ class TombstoneCollector(Mechanism):
         before it answered, the read would return that value. ``_barrier`` holds the answer back.
         """
         state = self.state
-        now = self.state.clock.monotonic()
-        adopted = state.horizons.adopted
-        time = message.time
+        now = state.clock.monotonic()
         done = [
             p
             for p in message.partitions
-            if adopted.get(p, 0) >= time or not state.ring.is_owner_of(p)
+            if state.horizons.adopted.get(p, 0) >= message.time or not state.ring.is_owner_of(p)
         ]
         self._barrier.hold(peer, Agreed(message.id, done), now)
         return self._release(now)
@@ -339,19 +326,19 @@ class TombstoneCollector(Mechanism):
         """Send the answers to ``ADOPT`` that have finished waiting for earlier reads."""
         effects: list[Effect] = []
         for peer, answer in self._barrier.release(now):
-            here = peer == self.state.node_id
-            effects += self.on_agreed(peer, answer) if here else [Send(peer, answer)]
+            is_driver = peer == self.state.node_id
+            effects += self.on_agreed(peer, answer) if is_driver else [Send(peer, answer)]
         return effects
 
     def on_write_barrier(self, passed: e.WriteBarrier) -> list[Effect]:
         """Continue with a message that has waited until all earlier writes were applied."""
-        peer, message, drawn = passed
+        peer, message, fences_set = passed
         if type(message) is Agreed:
             # This member is the driver, and this is its own answer to ``SETTLE``.
             return self.on_agreed(peer, message)
         if type(message) is Horizons:
             # Outside any round, a peer has shown newer horizons. Adopt them where roots are equal.
-            return self.gossip.on_write_barrier(peer, message, drawn)
+            return self.gossip.on_write_barrier(peer, message, fences_set)
         assert isinstance(message, Round | BusyRound)
         if not all(self.state.ring.agrees(p, message.epoch) for p in message.partitions):
             return []  # The owners have changed during the wait, which ends the round.
@@ -362,14 +349,14 @@ class TombstoneCollector(Mechanism):
         if message.step == RoundStep.ADOPT:
             return self._adopted(peer, message)
         # The step is ``CONFIRM``, and the roots include all writes from before the fence.
-        return self._confirm(peer, message, drawn)
+        return self._confirm(peer, message, fences_set)
 
-    def _confirm(self, peer: bytes, message: Round | BusyRound, drawn: int) -> list[Effect]:
+    def _confirm(self, peer: bytes, message: Round | BusyRound, fences_set: int) -> list[Effect]:
         """Agree to the partitions that equal the driver's, and whose fences have stood throughout.
-        Fences are numbered, and ``drawn`` was the last number when ``CONFIRM`` arrived."""
+        ``fences_set`` is the number of fences that had been set when ``CONFIRM`` was received."""
         horizons = self.state.horizons
         time = message.time
-        fenced = [p for p in message.partitions if horizons.is_fenced(p, time, peer, drawn)]
+        fenced = [p for p in message.partitions if horizons.is_fenced(p, time, peer, fences_set)]
         if peer == self.state.node_id:
             # The driver confirms first. ``on_fenced`` then sends its roots to the other owners.
             return self._after_step(self._driver.on_fenced(message, fenced)) if self._driver else []
@@ -384,7 +371,7 @@ class TombstoneCollector(Mechanism):
         if peer == state.node_id:
             return partitions
         roots = dict(zip(message.partitions, message.roots, strict=False))
-        root_of: Callable[[int], bytes | None] = self.state.trees.root
+        root_of: Callable[[int], bytes | None] = state.trees.root
         if type(message) is BusyRound:
             root_of = self._notes.roots_below(message.time, partitions, message.keys).get
         return [

@@ -20,14 +20,6 @@ at the time of sending. So it stays true even if the sender has lost data since.
     - The own one is lower, and the roots differ: resynchronize. A later statement tries again.
     - They are equal: take over the peer's collected time.
     - The own one is higher: answer with a statement.
-
-In ``state.horizons``, the three times are ``watermark``, ``adopted`` and ``collected``. Its methods
-``promise``, ``adopt`` and ``collect`` raise them, and return the rows to store. In a statement,
-``trees`` are the Merkle roots.
-
-``hybrid.observe`` advances the hybrid logical clock to a time, but returns false instead if that is
-too far ahead of the wall clock. ``pass_by`` advances it in any case. ``ring.owns_data`` says that
-this member owns some partition.
 """
 
 from __future__ import annotations
@@ -78,14 +70,14 @@ class HorizonGossip:
             partitions=partitions,
             horizons=[horizons.adopted[p] for p in partitions],
             collected=[horizons.collected.get(p, 0) for p in partitions],
-            trees=[self.state.trees.root(p) or b"" for p in partitions],
+            trees=[self.state.trees.root(p) or b"" for p in partitions],  # the Merkle roots
         )
 
     def on_horizons(self, peer: bytes, message: Horizons) -> list[Effect]:
         """Catch up where the peer's statement is ahead, and answer where it is behind."""
         state = self.state
-        ring = self.state.ring
-        horizons = self.state.horizons
+        ring = state.ring
+        horizons = state.horizons
         if not ring.is_member(peer):
             state.counters["unexpected_messages"] += 1
             return []
@@ -99,9 +91,9 @@ class HorizonGossip:
         if rows or same:
             # The event ``WriteBarrier`` brings that part of the statement to ``on_write_barrier``,
             # when all queued writes are applied.
-            then = WriteBarrier(peer, _part(message, same), horizons.drawn) if same else None
-            effects.append(Write(self.state.reader.stage(rows), then, synced=bool(rows)))
-        ours = horizons.adopted
+            then = WriteBarrier(peer, _part(message, same), horizons.fences_set) if same else None
+            effects.append(Write(state.reader.stage(rows), then, synced=bool(rows)))
+        ours = horizons.adopted  # the own horizons, by partition
         theirs = list(zip(message.partitions, message.horizons, strict=True))
         # Where the horizons are equal, take over the peer's collected time. ``agrees`` checks that
         # both members' topologies name the same owners.
@@ -123,11 +115,13 @@ class HorizonGossip:
         if watermark <= state.horizons.watermark:
             return []
         if not state.ring.owns_data:
-            # A newcomer took no part in the promise, but has to keep it once it is an owner. So it
-            # advances its hybrid logical clock, however far ahead the watermark is.
+            # A member that owns nothing yet took no part in the promise, but has to keep it once it
+            # is an owner. So it advances its hybrid logical clock, however far ahead the watermark
+            # is.
             state.hybrid.pass_by(watermark)
         elif not state.hybrid.observe(watermark, state.clock.wall_ms()):
-            # The watermark is far ahead, and a peer's wrong clock must not advance this one.
+            # The clock has refused the watermark as too far ahead, and a peer's wrong clock must
+            # not advance this one.
             if agreed <= state.horizons.watermark:
                 return []
             # But a horizon needs the promise of every member. So this one has lost its promise, as
@@ -159,20 +153,20 @@ class HorizonGossip:
                 self.resync.begin(peer, partition, horizon)
         return same
 
-    def on_write_barrier(self, peer: bytes, message: Horizons, drawn: int) -> list[Effect]:
+    def on_write_barrier(self, peer: bytes, message: Horizons, fences_set: int) -> list[Effect]:
         """All writes from before the fence are applied. Adopt the horizons of partitions that still
         equal the peer's."""
         state = self.state
-        horizons = self.state.horizons
+        horizons = state.horizons
         rows: list[Row] = []
         times: dict[int, int] = {}
         for at, partition in enumerate(message.partitions):
             horizon = message.horizons[at]
-            # The fence must have stood throughout. Fences are numbered, and ``drawn`` was the last
-            # number when the statement arrived.
-            if not horizons.is_fenced(partition, horizon, peer, drawn):
+            # The fence must have stood throughout. ``fences_set`` is the number of fences that had
+            # been set when the statement was received.
+            if not horizons.is_fenced(partition, horizon, peer, fences_set):
                 continue
-            if self.state.trees.root(partition) == message.trees[at]:
+            if state.trees.root(partition) == message.trees[at]:
                 rows.append(horizons.adopt(partition, horizon))
                 times[partition] = message.collected[at]
             else:

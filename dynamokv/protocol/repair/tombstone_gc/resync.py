@@ -43,10 +43,8 @@ BUDGET_MS = round(ANSWER_SECONDS * 1000)
 class Resync(BackgroundTask):
     """The resynchronization of one member, one partition at a time.
 
-    Horizon gossip calls ``begin``. The base class calls ``step`` between ``wake`` and ``sleep``.
-    Its ``has_turn`` asks the rate limit of background work, and its ``scan`` reads one page of
-    rows. That returns ``None`` if the rows are cold, so that the next step tries again, or after it
-    has called ``on_damage``. Each request's answer or timeout goes to ``_on_outcome``.
+    It is a background task: each step reads one page of rows, and asks the peer about it. The task
+    then sleeps until ``_on_outcome`` gets the answer, or a timeout.
     """
 
     name = "resync"
@@ -93,6 +91,7 @@ class Resync(BackgroundTask):
         state = self.state
         partition = self._partition
         rows = partial(state.reader.scan, self._cursor, row_keys.partition_range(partition)[1])
+        # The rate limit may say no, or the rows may not be in memory yet. A later step tries again.
         if not self.has_turn(now) or not (page := self.scan(partition, rows, limits.CATCH_UP_ROWS)):
             return []
         self._cursor = page.following
@@ -159,18 +158,14 @@ class Resync(BackgroundTask):
                     self._cursor = self._keys[len(found)]
                 # A peer that has lost data meanwhile has dropped its horizon. Then a version that
                 # it lacks need not have been deleted.
-                time = self._horizon
-                partitions = [self._partition]
-                step = RoundStep.HOLD  # compares no Merkle roots, so their list is empty
-                epoch = self.state.ring.epoch
                 return self._ask(
                     Round(
                         id=self.state.new_id(),
-                        epoch=epoch,
-                        step=step,
-                        time=time,
-                        partitions=partitions,
-                        roots=[],
+                        epoch=self.state.ring.epoch,
+                        step=RoundStep.HOLD,
+                        time=self._horizon,
+                        partitions=[self._partition],
+                        roots=[],  # this step compares no Merkle roots
                     )
                 )
             case Agreed(partitions=[_]):  # the peer still has the horizon
@@ -186,15 +181,13 @@ class Resync(BackgroundTask):
         rows: list[Row] = []
         for key, theirs in zip(self._keys, self._found, strict=False):
             try:
-                # ``ClockDrift``: the peer's record has a time too far ahead, so the row stays as it
-                # is.
                 row = None if theirs == records.SAME else self._row(key, theirs)
-            except ClockDrift:
+            except ClockDrift:  # the peer's record has a time too far ahead, so the row stays
                 continue
             except ValueError:  # the peer's record is malformed
                 self.state.counters["poison_records"] += 1
                 continue
-            rows += [row] if row is not None else []
+            rows += [row] if row else []
         self.state.counters["rebuilt_rows"] += len(rows)
         return [Write(self.state.reader.stage(rows))] if rows else []
 

@@ -183,13 +183,13 @@ class RoundDriver:
         return self._ask(RoundStep.COLLECT, self._owners(self.left))
 
     def _owners(self, partitions: set[int]) -> list[NodeId]:
-        owners = self.state.ring.owners
-        return sorted({owner for partition in partitions for owner in owners[partition]})
+        return sorted({owner for p in partitions for owner in self.state.ring.owners[p]})
 
     def _ask(self, step: RoundStep, targets: Iterable[NodeId]) -> list[Effect]:
         """Send a step to each target, with the partitions that concern it."""
         state = self.state
-        self.step, id = step, state.new_id()
+        self.step = step
+        id = state.new_id()
         self.calls.cancel_all()
         effects: list[Effect] = []
         for target in targets:

@@ -25,12 +25,7 @@ from dynamokv.records.keys import partition_of
 
 
 class TombstoneSweeper(BackgroundTask):
-    """The sweeps of one node.
-
-    The base class calls ``step`` between ``wake`` and ``sleep``. Its ``has_turn`` asks the rate
-    limit of background work. Its ``scan`` and ``look_up`` read one page of rows, or return ``None``
-    while the rows are fetched from the disk, or after ``on_damage``.
-    """
+    """The sweeps of one node: a background task, which reads one page of rows in a step."""
 
     name = "sweeping"
 
@@ -49,12 +44,12 @@ class TombstoneSweeper(BackgroundTask):
         few dead rows postpones that agreement, and not the sweep: owners that kept different dead
         rows would have different Merkle trees."""
         state = self.state
-        index = self.state.trees.expiry_index(partition)
+        index = state.trees.expiry_index(partition)
         lacks_room = state.peers.full or state.health.memory_full
         # Such a scan waits for a multiple of ``grace``, and not at all if a member is full.
         grace = 0 if lacks_room else state.settings.tombstone_grace
-        is_costly = index is not None and not index.is_worth_sweeping(horizon, grace)
-        return self.has_dead(partition, horizon) and not is_costly
+        is_worth_it = index is None or index.is_worth_sweeping(horizon, grace)
+        return self.has_dead(partition, horizon) and is_worth_it
 
     def begin(self, partition: int) -> None:
         """Sweep the partition, if it has something to collect at its present horizon."""
@@ -110,16 +105,17 @@ class TombstoneSweeper(BackgroundTask):
             del self._sweeps[partition]
             return 0
         keys = self._sweeps[partition]
-        # ``to_scan`` returns the next span that may have dead rows, and ``dead`` the listed ones.
+        # First scan the spans that may have dead rows.
         if keys is None and (span := index.to_scan(horizon)):
             rows = partial(self.state.reader.scan_heads, *span.within(partition))
             if not (page := self.scan(partition, rows, count)):
-                return count
+                return count  # The rows are being fetched from the disk, or are damaged.
             # Tell the index where the scan continues; ``None`` if it has finished the span.
             index.scanned(page.following or None)
             if dead := self._dead_in_page(index, page.rows, horizon):
                 effects.append(self._delete(dead, SweepRefused(dead[0], dead[-1] + b"\0")))
             return page.cost
+        # Then read the listed rows.
         if keys is None:
             keys = index.dead(horizon)
         if not (page := self.look_up(partition, keys[:count], heads=True)):
@@ -138,11 +134,10 @@ class TombstoneSweeper(BackgroundTask):
         """The dead rows of a scan. Those that can be collected later are added to the index.
         ``collectable_at`` is the horizon at which a row is dead, or ``None`` if it never is."""
         dead = []
-        staged = self.state.reader.staged
         for key, record in page:
             at = collectable_at(record)
             # A *staged* key has a write on its way to the disk, which the scan has not seen.
-            if at is not None and at <= horizon and key not in staged:
+            if at is not None and at <= horizon and key not in self.state.reader.staged:
                 dead.append(key)
             elif at is not None:
                 index.add(key, at)

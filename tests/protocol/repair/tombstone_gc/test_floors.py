@@ -94,7 +94,7 @@ def test_a_replica_of_a_long_context_asks_for_the_level_too():
 
 def test_there_is_no_floor_after_a_horizon_was_dropped():
     lone = with_horizon()
-    lone.state.horizons.doubt(partition_of(lone.row))
+    lone.state.horizons.drop(partition_of(lone.row))
     lone.put()
     assert FLOOR not in lone.held().context
 

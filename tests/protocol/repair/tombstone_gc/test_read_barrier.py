@@ -86,7 +86,7 @@ def test_an_owner_that_loses_its_horizon_meanwhile_does_not_agree() -> None:
     council = up_to(RoundStep.ADOPT)
     seat = council.others[0]
     council.pass_on()
-    seat.state.horizons.doubt(council.partition)
+    seat.state.horizons.drop(council.partition)
     council.settle()
     assert council.driver.state.counters["rounds_given_up"] == 1
     assert held(council) == [GONE] * 3

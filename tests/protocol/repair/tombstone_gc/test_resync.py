@@ -223,7 +223,7 @@ def asked(council: Restored) -> rounds.Round:
 def test_one_that_has_lost_something_meanwhile_is_not_believed() -> None:
     council = Restored()
     asked(council)
-    council.ahead.state.horizons.doubt(council.partition)
+    council.ahead.state.horizons.drop(council.partition)
     council.settle()
     assert council.restored.held() == DELETED
     assert not awaited(council.restored.collector.resync.state)

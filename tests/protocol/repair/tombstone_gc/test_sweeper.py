@@ -288,7 +288,7 @@ def test_steady_expiry_reads_about_eight_rows_for_each_dead_one() -> None:
     for turn in range(100):
         member.write(keys_of(range(turn, 1500, 100)), record(tombstone(X, NOW + turn)))
     for horizon in range(NOW, NOW + 40):
-        if PARTITION in member.collector._collectable(horizon):
+        if PARTITION in member.collector._sweep_or_choose(horizon):
             member.sweep(horizon)
             read += member.disk.read
     collected = member.state.counters["collected"]
