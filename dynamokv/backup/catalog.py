@@ -130,7 +130,7 @@ class Catalog:
     def __init__(self, target: Target) -> None:
         self.target = target
         self.unreadable: list[str] = []
-        self._verdicts: dict[str, bool] = {}
+        self._verdicts: dict[str, bool] = {}  # the results of ``_is_backup``
         self.refresh()
 
     def refresh(self) -> None:
@@ -143,7 +143,7 @@ class Catalog:
         self.sizes: dict[str, int] = {}
         for folder, sizes in folders.items():
             files = {name: size for name, size in sizes.items() if FILE_NAME.fullmatch(name)}
-            if f"{folder}/" in sizes:
+            if f"{folder}/" in sizes:  # how a target lists a folder that it may not read
                 self._note_unreadable(folder)
             elif files and self._is_backup(folder, files):
                 self.sizes |= files
@@ -206,8 +206,7 @@ class Catalog:
             BackupDamaged: one is not.
         """
         for name, size in manifest.sizes.items():
-            if self.sizes.get(name) != size:
-                found = self.sizes.get(name)
+            if (found := self.sizes.get(name)) != size:
                 state = (
                     "is missing" if found is None else f"has {found:,} bytes instead of {size:,}"
                 )
@@ -241,12 +240,13 @@ class Catalog:
             BackupError: a file cannot be deleted.
         """
         with_snapshot = next(filter(self._has_snapshot, reversed(self.finished)), None)
-        gone = [it for it in self.finished[: -keep if keep else 0] if it != with_snapshot]
+        surplus = self.finished[:-keep] if keep else []
+        gone = [it for it in surplus if it != with_snapshot]
         kept = [it for it in self.finished if it not in gone]
         needed = {f"{backup}/{MANIFEST}" for backup in kept}
         for backup in kept:
             needed.update(self.manifest(backup).sizes)
-        unknown = max(self.unreadable, default="")
+        unknown = max(self.unreadable, default="")  # names sort by time, so it may need older data
         needed.update(name for name in self.sizes if name.endswith(".data") and name < unknown)
         manifests = [f"{backup}/{MANIFEST}" for backup in gone]
         others = [name for name in self.sizes if name not in needed and name not in manifests]
@@ -302,15 +302,16 @@ def manifest_in(item: Any) -> BackupManifest:
     Raises:
         ValueError: it is none.
     """
-    if type(item) is list and len(item) == len(_FIELDS) - 2:
-        item = [*item, []]  # version 1
-    if type(item) is list and len(item) == len(_FIELDS) - 1:
-        item = [*item, 0]  # version 2
-    if type(item) is list and item and item[-1] is True:
-        item = [*item[:-1], Feature.KEY_KINDS.value]  # version 3
-    if type(item) is not list or [type(field) for field in item] != _FIELDS:
+    fields = [*item] if type(item) is list else []
+    if len(fields) == len(_FIELDS) - 2:
+        fields.append([])  # version 1 has no table
+    if len(fields) == len(_FIELDS) - 1:
+        fields.append(0)  # versions 1 and 2 have no level
+    if fields and fields[-1] is True:
+        fields[-1] = Feature.KEY_KINDS.value  # version 3 has a flag in its place
+    if [type(field) for field in fields] != _FIELDS:
         raise ValueError("the backup manifest does not have the expected fields")
-    manifest = BackupManifest(*item)
+    manifest = BackupManifest(*fields)
     if manifest.level not in (0, Feature.KEY_KINDS, Feature.TRANSACTIONS, Feature.STORED_INDEXES):
         raise ValueError(f"the backup manifest names the unknown level {manifest.level}")
     for column, types in ((manifest.lists, [str, int]), (manifest.data, [str, int, int])):

@@ -1,6 +1,10 @@
 """Incremental backups: unchanged partitions are taken over from the last backup. A listing of the
 others is merged with its lists, and only records that have changed are copied.
 
+A backup's *lists* name each of its keys, and say where the record is: in its own data files, or in
+those of an earlier backup. Three objects do the work: ``RingRows`` reads the ring, ``Earlier`` says
+what the last backup already has, and ``BackupWriter`` writes the new files.
+
 Rules:
     - Each backup lists all its keys, so it can be restored without the lists of other backups.
       Deleted keys are not listed.
@@ -148,7 +152,8 @@ class _Backup:
     def _begin(self, rows: RingRows) -> tuple[str, Earlier]:
         catalog = Catalog(self._target)
         name = catalog.new_name(self._began_ms)
-        return name, Earlier(catalog, rows.ring[0], self._began_ms, rows.confirmed)
+        ring_id, _ = rows.ring
+        return name, Earlier(catalog, ring_id, self._began_ms, rows.confirmed)
 
     def _write(self, rows: RingRows, name: str, earlier: Earlier) -> tuple[str, BackupManifest]:
         ring = rows.ring
@@ -159,9 +164,9 @@ class _Backup:
                 for done in copier.steps():
                     self._progress(Progress(done, writer.keys, self.copied + writer.copied))
                     rows.keep_alive()
-                times_ms, fingerprints = (self._began_ms, clock.wall_ms()), copier.fingerprints()
+                times_ms = (self._began_ms, clock.wall_ms())
                 return name, writer.finish(
-                    ring, times_ms, fingerprints, consistent=rows.is_consistent
+                    ring, times_ms, copier.fingerprints(), consistent=rows.is_consistent
                 )
             except SnapshotLost:
                 writer.flush()
@@ -213,6 +218,7 @@ class _Copier:
         return [found[number] for number in range(self._rows.partitions)]
 
     def _take_over(self, until: int) -> None:
+        """Add the unchanged partitions below this number, which the listing has skipped."""
         while self._unchanged and self._unchanged[0][0] < until:
             number, partition = self._unchanged.popleft()
             listed = map(self._earlier.frames_at, partition.extents)
@@ -220,6 +226,7 @@ class _Copier:
             self._rows.keep_alive()
 
     def _copy(self, page: list[tuple[bytes, bytes]]) -> None:
+        """Add a page of row keys, each with its record as listed, that is without values."""
         entries = list(starmap(self._earlier.find, page))
         changed = [row for row, entry in zip(page, entries, strict=True) if entry is None]
         found = self._rows.records(changed)

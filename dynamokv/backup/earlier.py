@@ -1,5 +1,10 @@
 """What a new backup can take over from earlier ones: whole partitions, and single records.
 
+A backup has *data files* with records, and *lists* that name each key with its *head*, which is its
+record without the values, and with the place of the whole record. An *extent* is a range of bytes
+in a list. The backup's manifest has, for each partition, the extents that list its keys, and its
+*fingerprint*: a hash of the partition's state.
+
 Rules:
     - A partition has not changed if a quorum of its owners confirms the fingerprint that the last
       backup has for it. Every write, delete, touch and collected tombstone changes a fingerprint.
@@ -66,8 +71,10 @@ class Earlier:
     ) -> None:
         self.unchanged: dict[int, Partition] = {}
         self._catalog = catalog
-        self._usable = set(catalog.sizes)
-        self._list = ("", b"")
+        self._usable = set(catalog.sizes)  # the files that the new backup may refer to
+        # The list that was read last.
+        self._list_name = ""
+        self._list_content = b""
         last, manifest = self._last_of(ring)
         newer = [name for name in reversed(catalog.unfinished) if name > last]
         extents = self._whole([name for backup in newer for name in catalog.lists_of(backup)])
@@ -83,15 +90,15 @@ class Earlier:
                 self.unchanged = self._unchanged(partitions, confirmed(), wall_ms)
             others = [it for number, it in enumerate(partitions) if number not in self.unchanged]
             extents += [extent for it in others for extent in it.extents]
-            if not partitions:
+            if not partitions:  # a manifest of version 1
                 extents += self._whole([name for name, _ in manifest.lists])
         self.is_empty = not extents
         self._entries = self._merged(extents)
         self._next = next(self._entries, None)
 
     def find(self, key: bytes, record: bytes) -> ListedKey | None:
-        """The entry for this key, if its record has not changed. Keys have to come in order, and
-        from partitions that are not ``unchanged``."""
+        """The entry for this key, if its record has not changed. This advances through the earlier
+        lists, so keys have to come in order, and from partitions that are not ``unchanged``."""
         while self._next is not None and self._next.key < key:
             self._next = next(self._entries, None)
         entry = self._next
@@ -108,18 +115,19 @@ class Earlier:
     def frames_at(self, extent: Extent) -> bytes:
         """These frames of a list, with their checksums verified. Raises ``BackupDamaged``."""
         name, offset, length = extent
-        if self._list[0] != name:
-            self._list = name, self._catalog.target.read(name)
-        content = self._list[1]
-        found = content[offset : offset + length]
+        if self._list_name != name:
+            self._list_content = self._catalog.target.read(name)
+            self._list_name = name
+        found = self._list_content[offset : offset + length]
         try:
-            frames.check_header(content, BackupFileKind.LIST)
+            frames.check_header(self._list_content, BackupFileKind.LIST)
             frames.check(found, length)
         except ValueError as error:
             raise damaged(name, error) from error
         return found
 
     def _last_of(self, ring: bytes) -> tuple[str, BackupManifest | None]:
+        """The name and the manifest of the last sound backup of the ring with this id."""
         for name in reversed(self._catalog.finished):
             try:
                 manifest = self._catalog.manifest(name)
@@ -155,6 +163,7 @@ class Earlier:
             return False  # reported when its keys are looked for
 
     def _merged(self, extents: list[Extent]) -> Iterator[ListedKey]:
+        """The keys of these extents, ascending. Each extent goes on where the last has ended."""
         last = b""
         reported = set[str]()
         for extent in extents:

@@ -70,13 +70,13 @@ def entries_in(item: Any) -> Iterator[ListedKey]:
     """
     if type(item) is not list or len(item) != 5 or {type(column) for column in item} != {list}:
         raise ValueError("the backup's key list does not have the expected five columns")
-    frames = [_frame_in(fields) for fields in item[0]]
-    _, keys, heads, refs, indexes = item
+    frame_fields, keys, heads, refs, indexes = item
+    frames = list(map(_frame_in, frame_fields))
     if not len(keys) == len(heads) == len(refs) == len(indexes):
         raise ValueError("the columns of the backup's key list differ in length")
-    if {type(it) for it in (*keys, *heads)} - {bytes} or {type(it) for it in (*refs, *indexes)} - {
-        int
-    }:
+    are_bytes = set(map(type, keys + heads)) <= {bytes}
+    are_numbers = set(map(type, refs + indexes)) <= {int}
+    if not (are_bytes and are_numbers):
         raise ValueError("a column of the backup's key list has the wrong type")
     if not are_data_rows(keys) or any(a >= b for a, b in pairwise(keys)):
         raise ValueError("the backup's key list is not sorted")

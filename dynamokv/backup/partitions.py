@@ -58,7 +58,9 @@ def table_of(partitions: Iterable[Partition], lists: list[str], data: list[str])
     at = {name: position for names in (lists, data) for position, name in enumerate(names)}
     return [
         [
-            *(it.fingerprint, it.keys, it.expires_ms),
+            it.fingerprint,
+            it.keys,
+            it.expires_ms,
             [[at[file], offset, length] for file, offset, length in it.extents],
             [[at[file], round(size)] for file, size in it.needed.items()],
         ]
@@ -76,9 +78,10 @@ def partitions_in(table: Sequence[Any], lists: list[str], data: list[str]) -> li
     for row in table:
         if type(row) is not list or list(map(type, row)) != [bytes, int, int, list, list]:
             raise ValueError("a partition in the backup manifest does not have the expected fields")
-        extents = [Extent(*_reference(it, lists, 3)) for it in row[3]]
-        needs = [_reference(it, data, 2) for it in row[4]]
-        found.append(Partition(row[0], row[1], row[2], extents, {it[0]: it[1] for it in needs}))
+        fingerprint, keys, expires_ms, stored_extents, stored_needs = row
+        extents = [Extent(*_reference(it, lists, count=3)) for it in stored_extents]
+        needed = dict(_reference(it, data, count=2) for it in stored_needs)
+        found.append(Partition(fingerprint, keys, expires_ms, extents, needed))
     return found
 
 

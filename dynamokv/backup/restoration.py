@@ -140,7 +140,8 @@ def restore(
         manifest = catalog.manifest(name)
         reader = BackupReader(catalog, manifest)
         writes.require_level(manifest.level)
-        if manifest.level == Feature.STORED_INDEXES:  # they decide which entries are needed
+        if manifest.level == Feature.STORED_INDEXES:
+            # The definitions of indexes come first: they decide which index entries are copied.
             for row in reader.rows(prefix=CATALOGS):
                 writes.add(*row)
         rows = reader.rows(progress)
@@ -252,7 +253,8 @@ class BackupReader:
 
     def _with_expiries(self, entry: ListedKey, record: bytes) -> bytes:
         """The record, with the expiries that the list has: they were extended later."""
-        (versions, context), listed = records.decode(record), records.decode(entry.record).versions
+        versions, context = records.decode(record)
+        listed = records.decode(entry.record).versions
         if [it.dot for it in versions] != [it.dot for it in listed]:
             error = ValueError("a record has other versions than the backup's key list says")
             raise damaged(entry.frame.file, error)

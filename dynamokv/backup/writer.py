@@ -1,13 +1,17 @@
 """The files of one backup: records are packed into data frames, keys into lists that refer to them.
 
+A *frame* is a compressed, checksummed block of a file. A *data file* has frames of records. A
+*list* has frames of keys, each with the place of its record, which may be in an earlier backup. The
+*manifest* is written last, and names all files and the feature level that a restore needs.
+
 Rules:
     - Keys come in the ring's order, each with a new record or with a reference to an earlier one.
     - A piece is a data file and its list. The data is written and read back before the list, so
       that a list never refers to bytes that a disk or a network has lost.
     - A list frame has keys of one partition only. So the next backup can copy the frames of an
       unchanged partition without decoding them.
-    - Copied frames are searched for ordered items and counters too. The earlier manifest may not
-      mention them, because a client of an earlier release may have written it.
+    - Copied frames are searched for keys that need a feature level too, such as counters. The
+      earlier manifest may lack that level, because an earlier release may have written it.
     - A piece is stored while the next one is filled. Memory holds these two at most,
       whatever the size of the ring.
 """
@@ -63,14 +67,16 @@ class BackupWriter:
         self.copied = 0
         self._target = target
         self._backup = backup
+        # The open frames. An entry is a ``ListedKey``, without a frame while that is still open.
         self._entries: list[tuple[bytes, bytes, Frame | None, int]] = []
         self._records: list[bytes] = []
         self._records_bytes = 0
+        # The two files of the open piece.
         self._data = bytearray(frames.header(BackupFileKind.DATA))
         self._list = bytearray(frames.header(BackupFileKind.LIST))
-        self._lists: list[list[Any]] = []
-        self._sizes: dict[str, int] = {}
-        self._storing: list[Future[None]] = []
+        self._lists: list[list[Any]] = []  # the finished ones, each as [name, size]
+        self._sizes: dict[str, int] = {}  # of the written files
+        self._storing: list[Future[None]] = []  # the piece that is being stored, if any
         self._partitions: dict[int, Partition] = defaultdict(Partition)
         self._level = 0
 
@@ -81,6 +87,7 @@ class BackupWriter:
     def keep(self, entry: ListedKey) -> None:
         """Add a key whose record is in an earlier backup."""
         self._entries.append(entry)
+        self.keys += 1
         self._end_frame_if_full()
 
     def add(self, key: bytes, listed: bytes, record: bytes) -> None:
@@ -89,6 +96,7 @@ class BackupWriter:
         self._entries.append((key, listed, None, len(self._records)))
         self._records.append(record)
         self._records_bytes += len(record)
+        self.keys += 1
         self._end_frame_if_full()
 
     def take_over(self, number: int, partition: Partition, listed: Iterable[bytes]) -> None:
@@ -145,13 +153,18 @@ class BackupWriter:
         table = table_of(partitions, [name for name, _ in self._lists], list(needed))
         table.append(MARKS[consistent])
         manifest = BackupManifest(
-            *ring, *times_ms, self.keys, self._lists, data, table, self._level
+            *ring,
+            *times_ms,
+            keys=self.keys,
+            lists=self._lists,
+            data=data,
+            table=table,
+            level=self._level,
         )
         self._write(f"{self._backup}/{MANIFEST}", manifest.encoded())
         return manifest
 
     def _end_frame_if_full(self) -> None:
-        self.keys += 1
         if self._records_bytes >= FRAME_BYTES or len(self._entries) >= FRAME_KEYS:
             self._end_frame()
             self._end_piece_if_full()
@@ -232,8 +245,8 @@ class BackupWriter:
 
 def _level_of(frame: bytes) -> int:
     """The level that a ring needs for the keys in a frame of a list. Only catalogs of indexes, and
-    keys with the separator, need one. Of the latter, the last decides, because a partition ends
-    with its atomic keys."""
+    ordered items and counters, whose names have the separator, need one. Of the latter, the last
+    decides, because a partition ends with its atomic keys, which need the higher level."""
     encoded = frames.decompressed(frame)
     if SEPARATOR not in encoded and CATALOGS not in encoded:
         return 0

@@ -1,5 +1,7 @@
 """Retries of a backup or an export whose snapshot is lost, and the fallback to none.
 
+A snapshot shows the atomic keys at one instant. To take it, all members pause their writes briefly.
+
 Rules:
     - Members end a snapshot at any trouble, so the task begins again with a new one. Later attempts
       allow a longer pause, because the first may have been too short for a distant member.
@@ -12,6 +14,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from contextlib import closing
+from math import inf
 from typing import Final, TypeVar
 
 from dynamokv.api.blocking import BlockingStore
@@ -21,6 +24,7 @@ from dynamokv.bulk.snapshot import RingSnapshot, SnapshotLost
 from dynamokv.bulk.snapshot_rows import SnapshotRows
 from dynamokv.errors import NoSnapshot
 from dynamokv.types import NodeId
+from dynamokv.util.backoff import Backoff
 from dynamokv.util.logs import get_logger
 
 T = TypeVar("T")
@@ -56,12 +60,13 @@ def read_at_one_instant(
     present = RingRows(store, pace)
     losses = Counter[NodeId]()
     reason = ""
+    backoff = Backoff(FIRST_WAIT_SECONDS, longest=inf)
     for attempt, pause_ms in enumerate(PAUSES_MS):
         if attempt:
             say = _log.info if attempt < QUIET_ATTEMPTS else _log.warning
             text = "this %s has lost its snapshot (%s), and begins attempt %d of %d"
             say(text, task, reason, attempt + 1, len(PAUSES_MS))
-            pace.wait(FIRST_WAIT_SECONDS * 2 ** (attempt - 1))
+            pace.wait(backoff.take())
         present.confirmed()  # from the answers, an idle client learns the present owners
         try:
             with closing(RingSnapshot(store, pace, losses)) as snapshot:

@@ -96,5 +96,8 @@ class CounterWrites:
             _log.warning(
                 "%s is %d in the ring, and was saved as %d: %s. Both may include the same "
                 "increments, so add any missing ones with incr()",
-                *(described(name), held, saved, self._outcome),
+                described(name),
+                held,
+                saved,
+                self._outcome,
             )

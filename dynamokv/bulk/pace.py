@@ -21,6 +21,7 @@ from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.bulk.background import in_background
 from dynamokv.errors import Overloaded, QuorumError, UsageError, repr_of
+from dynamokv.util.backoff import Backoff
 from dynamokv.util.logs import get_logger
 
 T = TypeVar("T")
@@ -51,7 +52,7 @@ class Pacer:
                 f"not {repr_of(share)}"
             )
         self._store = Internals(store)
-        self._rest = 1 / share - 1
+        self._rest = 1 / share - 1  # seconds of pause for each second of a request
         self._sleep = sleep or self.wait
         self._quiet_until = -math.inf
 
@@ -76,20 +77,20 @@ class Pacer:
         """
         clock = self._store.clock
         until = clock.monotonic() + RETRY_SECONDS
-        pause = FIRST_PAUSE_SECONDS
+        backoff = Backoff(FIRST_PAUSE_SECONDS, LAST_PAUSE_SECONDS)
         while True:
             began = clock.monotonic()
             try:
                 result = self._store.run(call())
             except (QuorumError, Overloaded) as error:
                 now = clock.monotonic()
+                pause = backoff.take()
                 if now + pause > until:
                     raise
                 if pause == LAST_PAUSE_SECONDS and now > self._quiet_until:
                     self._quiet_until = until
                     _log.warning("retrying for up to %.0f s more: %s", until - now, error)
                 self._sleep(pause)
-                pause = min(2 * pause, LAST_PAUSE_SECONDS)
                 continue
             if rests and self._rest:
                 self._sleep((clock.monotonic() - began) * self._rest)

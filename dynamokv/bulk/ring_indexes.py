@@ -1,5 +1,9 @@
 """Keeps the stored indexes of a ring complete while ``RingWrites`` restores or imports rows.
 
+An index is *stored* if its definition is in the ring, in its bucket's *catalog*, so that every
+writer keeps it. It is merely *declared* if only the application's code knows it. Either kind
+indexes fields, or the result of a function, which only the application has.
+
 A source may lack a snapshot, be filtered, or be loaded in part. So nothing that it says about
 an index is trusted, except the definition:
 
@@ -10,7 +14,8 @@ Rules:
       gets the file's indexes, after the last row. They are stored in one write, because a repeated
       restore would add none to a part of them.
     - Then each stored index of the file's buckets is built, or checked and repaired, since whatever
-      has lost items may have lost entries. One by a function is left to the application.
+      has lost items may have lost entries. An index by a function is left to the
+      application.
     - Entries are copied only for declared indexes: those whose name neither catalog knows. An entry
       is replaced in a transaction that reads the catalog, because its index may have been stored
       meanwhile.
@@ -87,8 +92,10 @@ class RingIndexes:
         self.lacks_function = ""
         self._store = Internals(store)
         self._pace = pace
-        self._catalogs: dict[Key, IndexCatalog] = {}  # of the buckets whose entries the rows have
-        self._wanted: dict[Key, dict[str, StoredIndex]] = {}  # for each atomic bucket of the rows
+        # The ring's catalogs, of the buckets for which the file has index entries.
+        self._in_ring: dict[Key, IndexCatalog] = {}
+        # The file's indexes by name, for each atomic bucket that the file has.
+        self._in_file: dict[Key, dict[str, StoredIndex]] = {}
         self._refusals = 0
         self._first_refusal = ""
 
@@ -99,33 +106,35 @@ class RingIndexes:
         except UsageError as error:
             self._leave_out(f"{described(name)} is left out: {error}")
         else:
-            self._wanted[bucket] = {it.name: it for it in catalog.indexes}
+            self._in_file[bucket] = {it.name: it for it in catalog.indexes}
 
     def note_items(self, names: Iterable[bytes]) -> None:
         """Take the storage names of atomic rows, also of those that the ring has."""
         for name in names:
-            self._wanted.setdefault(shown(split_name(name)[0]), {})
+            self._in_file.setdefault(shown(split_name(name)[0]), {})
 
     def is_left_to_build(self, name: bytes) -> bool:
-        """Whether a row is an entry of an index that is not merely declared."""
+        """Whether a row is an entry of a stored index, which ``finish`` builds from the items."""
         if not (found := index_of(name)):
             return False
         bucket, index = found
-        if bucket not in self._catalogs:
-            self._catalogs[bucket] = self._pace.run(partial(load, self._scope_of(bucket)))
-        return index in self._wanted.get(bucket, ()) or bool(self._catalogs[bucket].named(index))
+        if bucket not in self._in_ring:
+            self._in_ring[bucket] = self._pace.run(partial(load, self._scope_of(bucket)))
+        return index in self._in_file.get(bucket, ()) or bool(self._in_ring[bucket].named(index))
 
     def replace_entry(self, index: tuple[Key, str], name: bytes, saved: Version) -> Call[bool]:
         """Write an entry over the ring's, unless its index is stored. Returns whether the ring has
         it then. The life of an equal one is never shortened."""
-        items = self._scope_of(index[0])
+        bucket, index_name = index
+        items = self._scope_of(bucket)
 
         def step(space: Workspace) -> bool:
             found = space[name]
             expires_ms = saved.expires_ms
-            if found.content == saved.value and not 0 < found.expires_ms < (expires_ms or inf):
+            ends_sooner = 0 < found.expires_ms < (expires_ms or inf)  # 0 means never
+            if found.content == saved.value and not ends_sooner:
                 return True
-            if catalog_in(items, space[catalog_name(items)].content).named(index[1]):
+            if catalog_in(items, space[catalog_name(items)].content).named(index_name):
                 return False
             ttl_ms = expires_ms and max(1, expires_ms - items.clock.wall_ms())
             space.writes[name] = KeyCopy(1, saved.value, expires_ms, ttl_ms)
@@ -151,14 +160,14 @@ class RingIndexes:
     def finish(self) -> None:
         """Store and complete the indexes, after the last row. Raises ``UsageError``."""
         failures = []
-        for bucket in self._wanted:
+        for bucket in self._in_file:
             for index in self._store_definitions(bucket):
                 try:
                     self._complete(bucket, index)
                 except (UsageError, UniqueViolation) as error:
                     failures += [f"{_subject(bucket, index.name)} failed: {error}"]
         if self._store.has_transactions():
-            for bucket in sorted(self._wanted.keys() - self._catalogs, key=repr)[:BUCKETS_SEARCHED]:
+            for bucket in sorted(self._in_file.keys() - self._in_ring, key=repr)[:BUCKETS_SEARCHED]:
                 self._warn_if_declared(bucket)
         if self._refusals:
             failures += [
@@ -171,7 +180,7 @@ class RingIndexes:
     def _store_definitions(self, bucket: Key) -> list[StoredIndex]:
         """Store those of the file, unless the bucket has a catalog. Returns its indexes."""
         scope = self._scope_of(bucket)
-        known = self._wanted[bucket]
+        known = self._in_file[bucket]
         wanted = [it for it in known.values() if it.state != "dropping"]
 
         def step(catalog: IndexCatalog) -> IndexCatalog:
@@ -179,7 +188,8 @@ class RingIndexes:
                 for it in wanted:
                     catalog = catalog.with_index(it, new_version(scope))
             for name in known:  # its entries were not copied, so no declaration may answer
-                catalog = catalog if catalog.named(name) else catalog.with_dropping(name)
+                if not catalog.named(name):
+                    catalog = catalog.with_dropping(name)
             return catalog
 
         stored = living(self._pace.run(partial(change, scope, step)))
@@ -188,7 +198,8 @@ class RingIndexes:
                 _log.warning(
                     "the index %s of the bucket %r is left out, because the ring's own indexes of "
                     "that bucket count, also dropped ones: call create_index() if you need it",
-                    *(it, bucket),
+                    it,
+                    bucket,
                 )
         return stored
 

@@ -1,20 +1,28 @@
-"""The rows of a ring, as any client can read them: page by page, each confirmed by a quorum of its
-owners.
+"""Reads all rows of a ring through client requests, for a backup or an export.
+
+There are two steps. ``pages`` lists the row keys, each with its *head*: its record without the
+values, which shows whether the key has changed. A quorum of the owners confirms each page.
+``records`` then returns the whole records of those rows that the caller wants.
+
+A page has one of two forms:
+
+    m.Page      The owners agree, so one of them has answered. It may bring the values along. It has
+                the *fingerprint* of each partition, a hash of its state, and says whether its
+                member is ``busy``: whether other requests suffer.
+    m.Scanned   The owners differ, or run an earlier release, so their listings were merged. It has
+                only heads.
 
 Rules:
-    - Rows come without their values, in an order that is fixed when the ring is founded. Two
-      listings can be compared side by side.
-    - If the owners agree, a page can have its values. Otherwise, and from members of an earlier
-      release, it has none. A record is then first read from one owner. If it has the versions
+    - Rows come in an order that is fixed when the ring is founded. So two listings can be compared
+      side by side.
+    - A record that its page has not brought is first read from one owner. If it has the versions
       that the quorum has listed, it is current. Otherwise a quorum is asked.
-    - Each page says whether the requests of its member suffer, and pauses are made only then. A
-      merged page does not say it. Members limit the rate of those themselves, so pauses follow the
-      reads of its records only.
-    - An atomic key is read as an atomic key, because only a majority decides what it holds. Its
+    - Pauses are made only for a busy member. A merged page does not say that. Members limit the
+      rate of those themselves, so pauses follow the reads of its records only.
+    - An atomic key is read by an atomic request, because only a majority decides what it holds. Its
       record here has one version, whose time is the version of the key. That read also ends the
       transaction of a dead caller, so no intent is ever copied.
-    - Each key is read at another moment. The subclasses in ``snapshot_rows.py`` show the atomic
-      keys at one instant.
+    - Each key is read at another moment. Subclasses show the atomic keys at one instant.
 """
 
 from __future__ import annotations
@@ -61,7 +69,7 @@ READ_AT_ONCE: Final = 128
 for long."""
 
 _ATOMIC: Final = atomic_name(b"", b"")[0]
-
+"""A name's first byte is the length of its bucket's name, plus this if the key is atomic."""
 NO_ACTOR: Final = Actor(bytes(ACTOR_BYTES))
 
 UNSETTLED_HEAD: Final = records.encode(
@@ -95,11 +103,11 @@ class RingRows:
         self.scope = self._store.scope._replace(prefix=b"", resolver=keep_all)
         self.done = 0.0
         self.position = b""
-        self._is_mostly_skipped = False
+        self._is_mostly_skipped = False  # the last page had more atomic rows than others
         self.with_values = True
         self.fingerprints: dict[int, bytes] = {}
-        self._last: m.Scanned | m.Page | None = None
-        self._brought: dict[bytes, bytes] = {}
+        self._last_page: m.Scanned | m.Page | None = None
+        self._brought: dict[bytes, bytes] = {}  # the whole records of the last page
         self._pace = pace
 
     @property
@@ -122,13 +130,15 @@ class RingRows:
         another in a partition that is passed."""
         if prefix and prefix[0] < _ATOMIC:
             return False
-        ends = [
+        # A partition's atomic rows follow its ordinary ones, so a search for any begins there.
+        atomic_spans = [
             (ordinary_range(it)[1], it + 1) for it in range(self.partitions) if it not in without
         ]
-        spans = self._spans(without) if prefix else ends
+        spans = self._spans(without) if prefix else atomic_spans
         ahead = ReadAhead(spans, partial(self._request, Content.HEADS, prefix=prefix))
         while not ahead.over:
-            if not all(map(is_lock_row, self._pace.run(ahead.next_page, rests=False)[1].keys)):
+            _, page = self._pace.run(ahead.next_page, rests=False)
+            if not all(map(is_lock_row, page.keys)):
                 return True
         return False
 
@@ -148,9 +158,9 @@ class RingRows:
         ``without``."""
         ahead = ReadAhead(self._spans(without), self._request_rows, skips_atomic=self.skips_atomic)
         while not ahead.over:
-            is_busy = type(self._last) is m.Page and self._last.busy
+            is_busy = type(self._last_page) is m.Page and self._last_page.busy
             start, page = self._pace.run(ahead.next_page, rests=is_busy)
-            self._last = page
+            self._last_page = page
             self._brought = {}
             heads = page.records
             if type(page) is m.Page and page.content == Content.RECORDS:
@@ -161,11 +171,14 @@ class RingRows:
                 if self.fingerprints.setdefault(partition, fingerprint) != fingerprint:
                     self.fingerprints[partition] = UNKNOWN
             self.done = min(1.0, partition_of(page.following) / self.partitions)
-            self.position, rows = page.following, [*zip(page.keys, heads, strict=True)]
+            self.position = page.following
+            rows = [*zip(page.keys, heads, strict=True)]
             if self.skips_atomic:
-                rows = [it for it in rows if not is_atomic_row(it[0])]
+                rows = [(key, head) for key, head in rows if not is_atomic_row(key)]
                 self._is_mostly_skipped = 2 * len(rows) < len(heads)
-            yield [it for it in rows if is_shown(self.scope, it[1]) and not is_lock_row(it[0])]
+            yield [
+                (key, it) for key, it in rows if is_shown(self.scope, it) and not is_lock_row(key)
+            ]
 
     def records(self, rows: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
         """The records of some listed rows, by row key and in their order. Those that were deleted
@@ -195,6 +208,7 @@ class RingRows:
         return not (parts.foreign or parts.count(self.scope.clock.wall_ms()))
 
     def _spans(self, without: Container[int]) -> list[Span]:
+        """For each run of wanted partitions, its first row key and the partition after it."""
         runs = groupby(range(self.partitions), without.__contains__)
         wanted = [list(run) for is_left_out, run in runs if not is_left_out]
         return [(partition_range(run[0])[0], run[-1] + 1) for run in wanted]
@@ -218,8 +232,10 @@ class RingRows:
         )
 
     def _run(self, call: Callable[[], Call[T]]) -> T:
-        """Read records, and pause unless the last page came from a member at ease."""
-        return self._pace.run(call, rests=type(self._last) is not m.Page or self._last.busy)
+        """Read records, and pause unless the last page said that its member is not busy."""
+        return self._pace.run(
+            call, rests=type(self._last_page) is not m.Page or self._last_page.busy
+        )
 
     def _read(self, rows: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
         names = {key[ROW_PREFIX_BYTES:]: key for key, _ in rows}
@@ -227,7 +243,9 @@ class RingRows:
         found = {}
         if len(atomic) < len(names):
             listed = {key[ROW_PREFIX_BYTES:]: record for key, record in rows}
-            found = self._plain({name: listed[name] for name in names if name not in set(atomic)})
+            found = self._read_ordinary(
+                {name: listed[name] for name in names if name not in set(atomic)}
+            )
         if atomic:
             found |= self.atomic_records(atomic)
         wall_ms = self.scope.clock.wall_ms()
@@ -239,7 +257,9 @@ class RingRows:
             and not is_empty_catalog(name, record)
         }
 
-    def _plain(self, listed: dict[bytes, bytes]) -> dict[bytes, bytes]:
+    def _read_ordinary(self, listed: dict[bytes, bytes]) -> dict[bytes, bytes]:
+        """The records of ordinary keys, given the heads that a quorum has ``listed``."""
+
         def read(names: list[bytes], level: Consistency) -> dict[bytes, bytes]:
             call = self._run(lambda: self._store.read_records(names, level))
             return {name: record for name, (record, _) in call.items()}
@@ -257,7 +277,8 @@ def _fingerprints_in(start: bytes, page: m.Scanned | m.Page) -> list[tuple[int, 
     """Each partition that a page covers, wholly or in part, with its fingerprint."""
     first = partition_of(start)
     last = partition_of(page.following)
-    covered = range(first, last + (page.following > partition_range(last)[0]))
+    ends_within_last = page.following > partition_range(last)[0]
+    covered = range(first, last + 1 if ends_within_last else last)
     told = dict(enumerate(page.fingerprints, first)) if type(page) is m.Page else {}
     return [(partition, told.get(partition, UNKNOWN)) for partition in covered]
 

@@ -1,35 +1,24 @@
-"""Writes records of a backup or an import into a ring, as ordinary puts with a context.
+"""Writes the rows of a backup or an import into a ring, in batches of client requests.
 
-Rules:
-    - Each key is read first, and its new values carry the context of that read. So they replace
-      what was there then, and a write that comes in between stays as a sibling.
-    - Siblings are written one after the other with the same context, the oldest first. So they are
-      siblings again, and the newest one is the same.
-    - A key is written with all of its siblings, or not at all. If the ring refuses one, as its
-      ``sibling_cap`` may demand, the key gets back what it had. The other keys are still written,
-      because a backup cannot be corrected, and the error comes at the end.
-    - A set is merged, and written as a new one (``sets``). A counter gets its count (``counters``).
-    - The ring's level is raised before the first ordered item or counter, and further for an
-      atomic item or an index. A member of an earlier release would misplace it, or fail to list it.
+``RingWrites.add`` takes one *saved* row: a storage name and its record. How it is written depends
+on its kind, and each method below has the rules of its own kind:
+
+    ordinary key, ordered item   a read, then a put for each sibling      ``_write``
+    set                          the same, after its siblings are merged  ``_versions_over``
+    counter                      its count is assigned                    ``_restore_counters``
+    atomic key                   a read, then a compare-and-set           ``_restore_atomic``
+    large entry (over 1 MiB)     atomic keys: parts, a head and a label   ``flush``
+    definition of an index       handed to ``RingIndexes``                ``add``
+    lock, election               never written                            ``add``
+
+Rules for all kinds:
     - A key that the ring has stays as it is, unless the caller wants it replaced. So an interrupted
       restore is simply repeated. Only a key with a part of its siblings is written again.
     - Of a key that is added twice, the last record counts. It replaces the first one even if the
       caller wants no replacements, because the ring did not have that key before.
+    - An expiry stays at its moment, and what has expired meanwhile is left out.
     - Two batches are under way, so that the members write one while the next is prepared. A batch
       waits for earlier ones that have one of its keys.
-    - The size of a batch follows the speed of the ring. A fixed size would be a standing queue on a
-      slow or busy ring.
-    - An expiry stays at its moment. What has expired meanwhile is left out. If it is the newest of
-      several siblings, a tombstone replaces it, because it hides the older ones.
-    - An atomic key gets a version above the one in the backup, because ``compare_and_set`` and
-      fencing rely on versions that only grow. Versions are hybrid times, so a lower one means that
-      this ring's clock is behind. The key is then written again when that clock has caught up.
-    - The heads of large entries are written after all other rows, and their labels last, in the
-      order of ``api/large``. A head whose parts are missing replaces no value. Parts never change,
-      so they are not replaced: that could only shorten their lives.
-    - Catalogs, index entries and the items of indexed buckets follow the rules of ``ring_indexes``.
-    - Locks and elections, which files of earlier releases contain, are never written. An old lease
-      would take a lock from its holder, or bring back one that was released.
 """
 
 from __future__ import annotations
@@ -91,7 +80,7 @@ BATCH_SECONDS: Final = 1.5 * limits.QUEUE_SECONDS
 which a member refuses the requests of applications."""
 
 SINGLES_AT_ONCE: Final = 256
-"""Counters, and atomic and expiring keys among them, which may need requests of their own."""
+"""The most counters, atomic keys and expiring keys in a batch. Each may need its own request."""
 
 FIRST_ATOMIC_KEYS: Final = 16
 """These go ahead of their batch, to show how large the values are that the ring has."""
@@ -113,8 +102,8 @@ _LABEL: Final = atomic_name(PARTS_BUCKET.encode(), b"label:")
 
 _NO_DOT: Final = Dot(NO_ACTOR, 0)
 
-DELETED: Final = single_version(1, b"", 1)
-"""A record that is written as a delete."""
+DELETED: Final = single_version(time=1, value=b"", expires_ms=1)
+"""A record that has long expired, and so is written as a delete."""
 
 _log = get_logger("dynamokv.backup")
 
@@ -135,9 +124,9 @@ def check_limits(name: bytes, record: bytes, wall_ms: int) -> None:
                 f"{IMPORTED_SET_BYTES_MAX:,}: spread its items over several keys"
             )
         versions = _versions_over(b"", record, wall_ms)
+    kind_bytes = 1 if atomic else 0  # an atomic value begins with a byte for its kind
     for version in versions:
-        # An atomic key has one byte for the kind of its value.
-        if len(version.value) > limits.VALUE_BYTES_MAX + atomic:
+        if len(version.value) > limits.VALUE_BYTES_MAX + kind_bytes:
             raise ValueError(
                 f"the value has {len(version.value):,} bytes, the limit is "
                 f"{limits.VALUE_BYTES_MAX:,}"
@@ -156,7 +145,7 @@ class _RowBatch(NamedTuple):
     Attributes:
         names: all of them.
         living: those with a value.
-        again: those that an earlier batch has written.
+        repeated: those that an earlier batch has written.
         written: those that this one writes.
         began: in the clock's monotonic seconds.
         end: of the writes of its ordinary keys.
@@ -164,7 +153,7 @@ class _RowBatch(NamedTuple):
 
     names: set[bytes]
     living: set[bytes]
-    again: set[bytes]
+    repeated: set[bytes]
     written: set[bytes]
     began: float
     end: Future[None]
@@ -193,21 +182,24 @@ class RingWrites:
         self._scope = self._store.scope
         self._pace = pace
         self._overwrite = overwrite
-        self._own = None if unique else WrittenNames()
-        self._at_once = min(FEWEST_AT_ONCE, WRITE_AT_ONCE)
+        self._written_before = None if unique else WrittenNames()
+        self._batch_keys = min(FEWEST_AT_ONCE, WRITE_AT_ONCE)
         self._under_way: deque[_RowBatch] = deque()
+        # The next batch, with its bytes, and its keys that count against ``SINGLES_AT_ONCE``.
         self._rows: dict[bytes, bytes] = {}
+        self._bytes = self._singles = 0
+        # The rows of large entries that are held back until ``flush``.
         self._heads: dict[bytes, bytes] = {}
         self._labels: dict[bytes, bytes] = {}
-        self._bytes = self._singles = 0
-        self._catch_up_seconds = CATCH_UP_SECONDS
+        self._catch_up_seconds = CATCH_UP_SECONDS  # what is left of them
         self._has_warned = False
-        self._refused: set[bytes] = set()
+        self._refused: set[bytes] = set()  # keys with too many siblings
         self._counters = CounterWrites(self._store, overwrite=overwrite)
         self._level = 0
 
     def require_level(self, level: int) -> None:
-        """Let the ring take the keys with this ``level_for``. Raises ``UpgradeRequired``."""
+        """Raise the ring's feature level before the first key that needs it. A member of an earlier
+        release would misplace such a key, or fail to list it. Raises ``UpgradeRequired``."""
         if level <= self._level:
             return
         try:
@@ -225,8 +217,10 @@ class RingWrites:
     def add(self, name: bytes, record: bytes) -> None:
         """Write this record under this storage name, now or with later ones."""
         if is_lease_name(name):
+            # Files of earlier releases contain locks and elections. An old one would take a lock
+            # from its holder, or bring back one that was released.
             return
-        if SEPARATOR in name:
+        if SEPARATOR in name:  # perhaps an ordered item, a counter or the entry of an index
             self.require_level(level_for(name))
             if self.indexes.is_left_to_build(name):
                 return
@@ -244,21 +238,26 @@ class RingWrites:
     def _queue(self, name: bytes, record: bytes) -> None:
         self._rows[name] = record
         self._bytes += len(record)
-        self._singles += records.is_passing(record) or is_atomic_name(name) or COUNTERS in name
-        is_full = len(self._rows) >= self._at_once or self._bytes >= WRITE_BYTES_AT_ONCE
+        if records.is_passing(record) or is_atomic_name(name) or COUNTERS in name:
+            self._singles += 1
+        is_full = len(self._rows) >= self._batch_keys or self._bytes >= WRITE_BYTES_AT_ONCE
         if is_full or self._singles >= SINGLES_AT_ONCE:
-            self._begin()
+            self._begin_batch()
 
     def flush(self) -> None:
-        """Write the rows that wait, and wait until all are written."""
-        self._begin()
+        """Write the rows that wait, and wait until all are written.
+
+        The head of a large entry names its parts, so heads follow all other rows. Labels come
+        last, which is the order in which a cache writes the three.
+        """
+        self._begin_batch()
         for held_back in (self._heads, self._labels):
             if held_back:
                 while held_back:
                     self._queue(*held_back.popitem())
-                self._begin()  # It returns once its atomic keys are written.
+                self._begin_batch()  # It returns once its atomic keys are written.
         while self._under_way:
-            self._count(self._under_way.popleft())
+            self._end_batch(self._under_way.popleft())
 
     def finish(self) -> None:
         """``flush`` after the last row, and complete the indexes.
@@ -279,7 +278,7 @@ class RingWrites:
                 "MiB in all"
             )
 
-    def _begin(self) -> None:
+    def _begin_batch(self) -> None:
         """Begin to write the rows that wait."""
         rows = self._rows
         self._rows = {}
@@ -289,12 +288,15 @@ class RingWrites:
         while len(under_way) >= BATCHES_UNDER_WAY or any(
             rows.keys() & it.names for it in under_way
         ):
-            self._count(under_way.popleft())
+            self._end_batch(under_way.popleft())
         wall_ms = self._scope.clock.wall_ms()
         living = {name: record for name, record in rows.items() if _has_value(record, wall_ms)}
-        again = set() if self._own is None else self._own.intersection(rows)
-        replaced = set(rows) if self._overwrite else again
-        wanted = dict.fromkeys(sorted(again), DELETED) | living
+        repeated = (
+            set() if self._written_before is None else self._written_before.intersection(rows)
+        )
+        replaced = set(rows) if self._overwrite else repeated
+        # If the last record of a repeated key has no value, the earlier one has to be deleted.
+        wanted = dict.fromkeys(sorted(repeated), DELETED) | living
         atomic = {
             name: records.decode(record).versions[0]
             for name, record in wanted.items()
@@ -306,32 +308,39 @@ class RingWrites:
             if COUNTERS in name and kind_of(name) is KeyKind.COUNTER
         }
         plain = {name: it for name, it in wanted.items() if not (name in atomic or name in counts)}
-        written = self._restore_counters(counts, again)
+        written = self._restore_counters(counts, repeated)
         if atomic:
             written.update(self._restore_atomic(atomic, replaced))
         began = self._scope.clock.monotonic()
         end = self._pace.begin(lambda: self._write(plain, wall_ms, replaced, written))
         with_value = living.keys() - {name for name, count in counts.items() if not count}
-        under_way.append(_RowBatch(set(rows), with_value, again, written, began, end))
+        under_way.append(_RowBatch(set(rows), with_value, repeated, written, began, end))
 
-    def _count(self, batch: _RowBatch) -> None:
-        """Wait for the end of a batch, count its keys, and choose the size of the next one."""
+    def _end_batch(self, batch: _RowBatch) -> None:
+        """Wait for the end of a batch, count its keys, and choose the size of the next one. That
+        follows the speed of the ring: a fixed size would be a standing queue on a slow one."""
         batch.end.result()
         seconds = max(self._scope.clock.monotonic() - batch.began, BATCH_SECONDS / 2)
         fitting = round(len(batch.names) * BATCH_SECONDS / seconds)
-        self._at_once = min(WRITE_AT_ONCE, max(FEWEST_AT_ONCE, fitting))
-        if self._own is not None:
-            self._own.update(batch.written)
-        self.written += len(batch.written - batch.again)
+        self._batch_keys = min(WRITE_AT_ONCE, max(FEWEST_AT_ONCE, fitting))
+        if self._written_before is not None:
+            self._written_before.update(batch.written)
+        self.written += len(batch.written - batch.repeated)
         self.kept += len(batch.living - batch.written)
         self.expired += len(batch.names - batch.living)
+
+    # --- ordinary keys, ordered items and sets ----------------------------------------------------
 
     def _write(
         self, saved: dict[bytes, bytes], saved_ms: int, replaced: set[bytes], written: set[bytes]
     ) -> Call[None]:
         """Write records as they are at the time ``saved_ms``; those of ``replaced`` even if the
         ring has their keys. The names are added to ``written`` before they are sent, because an
-        attempt that fails may have written some, and the next one finds those in the ring."""
+        attempt that fails may have written some, and the next one finds those in the ring.
+
+        Each key is read first, and its new values carry the context of that read. So they replace
+        what was there then, and a write that comes in between stays as a sibling.
+        """
         read = partial(self._store.read_records, sealed=True, partly=True)
         names = list(saved)
         while names:
@@ -361,7 +370,7 @@ class RingWrites:
         contexts = {
             name: token_of(record, seal)
             for name, (record, seal) in found.items()
-            if not record or name in replaced or not _is_there(record, rows[name], wall_ms)
+            if not record or name in replaced or not _has_own_value(record, rows[name], wall_ms)
         }
         written.update(contexts)
         taken = yield from self._put_in_turns(new, rows, contexts)
@@ -374,17 +383,26 @@ class RingWrites:
     def _take_back(
         self, name: bytes, held: bytes, taken: list[Version], wanted: list[Version]
     ) -> Call[None]:
-        """Replace the siblings that the ring has ``taken`` with the record that it ``held`` before.
-        A write of the application that came in between is kept."""
+        """Undo the write of a key whose later siblings the ring has refused, as its ``sibling_cap``
+        may demand: a key is written with all of its siblings, or not at all. The other keys are
+        still written, because a backup cannot be corrected, and ``finish`` raises the error.
+
+        The siblings that the ring has ``taken``, of all the ``wanted`` ones, are replaced with the
+        record that it ``held`` before. A write of the application that came in between is kept.
+        """
         found = yield from self._store.read_records([name], Consistency.QUORUM, sealed=True)
         (record, seal) = found[name]
         wall_ms = self._scope.clock.wall_ms()
-        present = _values_of(record, wall_ms) if record else []
+        present = _versions_to_write(record, wall_ms) if record else []
         ours = {sets.content_of(it.value) for it in taken}
-        versions = _versions_over(record, held, wall_ms) if _is_there(held, wanted, wall_ms) else []
+        versions = (
+            _versions_over(record, held, wall_ms) if _has_own_value(held, wanted, wall_ms) else []
+        )
         versions += [it for it in present if sets.content_of(it.value) not in ours]
-        rows = {name: versions[-len(taken) :] or _values_of(DELETED, wall_ms)}
-        yield from self._put_in_turns({}, rows, {name: token_of(record, seal)})
+        # The ring is known to have room for as many siblings as it has taken.
+        newest = versions[-len(taken) :]
+        rows = {name: newest or _versions_to_write(DELETED, wall_ms)}
+        yield from self._put_in_turns(new={}, rows=rows, contexts={name: token_of(record, seal)})
 
     def _put_in_turns(
         self,
@@ -393,9 +411,14 @@ class RingWrites:
         contexts: dict[bytes, bytes],
     ) -> Call[dict[bytes, int]]:
         """Write the values of ``new``, and the ``rows`` that have a context, one sibling in each
-        turn. Returns the keys with a refused sibling, and how many were taken before it."""
+        turn. Returns the keys with a refused sibling, and how many were taken before it.
+
+        All siblings of a key are written with the same context, the oldest first. So they are
+        siblings again, and the newest one is the same.
+        """
         taken: dict[bytes, int] = {}
         for turn in range(max([1, *map(len, rows.values())])):
+            # Keys can share a request if they agree in (is a delete, expires_ms).
             alike: dict[tuple[bool, int], dict[bytes, bytes]] = defaultdict(dict)
             alike[False, 0] = {} if turn else new
             for name, versions in rows.items():
@@ -424,31 +447,44 @@ class RingWrites:
     ) -> list[m.PutRequest]:
         names = list(values)
         level = self._scope.level
-        budget_ms = self._scope.budget_ms
         sizes = [len(value) for value in values.values()]
         parts = self._store.write_batches(names, sizes, level)
         return [
             m.PutRequest(
-                *(0, 0, budget_ms, level, True, delete, 0),
-                part,
-                [values[name] for name in part],
-                [contexts[name] for name in part],
-                expires_ms,
+                id=0,
+                version=0,
+                budget_ms=self._scope.budget_ms,
+                level=level,
+                sloppy=True,
+                delete=delete,
+                ttl_ms=0,
+                names=part,
+                values=[values[name] for name in part],
+                contexts=[contexts[name] for name in part],
+                expires_ms=expires_ms,
             )
             for part in parts
         ]
 
-    def _restore_counters(self, counts: dict[bytes, Count | None], again: set[bytes]) -> set[bytes]:
+    # --- counters and atomic keys -----------------------------------------------------------------
+
+    def _restore_counters(
+        self, counts: dict[bytes, Count | None], repeated: set[bytes]
+    ) -> set[bytes]:
         """``_write`` for counters. Returns those that it has written."""
-        if not (counts := {name: it for name, it in counts.items() if it or name in again}):
+        if not (counts := {name: it for name, it in counts.items() if it or name in repeated}):
             return set()
-        if chosen := self._pace.run(partial(self._counters.choose, counts, again)):
+        if chosen := self._pace.run(partial(self._counters.choose, counts, repeated)):
             self._pace.run(partial(self._counters.write, {name: counts[name] for name in chosen}))
         return set(chosen)
 
     def _may_replace(self, name: bytes, saved: Version) -> bool:
-        """Whether an atomic row may replace a value. The parts of a head are extended to its
-        expiry, because a backup may have copied them before their writer did that."""
+        """Whether an atomic row may replace a value. Two rows of a large entry may not: a head
+        whose parts are missing, and a part, which never changes and could only lose lifetime.
+
+        The check of a head also extends its parts to its expiry, because a backup may have copied
+        them before their writer did that.
+        """
         if not (head := head_in(saved.value)):
             return not name.startswith(_PART)
         large = self._store.large_entries()
@@ -462,7 +498,12 @@ class RingWrites:
         return is_whole
 
     def _restore_atomic(self, rows: dict[bytes, Version], replaced: set[bytes]) -> list[bytes]:
-        """``_write`` for atomic keys, which get versions above those that they had."""
+        """``_write`` for atomic keys, which get versions above those that they had.
+
+        ``compare_and_set`` and fencing rely on versions that only grow. Versions are hybrid times,
+        so a lower one means that this ring's clock is behind. The key is then written again when
+        that clock has caught up.
+        """
         write = partial(_write_atomic, self._scope, self.indexes, rows)
         run = self._pace.run
         replaced = replaced & {name for name, it in rows.items() if self._may_replace(name, it)}
@@ -490,7 +531,8 @@ def _write_atomic(
     sizes: list[int] = []
     outcomes: list[tuple[bool, float]] = []
     writes = (
-        _write_key(scope, indexes, *it, sizes, overwrite=it[0] in replaced) for it in rows.items()
+        _write_key(scope, indexes, name, saved, sizes, overwrite=name in replaced)
+        for name, saved in rows.items()
     )
     at_once = FIRST_ATOMIC_KEYS
     while part := [*islice(writes, at_once)]:
@@ -566,7 +608,7 @@ def _versions_over(held: bytes, saved: bytes, wall_ms: int) -> list[Version]:
 def copied_versions(record: bytes, merged: StoredSet | None, wall_ms: int) -> list[Version]:
     """The siblings that a copy of a record needs to give the same reads, oldest first. If the
     record has a set, ``merged``, the newest sibling of that set stands for all of them."""
-    versions = _values_of(record, wall_ms)
+    versions = _versions_to_write(record, wall_ms)
     if merged is None:
         return versions
     of_set = [it for it in versions if is_set(it.value)][-1:] if merged.state.adds else []
@@ -575,8 +617,9 @@ def copied_versions(record: bytes, merged: StoredSet | None, wall_ms: int) -> li
     return [it for it in versions if it in of_set or not is_set(it.value)]
 
 
-def _values_of(record: bytes, wall_ms: int) -> list[Version]:
-    """The versions to write, oldest first. Expired ones are left out, or become tombstones."""
+def _versions_to_write(record: bytes, wall_ms: int) -> list[Version]:
+    """The versions to write, oldest first. Expired ones are left out, but an expired newest one
+    becomes a tombstone, because it hides the older ones."""
     newest, *older = [
         version if version.alive(wall_ms) else version._replace(value=b"", tombstone=True)
         for version in records.newest_first(record)
@@ -588,7 +631,7 @@ def _values_of(record: bytes, wall_ms: int) -> list[Version]:
     ]
 
 
-def _is_there(record: bytes, versions: Sequence[Version], wall_ms: int) -> bool:
+def _has_own_value(record: bytes, versions: Sequence[Version], wall_ms: int) -> bool:
     """Whether the ring has values of its own, not only some of these siblings."""
     if not _has_value(record, wall_ms):
         return False

@@ -1,7 +1,13 @@
 """A snapshot of a ring's atomic keys: a consistent cut, made by pausing all members at once.
 
-Each member keeps its own rows as they were during its pause (``runtime/commits/snapshots.py``).
-This file makes the pauses overlap, and reads the members' rows, for ``snapshot_rows.py``.
+This is the client's side. It sends each member these steps:
+
+    PAUSE          commit no further writes
+    RESUME         go on, but keep the rows as they were during the pause; repeated as a keep-alive
+    FINGERPRINTS   send a hash of each partition's state at that time
+    HEADS          list the atomic rows, each with its *head*: its record without the values
+    RECORDS        send the whole records of these rows
+    END            forget the kept rows
 
 Rules:
     - No member is resumed before all have answered or timed out, and a member counts only if it was
@@ -13,8 +19,8 @@ Rules:
     - Sources have the ring version of this process, so they are the owners that it takes them for.
       A partition that is moving needs a majority of its old owners, and one of its next.
     - Members that have failed earlier snapshots of the task are chosen last. Otherwise one full or
-      faulty disk would end every attempt, though the other owners are a majority. Before them come
-      those that leave the ring, which they may do before the snapshot ends.
+      faulty disk would end every attempt, though the other owners are a majority. Among equals, a
+      member that is leaving the ring is chosen last, because it may be gone before the end.
     - Members end a snapshot that nobody asks about. So it is renewed while a slow target or
       callback holds its reader up, by a thread where the handle allows one.
 """
@@ -103,9 +109,9 @@ class RingSnapshot:
         self._losses = losses
         self._ring = self._store.topology()
         self._ids: dict[NodeId, bytes] = {}  # under which each member knows the snapshot
-        self._failures: dict[NodeId, str] = {}
+        self._failures: dict[NodeId, str] = {}  # why a member cannot be a source
         self._too_old: set[NodeId] = set()
-        self._sources: list[frozenset[NodeId]] = []
+        self._sources: list[frozenset[NodeId]] = []  # by partition
         self._agreed: set[bytes] = set()  # keys of which all sources have listed one head
         self._is_busy = False
         self._renewed = self._store.clock.monotonic()
@@ -189,6 +195,7 @@ class RingSnapshot:
     def _heads_of(
         self, member: NodeId, prefix: bytes, without: Container[int]
     ) -> Iterator[tuple[bytes, bytes]]:
+        """One member's row keys and heads, in the partitions for which it is a source."""
         own = [at for at, it in enumerate(self._sources) if member in it and at not in without]
         start = row_key(0, prefix)
         while own := [it for it in own if it >= partition_of(start)]:
@@ -216,7 +223,7 @@ class RingSnapshot:
         for owners in map(self._ring.owners_of, range(self._ring.partitions)):
             old = majority(owners[:])
             new = majority(owners.next_owners) if type(owners) is JointOwners else old
-            found.append(old and new and old | new)
+            found.append(old | new if old and new else frozenset())
         return found
 
     def _end(self, members: Iterable[NodeId]) -> None:
@@ -235,7 +242,7 @@ class RingSnapshot:
         budget_ms: int = ANSWER_MS,
         pause_ms: int = 0,
     ) -> dict[NodeId, SnapshotReply]:
-        """Send a step once. Returns the answers of those members that have their part."""
+        """Send a step once. Returns the answers of the members at which it has succeeded."""
         requests = [
             self._request(it, step, budget_ms)._replace(pause_ms=pause_ms) for it in sorted(members)
         ]
@@ -261,7 +268,6 @@ class RingSnapshot:
 
     def _request(self, member: NodeId, step: SnapshotStep, budget_ms: int = 0) -> SnapshotRequest:
         budget_ms = budget_ms or self._store.scope.budget_ms
-        id = self._ids.get(member, b"")
         return SnapshotRequest(
             id=0,
             version=0,
@@ -269,7 +275,7 @@ class RingSnapshot:
             member=member,
             known_epoch=self._ring.epoch,
             step=int(step),
-            snapshot=id,
+            snapshot=self._ids.get(member, b""),
             pause_ms=0,
             listed=[],
             start=b"",
@@ -277,7 +283,7 @@ class RingSnapshot:
         )
 
     def _successes(self, replies: dict[NodeId, Any]) -> dict[NodeId, SnapshotReply]:
-        """The replies of the members that have their part. Notes why the others have none."""
+        """The replies that report success. Notes in ``_failures`` why the others do not."""
         found = {}
         for member, reply in replies.items():
             if type(reply) is m.Failed and reply.code == m.FailedCode.UNSUPPORTED:

@@ -1,6 +1,10 @@
 """The rows of a ring with its atomic keys at one instant: ``RingRows`` that takes those keys from a
 ``RingSnapshot``. Ordinary keys are read as they are at the time.
 
+The snapshot reads each partition from a majority of its owners, the *sources*. A *head* is a record
+without its values. A *fingerprint* is a hash of a partition's state: if the next backup finds the
+same one, it reuses the partition without reading it.
+
 Rules:
     - A key that a transaction holds has its new value if the transaction's primary key shows the
       commit in the same snapshot. The present primary cannot tell: it may be released already.
@@ -42,7 +46,7 @@ class SnapshotRows(RingRows):
         super().__init__(store, pace)
         self._snapshot = snapshot
         self._row_key = Internals(store).row_key
-        self._unsettled: set[int] = set()  # partitions
+        self._unsettled: set[int] = set()  # partitions with a held key, or with differing copies
 
     def confirmed(self) -> list[bytes]:
         """The fingerprints at the instant of the snapshot."""
@@ -145,6 +149,7 @@ def _record_of(register: Register) -> bytes:
 
 def _is_held(head: bytes) -> bool:
     """Whether any of a record's versions is an intent."""
+    # A head has no values, so an intent is known by its special expiry.
     return any(expires_ms == HELD_MS for *_, expires_ms, _ in records.version_heads(head)[1])
 
 
@@ -152,7 +157,7 @@ def _released(held: Register, intent: WriteIntent, *, is_committed: bool) -> Reg
     """What a held key has after its transaction."""
     if not is_committed:
         return held._replace(content=intent.old, expires_ms=intent.old_expires_ms)
-    if intent.new is None:
+    if intent.new is None:  # the transaction has left the value as it was
         return held._replace(content=intent.old, expires_ms=intent.new_expires_ms)
     return held._replace(
         version=intent.new_version, content=intent.new, expires_ms=intent.new_expires_ms

@@ -45,7 +45,7 @@ def option(name: str, value: str) -> str:
 def listed(names: Collection[Any]) -> str:
     """The first of these names."""
     first = ", ".join(f"{it!r:.{NAME_CHARACTERS_MAX}}" for it in islice(names, LISTED_NAMES_MAX))
-    return (first or "none") + " and others" * (len(names) > LISTED_NAMES_MAX)
+    return f"{first} and others" if len(names) > LISTED_NAMES_MAX else (first or "none")
 
 
 def nearest(wrong: str, names: Iterable[Any]) -> str | None:

@@ -14,6 +14,9 @@ An ordered item has ``partition_key`` and ``sort_key`` in place of ``key``. A co
 refuses an item that is atomic. An entry with ``"indexes": true`` has no key, and the
 ``definitions`` of its bucket's stored indexes as the value. Release 0.7.0 refuses it.
 
+A *row* is what the ring has: a storage name and a record. A ``Scope`` holds the settings of a
+handle that turn one form into the other: its bucket, its serializer and its clock.
+
 Rules:
     - A key has an entry for each of its ``siblings``. Those of a set or a counter are merged.
     - ``"deleted": true`` marks a delete. It is exported only as the newest sibling, where it hides
@@ -173,9 +176,9 @@ def _fields_of(
 
 def _place_of(name: bytes, types: frozenset[type]) -> dict[str, Any]:
     """The fields for the bucket and the key."""
-    prefix = split_name(name)[0]
+    bucket_name = split_name(name)[0][1:]  # without the byte for its length
     key = plain(shown(own_key(name)), types)
-    bucket = {"bucket": plain(shown(prefix[1:]), types)} if prefix[1:] else {}
+    bucket = {"bucket": plain(shown(bucket_name), types)} if bucket_name else {}
     if kind_of(name) is not KeyKind.ITEM:
         return bucket | {"key": key}
     # Releases up to 0.5.0 take a large object for a map of keys, unless they know its first field.
@@ -243,11 +246,12 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
         return name, counters.imported(value, expires_ms)
     check_parts(value)
     data = sets.imported(value, scope.serializer) if is_set else stored_in(value)
-    if data is None:
+    if data is None:  # the usual case: the file has the value, and not its stored bytes
         value = value_of(value, lenient=is_foreign)
         data = (atomic_calls.encode if atomic else _encoded)(scope, value)
     elif is_made_atomic:
         data = VALUE + data  # the stored value of an ordinary key lacks the byte for its kind
+    # The first bytes of a stored value say whether it may be evicted.
     if evict and not atomic:
         data = evictable_value(data)
     elif evict and data[:1] == VALUE:

@@ -1,5 +1,10 @@
 """Exports: the entries of a ring as JSON Lines, or as a CBOR sequence (RFC 8742).
 
+The keys are read page by page, and written as they come. Atomic keys are read from a snapshot, so
+that they show one instant. Two kinds of key need more: a *catalog* holds the definitions of a
+bucket's indexes, and a *large entry* is a cached value over 1 MiB, which is stored as a small head
+under its own key, and as parts and a label in a reserved bucket.
+
 Rules:
     - A failed export ends with an entry that is cut off. Otherwise the reader of a pipe could not
       tell it from a whole export.
@@ -119,7 +124,7 @@ def export_to(
             export.attempt(rows)
     except BaseException:
         with suppress(OSError, TypeError, ValueError):  # the file itself may be what has failed
-            file.write(encode(_FAILED)[:-2])
+            file.write(encode(_FAILED)[:-2])  # cut off on purpose
         raise
     return export.written
 
@@ -147,13 +152,16 @@ class _Export:
         self._prefixes = prefixes
         self._write = write
         self._progress = progress
+        # Whether the listing of the prefixes includes these reserved buckets anyway.
         self._lists_catalogs = any(map(CATALOGS.startswith, prefixes))
         self._lists_parts = any(map(_PARTS.startswith, prefixes))
         chosen = [] if self._lists_catalogs else prefixes
         self.catalogs = list(dict.fromkeys(catalog_name(Scope(prefix=it)) for it in chosen))
         self.written = 0
         self._has_begun = False
-        self._last = (0, b"")  # the number of a prefix, and a row key
+        # Where the next attempt goes on: in which of the prefixes, and after which row key.
+        self._prefix_number = 0
+        self._last_key = b""
 
     def attempt(self, rows: RingRows) -> None:
         """Write the rest of the file."""
@@ -162,7 +170,7 @@ class _Export:
                 for name, record in self._catalogs_in(rows):
                     self._has_begun = True
                     self._write(name, record, Scope())
-            for number in range(self._last[0], len(self._prefixes)):
+            for number in range(self._prefix_number, len(self._prefixes)):
                 self._write_prefix(rows, number)
         except SnapshotLost as lost:
             # A new snapshot would be of another instant than what the file has.
@@ -179,15 +187,17 @@ class _Export:
 
     def _write_prefix(self, rows: RingRows, number: int) -> None:
         rows.scope = rows.scope._replace(prefix=self._prefixes[number])
-        after = self._last[1] if number == self._last[0] else b""
+        after = self._last_key if number == self._prefix_number else b""
         for page in rows.pages(without=range(partition_of(after) if after else 0)):
             left = [it for it in page if it[0] > after]
             for key, record in _records_in(rows, left):
                 if not key.startswith(CATALOGS, ROW_PREFIX_BYTES):
                     for found in self._with_parts(rows, key[ROW_PREFIX_BYTES:], record):
                         self._has_begun = True
-                        self.written += self._write(*found, rows.scope)
-                    self._last = number, key
+                        if self._write(*found, rows.scope):
+                            self.written += 1
+                    self._prefix_number = number
+                    self._last_key = key
                     rows.keep_alive()
             self._progress(Progress((number + rows.done) / len(self._prefixes), self.written, 0))
             rows.keep_alive()

@@ -149,8 +149,16 @@ def import_from(
     schema = tables.schema_of(key_column, sort_column, expires_column, columns)
     source = _ImportSource(file, format, schema, delimiter, backslashes, table)
     if isinstance(file, str) and is_redis_url(file):
-        run = partial(import_redis, store, file, bucket=bucket, atomic=atomic)
-        copied = run(overwrite=overwrite, share=share, progress=progress, on_first=on_first)
+        copied = import_redis(
+            store,
+            file,
+            bucket=bucket,
+            atomic=atomic,
+            overwrite=overwrite,
+            share=share,
+            progress=progress,
+            on_first=on_first,
+        )
         return Restored("", copied.written, copied.kept, copied.expired)
     writes = RingWrites(store, Pacer(store, share), overwrite=overwrite, unique=bool(schema.keys))
     rows = source.rows(Internals(store).scope, bucket, atomic)
@@ -173,7 +181,7 @@ def _write(
                 writes.flush()
                 raise UsageError(f"the import has stopped, because {reason}")
             if not count % KEYS_A_REPORT:
-                progress(Progress(source.part_read(), count, 0))
+                progress(Progress(source.part_read(), keys=count, copied=0))
     except InvalidEntry as error:
         writes.flush()
         raise _refusal(error, count, source.format, source.head) from error.__cause__
@@ -204,8 +212,19 @@ def preview(
         UsageError: an argument or an entry of the file is invalid.
         BackupError: the file cannot be read.
     """
-    options = (key_column, sort_column, expires_column, columns, delimiter, backslashes, table)
-    for entries in preview_by_key(file, format, bucket, atomic, *options):
+    for entries in preview_by_key(
+        file,
+        format,
+        bucket,
+        atomic,
+        key_column=key_column,
+        sort_column=sort_column,
+        expires_column=expires_column,
+        columns=columns,
+        delimiter=delimiter,
+        backslashes=backslashes,
+        table=table,
+    ):
         yield from entries
 
 
@@ -269,8 +288,8 @@ class _ImportSource:
         self._backslashes = backslashes
         self._table = table
         self._items = dynamodb_reader.ItemReader(table)
-        self._is_console = False
-        self._unread = file
+        self._is_console = False  # the CSV comes from DynamoDB's web console
+        self._unread = file  # what the next pass reads: for a pipe, a wrapper that replays it
         self._stack = ExitStack()
         self._rewind: Callable[[], object] = lambda: None
 
@@ -382,6 +401,7 @@ class _ImportSource:
 
 
 def _refusal(error: InvalidEntry, imported: int, format: str, head: bytes) -> UsageError:
+    """The error for a faulty entry, which says what was imported before it, and what to do."""
     needs_option = isinstance(error.__cause__, NeedsOption)
     if len(reason := str(error)) > MESSAGE_CHARACTERS_MAX and not needs_option:
         reason = f"{reason[:MESSAGE_CHARACTERS_MAX]}..."

@@ -1,4 +1,7 @@
-"""The rows of another store's table, as entries.
+"""Converts the rows of another store's table, such as DynamoDB's, into keys and values.
+
+With ``--key-column id``, the row ``{"id": 7, "name": "Ada"}`` becomes the key ``"7"``. With a
+``--sort-column`` too, it becomes an ordered item under the partition key ``"7"``.
 
 Rules:
     - The value is the whole row, with its key columns, as that store has returned it.
@@ -102,7 +105,11 @@ def table_rows(
             if schema.sort_keys and defaults.get("atomic"):
                 entry["atomic"] = True  # the default leaves the items of an export as they are
             name, record = row_of(scope, entry, defaults)
-            if schema.expires is None and _has_ttl(row, scope.clock.wall_ms()) and not has_warned:
+            if (
+                schema.expires is None
+                and _check_for_ttl(row, scope.clock.wall_ms())
+                and not has_warned
+            ):
                 has_warned = True
                 _log.warning("%s: with --key-column, a ttl is data: the keys do not expire", where)
             if seen.intersection([name]):
@@ -136,6 +143,7 @@ def _entry(row: Any, schema: TableSchema) -> dict[str, Any]:
     parts = []
     for name in schema.sort_keys:
         part = _key_part(row, name, "--sort-column")
+        # Cassandra orders a timeuuid by its time, which its bytes do not begin with.
         parts += [part.time, part] if schema.types.get(name, TEXT).name == "timeuuid" else [part]
     if not (sort := _joined(parts)):
         raise ValueError(_empty_key(schema.sort_keys[0], "--sort-column"))
@@ -195,7 +203,7 @@ def _joined(parts: list[Any]) -> str | bytes:
     return sort_key(*parts)
 
 
-def _has_ttl(row: dict[Any, Any], wall_ms: int) -> bool:
+def _check_for_ttl(row: dict[Any, Any], wall_ms: int) -> bool:
     """Whether a row has a ``ttl``. Raises ``NeedsOption`` if that, or a column with another
     usual name of an expiry, looks like a date."""
     names = [name for name in row if type(name) is str and _names_expiry(name) and row[name]]

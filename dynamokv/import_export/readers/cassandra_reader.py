@@ -7,9 +7,9 @@ csv module cannot read this, because it takes ``\n`` for ``n``.
 Rules:
     - ``\\n`` is a line end in one file, and a backslash and a letter in another. So a cell with a
       backslash is refused, unless the user says which it is.
-    - The first row is a header if it has the name of a known column. It must then have them all, so
-      that a misspelt name does not turn the header into a row. A row that also has a cell which
-      cannot be a name is data, if it has few known names and none of the key.
+    - The first row is a header if it has the name of a column that the user has named. It must
+      then have them all, so that a misspelt name does not turn the header into a row. The exception
+      is a row of data in which a cell happens to equal such a name (``_is_data``).
     - Without a header, ``--columns`` gives the order. A ``COPY`` of a whole table has another one
       than ``CREATE TABLE``, so both readings are shown if a row fits that order too.
     - The delimiter is the only one with which the first row fits.
@@ -50,7 +50,8 @@ def read_copy(
     text = Text(content)
     start = 1
     names = list[str]()
-    is_order_open = begins_spaced = False
+    is_order_in_doubt = False  # there is no header, and no row has shown the order of the columns
+    begins_spaced = False  # in the first row, a space follows each delimiter
     with located(lambda: f"line {start}"):
         skip_preamble(text)
         while True:
@@ -74,14 +75,14 @@ def read_copy(
                     continue
                 _check_names(names, schema)
                 _warn_of_similar_names(cells, names)
-                is_order_open = names != _default_order(schema)
+                is_order_in_doubt = names != _default_order(schema)
             if begins_spaced and _is_spaced(row, delimiter):
                 raise NeedsOption(
                     "a space follows each delimiter: remove these, or pass "
                     f"{option('--delimiter', delimiter)} to keep them"
                 )
-            if is_order_open:
-                is_order_open = not _compare_orders(cells, schema, backslashes)
+            if is_order_in_doubt:
+                is_order_in_doubt = not _check_order(cells, schema, backslashes)
             found = _typed(names, cells, schema, backslashes)
             for name in (*(schema.keys or ["key"]), *schema.sort_keys):
                 if type(key := found[name]) is str and f'"{key}"' not in row:
@@ -137,9 +138,10 @@ def _is_data(cells: list[str], schema: TableSchema) -> bool:
     """Whether a first row is data, although a cell is the name of a column."""
     known = {it.strip().lower() for it in cells} & {it.lower() for it in schema.types}
     return (
-        2 * len(known) <= len(cells) == len(schema.types)
+        len(cells) == len(schema.types)
+        and 2 * len(known) <= len(cells)  # at most half of the cells are names of columns
         and known.isdisjoint(it.lower() for it in schema.keys)
-        and not all(map(_NAME.fullmatch, cells))
+        and not all(map(_NAME.fullmatch, cells))  # some cell cannot be a name at all
     )
 
 
@@ -160,7 +162,7 @@ def _default_order(schema: TableSchema) -> list[str]:
     return [*dict.fromkeys((*schema.keys, *schema.sort_keys, *others))]
 
 
-def _compare_orders(cells: list[str], schema: TableSchema, backslashes: int | None) -> bool:
+def _check_order(cells: list[str], schema: TableSchema, backslashes: int | None) -> bool:
     """Warn if a row fits both the listed and the default order, and raise ``ValueError`` if it fits
     only the default. Returns False if the row shows no difference between them."""
     listed = [*schema.types]
@@ -169,7 +171,11 @@ def _compare_orders(cells: list[str], schema: TableSchema, backslashes: int | No
         _typed(default, cells, schema, backslashes)
     except ValueError:
         return True
-    moved = [it for it in zip(cells, listed, default, strict=True) if it[0] and it[1] != it[2]]
+    moved = [
+        (cell, as_listed, by_default)
+        for cell, as_listed, by_default in zip(cells, listed, default, strict=True)
+        if cell and as_listed != by_default
+    ]
     if not moved:
         return False
     readings = (
@@ -187,12 +193,14 @@ def _compare_orders(cells: list[str], schema: TableSchema, backslashes: int | No
     _log.warning(
         "the file has no header, so its values may get into the wrong columns: %s. The order of "
         "--columns is used. If that is wrong, import into an empty bucket with %s",
-        *(readings, columns),
+        readings,
+        columns,
     )
     return True
 
 
 def _delimiter(row: str, schema: TableSchema) -> str:
+    """The one delimiter that makes the first row a header, or else gives it a cell per column."""
     splits = {}
     for delimiter in reversed(DELIMITERS):  # for a single column, the comma remains
         with suppress(ValueError):
@@ -250,6 +258,7 @@ def _typed(
 
 
 def _text(cell: str, backslashes: int | None) -> str:
+    """A cell without its escapes. ``backslashes`` is how many the file has for one."""
     text = _ESCAPE.sub(_unescaped, cell)
     if "\\" not in text or backslashes == 2:
         return text

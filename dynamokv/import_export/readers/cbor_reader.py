@@ -40,7 +40,7 @@ def read_items(content: PeekableFile) -> Entries:
                 raise _cause_of(error) from None
             yield f"object {number}", entry
             metered.size = 0
-            number = number + 1
+            number += 1
 
 
 class _Metered(io.RawIOBase):
@@ -86,7 +86,7 @@ def _decimal(parts: Any, _immutable: bool) -> Any:
 
 
 _DECODERS: Final[dict[int, Any]] = {
-    **dict.fromkeys((25, 28, 29, 256), _refuse_reference),
-    **dict.fromkeys((5, 30, 35, 36), _refuse_type),
+    **dict.fromkeys((25, 28, 29, 256), _refuse_reference),  # shared strings and values
+    **dict.fromkeys((5, 30, 35, 36), _refuse_type),  # bigfloat, fraction, pattern, MIME
     _DECIMAL: _decimal,
 }

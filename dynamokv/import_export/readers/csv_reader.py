@@ -1,5 +1,9 @@
 """A streaming reader of CSV (RFC 4180), as spreadsheets save it.
 
+It reads two kinds of file. By default, each row is an *entry*: one key, whose *fields* are columns
+such as ``key``, ``value``, ``bucket`` and ``ttl``. If the user names key columns (``schema.keys``),
+each row is one of another store's table, and is yielded whole as a dict.
+
 Rules:
     - The first row names the columns. The delimiter is the one with which it has a column ``key``.
     - Cells stay text, so that ``007`` keeps its zeros.
@@ -90,7 +94,8 @@ def read_rows(
     delimiter: str | None = None,
     is_console: bool = False,
 ) -> Entries:
-    """One entry, or one row of a table, from each row that is not blank."""
+    """One entry, or one row of a table, from each row that is not blank. ``is_console`` says that
+    the file is known to come from DynamoDB's web console."""
     text = Text(content)
     start = 1
     with located(lambda: f"line {start}"):
@@ -167,8 +172,8 @@ def _delimiter(text: Text, keys: tuple[str, ...], choices: str) -> str:
             lines = io.StringIO(head, newline="")
             names = next(csv.reader(lines, delimiter=delimiter, skipinitialspace=True))
             names = [*_type_tags(names, keys)] or names
-            found, wanted = _lowered(names), [[keys[0].lower()]] if keys else [["key"], ITEM_FIELDS]
-            if any(map(found.issuperset, wanted)):
+            ways_to_name_a_key = [[keys[0].lower()]] if keys else [["key"], ITEM_FIELDS]
+            if any(map(_lowered(names).issuperset, ways_to_name_a_key)):
                 return delimiter
     if keys:
         raise NeedsOption(
@@ -184,7 +189,8 @@ def _delimiter(text: Text, keys: tuple[str, ...], choices: str) -> str:
 
 
 def _type_tags(header: list[str], keys: tuple[str, ...]) -> dict[str, str]:
-    """The types by column, if the header has one after each name and the user has omitted them."""
+    """The types by column, if the header has one after each name and the user has omitted them.
+    DynamoDB's older console writes such a header: ``id (S),age (N)``."""
     tags = {it[1]: it[2] for name in header if (it := TYPED_COLUMN.fullmatch(name))}
     return tags if len(tags) == len(header) and keys and keys[0] in tags else {}
 
@@ -233,7 +239,8 @@ class _Columns:
             check_header([name for name in names if name], schema)
         else:
             self._fields = (*_fields(names), expires) if expires else _fields(names)
-            self._keys, self._columns = _KEY_FIELDS, _columns(names, self._fields)
+            self._keys = _KEY_FIELDS
+            self._columns = _columns(names, self._fields)
             check_header([name for name in self._columns if name], schema._replace(expires=expires))
         self._is_spaced = all(left.after or right.before for left, right in pairwise(header))
         self._has_warned = self._has_typed_cells = False
@@ -279,6 +286,7 @@ class _Columns:
                 )
 
     def _text(self, name: str, cell: _Cell, line: int) -> str:
+        """The text of a cell in the column of this name, by the rule for spaces."""
         field = name if name in self._fields else None
         if field in self._keys:
             if cell.text or field not in self._schema.sort_keys:

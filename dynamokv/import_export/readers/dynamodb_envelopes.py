@@ -1,14 +1,27 @@
-"""Finds DynamoDB's typed items in a JSON document of any size, by recursive descent.
+"""Finds DynamoDB's items in a JSON document of any size, by recursive descent.
 
-Scans, requests, NoSQL Workbench models and the dumps of scripts differ only in the envelope around
-their lists of items.
+An item is an object of typed values, such as ``{"id": {"S": "ada"}, "age": {"N": "36"}}``. Each
+tool wraps its items in other JSON, which is called the envelope here:
+
+    a scan              {"Items": [ITEM, ...], "LastEvaluatedKey": {...}}
+    a line of an export {"Item": ITEM}
+    a batch write       {"RequestItems": {"users": [{"PutRequest": {"Item": ITEM}}, ...]}}
+    a transaction       {"TransactItems": [{"Put": {"TableName": "users", "Item": ITEM}}, ...]}
+    a Workbench model   {"DataModel": [{"TableName": "users", "KeyAttributes": {...},
+                                        "TableData": [ITEM, ...]}, ...]}
+    a script's dump     {"users": [ITEM, ...], "orders": [ITEM, ...]}
+    no envelope         ITEM
+
+The file is streamed: ``Text`` is a position in it. ``members`` and ``parts`` move that position to
+each value of an object or an array in turn, and ``next_value`` decodes the value and moves past it.
 
 Rules:
     - A list holds items if its first element is a typed item or a write request. All its elements
       then count, so that a malformed one is refused, and not skipped.
     - A list belongs to the table after which it is named. One with a general name, such as
       ``Items``, belongs to the table of the object around it.
-    - A table's name may follow its items. A second pass over the file then knows it in time.
+    - A table's name may follow its items, as in ``{"Items": [...], "TableName": "users"}``. The
+      first pass over the file notes such a name, so that a second pass knows it in time.
 """
 
 from __future__ import annotations
@@ -16,7 +29,7 @@ from __future__ import annotations
 import json
 import re
 import reprlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from decimal import Decimal
 from typing import Any, Final
@@ -49,11 +62,13 @@ _PUTS: Final = ("PutRequest", "Put")
 _OTHER_REQUESTS: Final = ("DeleteRequest", "Delete", "Update", "ConditionCheck")
 _WRAPPERS: Final = ("Item", *_PUTS, *_OTHER_REQUESTS)
 _CURSORS: Final = ("LastEvaluatedKey", "lastEvaluatedKey", "NextToken", "UnprocessedKeys")
+"""The members by which a page of a result says that another page follows."""
 _WITHOUT_LISTS: Final = frozenset(
     (*_WRAPPERS, *_CURSORS, "Keys", "KeyAttributes", "Metadata", *INDEX_LISTS)
 )
+"""Members that are never searched for lists of items."""
 _BY_TABLE: Final = ("RequestItems", "Responses", "UnprocessedItems")
-
+"""Members whose own members are named after tables."""
 _TYPED_VALUE: Final = re.compile(rf'\{{\s*"{TYPE_TAG}"\s*:')
 _LIST_OF_ITEMS: Final = re.compile(
     rf'\[\s*\{{\s*(?:"(?:{"|".join(_WRAPPERS)})"\s*:\s*\{{|"[^"]*"\s*:\s*{_TYPED_VALUE.pattern})'
@@ -61,13 +76,19 @@ _LIST_OF_ITEMS: Final = re.compile(
 _START_OF_AN_ITEM: Final = re.compile(
     rf'\A\{{\s*"Item"\s*:\s*\{{\s*"[^"]*"\s*:\s*{_TYPED_VALUE.pattern}|{_LIST_OF_ITEMS.pattern}'
 )
-_EXACT: Final = json.JSONDecoder(parse_float=Decimal)
+_EXACT: Final = json.JSONDecoder(parse_float=Decimal)  # rounds no number
 _GENERAL_NAME: Final = re.compile(r"(?i)items|(table)?data|TableFacets|rows|records|results?|pages")
 _TABLE_NAME: Final = re.compile(r"(?i)table(_?name)?")
 
 
 class FoundItem(NamedTuple):
-    """An item as the file has it. ``request`` names a request that holds no item."""
+    """An item as the file has it.
+
+    Attributes:
+        where: its position in the file, for errors.
+        typed: its decoded JSON, which has not been checked yet.
+        request: if the file has a request such as ``Delete`` in place of an item, its name.
+    """
 
     table: str
     where: str
@@ -80,10 +101,11 @@ class Envelopes:
 
     Attributes:
         keys: by table, the partition key and any sort key that a model declares.
-        indexes: by table, those of each of its indexes, by name.
+        indexes: by table and by the name of an index, the same two attributes of that index.
         cursors: by table, the member with which its latest page names a next one. A cursor
             around several tables has the empty name.
         late_names: the table names that follow their items, by the number of their object.
+            Each pass numbers the objects of the file in the same order.
     """
 
     def __init__(self) -> None:
@@ -95,12 +117,12 @@ class Envelopes:
     def rewind(self) -> None:
         """Begin a pass."""
         self.cursors: dict[str, str | None] = {}
-        self._objects = self._lists = 0
+        self._objects_seen = self._lists_seen = 0
 
     def items(self, text: Text) -> Iterator[FoundItem]:
         """The items of all tables. Raises one of ``FAULTS``."""
-        while start := text.skip_space():
-            for _ in parts(text, "]") if start == "[" else [1]:
+        while text.skip_space():
+            for _ in _elements(text):
                 if (start := text.skip_space()) != "{":
                     raise ValueError(f"expected a JSON object (aws --output json), found {start!r}")
                 yield from self.in_object(text)
@@ -108,54 +130,64 @@ class Envelopes:
 
     def in_object(self, text: Text, table: str = "", depth: int = 0) -> Iterator[FoundItem]:
         """The items in the object that begins here. An outermost one without lists is an item."""
-        self._objects += 1
-        number = self._objects
-        lists = self._lists
+        self._objects_seen += 1
+        number = self._objects_seen
+        lists_before = self._lists_seen
         where = f"line {text.line}"
         table = self.late_names.get(number, table)
-        found = dict[str, Any]()
-        searched = None
-        size = 0
-        paged = ""
+        decoded = dict[str, Any]()  # the members that hold no items
+        last_searched = None  # the member to name in an error
+        table_of_last_list = ""
+        characters = 0
         for name in members(text):
-            inner = table if table and _GENERAL_NAME.fullmatch(name) else name
+            members_table = table if table and _GENERAL_NAME.fullmatch(name) else name
             if _holds_items(text, name, depth):
-                self._lists = self._lists + 1
-                paged = inner
+                self._lists_seen += 1
+                table_of_last_list = members_table
                 for index in parts(text, "]"):
                     at = f"line {text.line}, item {index}"
-                    yield _unwrapped(inner, at, next_value(text, _EXACT))
+                    yield _unwrapped(members_table, at, next_value(text, _EXACT))
             elif depth < DEPTH_MAX and _may_hold_lists(text, name):
-                searched = name
-                yield from self._within(text, "" if name in _BY_TABLE else inner, depth + 1)
+                last_searched = name
+                yield from self._within(text, "" if name in _BY_TABLE else members_table, depth + 1)
             else:
-                value = found[name] = next_value(text, _EXACT)
+                value = decoded[name] = next_value(text, _EXACT)
                 if type(value) is str and _names_table(name, depth):
                     table = value
-                    if self._lists > lists:
+                    if self._lists_seen > lists_before:
                         self.late_names[number] = table
-            if (size := size + text.entry_size) > ENTRY_CHARACTERS_MAX:
+            characters += text.entry_size
+            if characters > ENTRY_CHARACTERS_MAX:
                 raise TooLarge(ENTRY_CHARACTERS_MAX)
-        if "TableName" in found and (keys := declared_keys(found)):
-            self.keys[table], self.indexes[table] = keys, dict(declared_indexes(found))
-            self._lists += 1  # a model may omit an empty list
-        elif self._lists > lists:
-            cursor = next(filter(found.get, _CURSORS), None)
-            if cursor or paged:
-                self.cursors[paged] = cursor
-        elif not depth:
-            _check_single_item(found, searched)
-            yield _unwrapped(UNNAMED, where, found)
-        elif "TableName" in found and type(found.get("Item")) is dict:
-            self._lists += 1
-            yield _unwrapped(table, where, found)
+
+        # Only now is it known what the object was.
+        if "TableName" in decoded and (keys := declared_keys(decoded)):  # a table of a model
+            self.keys[table] = keys
+            self.indexes[table] = dict(declared_indexes(decoded))
+            self._lists_seen += 1  # a model may omit an empty list
+        elif self._lists_seen > lists_before:  # an envelope, perhaps one page of several
+            cursor = next(filter(decoded.get, _CURSORS), None)
+            if cursor or table_of_last_list:
+                self.cursors[table_of_last_list] = cursor
+        elif not depth:  # a single item
+            _check_single_item(decoded, last_searched)
+            yield _unwrapped(UNNAMED, where, decoded)
+        elif "TableName" in decoded and type(decoded.get("Item")) is dict:  # a request to put one
+            self._lists_seen += 1
+            yield _unwrapped(table, where, decoded)
 
     def _within(self, text: Text, table: str, depth: int) -> Iterator[FoundItem]:
-        for _ in parts(text, "]") if text.skip_space() == "[" else [1]:
+        """The items in the object that begins here, or in each object of the array."""
+        for _ in _elements(text):
             if text.skip_space() == "{":
                 yield from self.in_object(text, table, depth)
             else:
                 next_value(text)
+
+
+def _elements(text: Text) -> Iterable[int]:
+    """Stop at each element of the array that begins here. Any other value is its only element."""
+    return parts(text, "]") if text.skip_space() == "[" else [1]
 
 
 def _names_table(member: str, depth: int) -> bool:
@@ -163,6 +195,7 @@ def _names_table(member: str, depth: int) -> bool:
 
 
 def _holds_items(text: Text, name: str, depth: int) -> bool:
+    """Whether the value that begins here, of the member with this name, is a list of items."""
     if text.skip_space() != "[" or name in _WITHOUT_LISTS:
         return False
     start = text.look_ahead(START_CHARACTERS)
@@ -178,6 +211,8 @@ def _may_hold_lists(text: Text, name: str) -> bool:
 
 
 def _check_single_item(found: dict[str, Any], searched: str | None) -> None:
+    """Refuse an outermost object without lists that is no item. ``searched`` is a member of it
+    that holds plain JSON, and so cannot be an attribute."""
     match found:
         case {"Metadata": {"WriteTimestampMicros": _}}:
             raise ValueError(f"the file is part of an incremental export: {FULL_EXPORT}")
@@ -201,6 +236,7 @@ def _wrapper_of(found: Any) -> str | None:
 
 
 def _unwrapped(table: str, where: str, found: Any) -> FoundItem:
+    """The item within wrappers such as ``{"Put": {"Item": ...}}``, which may name its table."""
     request = ""
     while wrapper := _wrapper_of(found):
         names = (it.get("TableName") for it in (found, found[wrapper]))
@@ -213,29 +249,36 @@ def _unwrapped(table: str, where: str, found: Any) -> FoundItem:
 def has_typed_items(start: str, keys: tuple[str, ...]) -> bool:
     """Whether a document that begins like this is DynamoDB's JSON.
 
-    It is not if its first object is an entry or a plain row with these key columns, whatever that
-    holds. Without key columns, a bare item may as well be a map of keys, and is taken for one.
+    ``keys`` are the key columns that the user has named. If the first object has one of them, its
+    value decides: ``{"id": {"S": "a"}}`` is an item, and ``{"id": "a"}`` a plain row. Without key
+    columns, an object with ``key`` or ``value`` is an entry of dynamokv's own format. And an item
+    without an envelope may as well be a map of keys to values, and is taken for one.
     """
     start = start.removeprefix("[").lstrip()
     if not start.startswith("{"):
         return False
     text = Text.of(start)
     envelopes = Envelopes()
-    is_bare = False
-    plain = 0
+    has_typed_member = False
+    plain_members = 0
     with suppress(*FAULTS):  # the text may end anywhere
         for name in members(text):
             if name in (keys or ("key", "value")):
                 text.skip_space()
                 return bool(keys) and bool(_TYPED_VALUE.match(text.look_ahead(START_CHARACTERS)))
-            is_bare |= is_typed(value := next_value(text))
-            plain += not _TYPED_VALUE.search(json.dumps(value))
-            if not keys and plain > PLAIN_MEMBERS_MAX:
+            value = next_value(text)
+            has_typed_member |= is_typed(value)
+            if not _TYPED_VALUE.search(json.dumps(value)):
+                plain_members += 1
+            if not keys and plain_members > PLAIN_MEMBERS_MAX:
                 return False
+    may_be_map = has_typed_member and not keys
     with suppress(*FAULTS):
-        for item in envelopes.in_object(Text.of(start)):
+        for item in envelopes.in_object(Text.of(start)):  # the first item decides
+            if envelopes.keys:  # only a model declares keys
+                return True
             typed = item.typed.get("Key") if item.request else item.typed
-            return bool(envelopes.keys) or (_resembles_item(typed) and (bool(keys) or not is_bare))
+            return _resembles_item(typed) and not may_be_map
     # The text may end within the first item.
     return bool(envelopes.keys or (keys and _START_OF_AN_ITEM.search(start)))
 

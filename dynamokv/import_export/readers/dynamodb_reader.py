@@ -1,11 +1,15 @@
 """A streaming reader of one table in DynamoDB's JSON: in a file, or in a full export to S3.
 
+A file is read in two steps. ``survey`` reads ahead to learn which tables it has, and ``read_file``
+or ``read_export`` then yields the items of one table as plain dicts. A file may be the pages of a
+scan, write requests, or a *model*: a design from AWS's NoSQL Workbench, with sample items.
+
 Rules:
     - Tables are never mixed. A survey finds their names before the first item is written.
     - A part of a table must not pass for the whole. So the last page must not name a next one, and
       an export must have the files and the numbers of items that its manifests list.
     - Only the last part of a path in a manifest is used, so that it names no file elsewhere.
-    - An item that several facets of a model show is read once.
+    - An item that several facets (views of one table) of a model show is read once.
 """
 
 from __future__ import annotations
@@ -66,9 +70,9 @@ class ItemReader:
         Raises:
             UsageError: the file lacks the chosen table, or has several of which none is chosen.
         """
-        names, is_whole = self._names(contents())
+        names, is_whole = self._table_names(contents())
         if self._envelopes.late_names:
-            names, is_whole = self._names(contents())
+            names, is_whole = self._table_names(contents())
         if not self._is_chosen:
             if len(names) > 1:
                 raise UsageError(
@@ -115,12 +119,12 @@ class ItemReader:
                 )
         self._check_last_page()
 
-    def _names(self, contents: Iterable[PeekableFile]) -> tuple[list[str], bool]:
+    def _table_names(self, contents: Iterable[PeekableFile]) -> tuple[list[str], bool]:
         """The tables that have items, and whether the source was read to its end."""
         self._envelopes.rewind()
         names: dict[str, None] = {}
         with suppress(InvalidEntry):  # damage is reported when the import reaches it
-            for count, item in enumerate(chain.from_iterable(map(self._found, contents))):
+            for count, item in enumerate(chain.from_iterable(map(self._items_in, contents))):
                 if len(names) <= LISTED_NAMES_MAX or item.table == self._table:
                     names[item.table] = None
                 if count == SURVEY_ITEMS and not self._is_chosen and [*names] == [UNNAMED]:
@@ -129,7 +133,7 @@ class ItemReader:
                 return [*names], True
         return [*names], False
 
-    def _found(self, content: PeekableFile) -> Iterator[FoundItem]:
+    def _items_in(self, content: PeekableFile) -> Iterator[FoundItem]:
         text = Text(content)
         with located(lambda: f"line {text.line}"):
             if content.head.startswith(b"$ion"):
@@ -137,8 +141,9 @@ class ItemReader:
             yield from self._envelopes.items(text)
 
     def _read(self, content: PeekableFile) -> Entries:
-        in_model: set[bytes] = set()
-        for count, found in enumerate(self._found(content)):
+        """The items of the wanted table in one file."""
+        digests_seen: set[bytes] = set()
+        for count, found in enumerate(self._items_in(content)):
             if self._table not in (None, found.table):
                 if self._is_chosen:
                     continue
@@ -151,9 +156,9 @@ class ItemReader:
                 with located(partial(str, found.where)):
                     text = json.dumps(found.typed, sort_keys=True, default=repr)
                     digest = sha256(text.encode()).digest()
-                if digest in in_model:
+                if digest in digests_seen:
                     continue
-                in_model.add(digest)
+                digests_seen.add(digest)
             yield found.where, item
 
     def _check_last_page(self) -> None:
@@ -203,7 +208,9 @@ def _content(path: Path) -> Iterator[PeekableFile]:
 
 def data_files(folder: Path) -> list[tuple[Path, int | None]]:
     """The files to read, each with its number of items if a manifest has that."""
-    places = ["", "*/", "AWSDynamoDB/*/", *["../"] * (folder.resolve().name == "data")]
+    places = ["", "*/", "AWSDynamoDB/*/"]
+    if folder.resolve().name == "data":
+        places.append("../")
     exports = {it.parent for place in places for it in folder.glob(f"{place}manifest-*.json")}
     if len(exports) > 1:
         example = shell_word(str(max(exports).absolute()))

@@ -1,5 +1,9 @@
 """DynamoDB's typed values (``AttributeValue``), in JSON and in the CSV of its console.
 
+In JSON, a value is wrapped in a tag for its type: ``{"S": "a"}`` is text, ``{"N": "1.5"}`` a
+number, and ``{"L": [...]}`` a list of such values. The CSV that AWS's web console saves has these
+tags only within lists and maps.
+
 Rules:
     - No number passes through a float.
     - A list or map may hold plain JSON, as in models of NoSQL Workbench. One that mixes both is
@@ -146,7 +150,7 @@ class CellValues:
         self._tags = tags
         self._is_console = is_console or bool(tags)
         self._has_warned = False
-        self._fitting: dict[str, list[CqlType]] = {}
+        self._fitting: dict[str, list[CqlType]] = {}  # by column, the types that fit all cells
 
     def value(self, column: str, cell: str) -> Any:
         """The value of a cell. Raises ``ValueError``."""
@@ -194,7 +198,9 @@ class CellValues:
             _log.warning(
                 "the file looks like the CSV of DynamoDB's console, so the column %r is read as "
                 "%.80r. To keep the text %.80r, declare it as text in --columns",
-                *(column, found, cell),
+                column,
+                found,
+                cell,
             )
 
 

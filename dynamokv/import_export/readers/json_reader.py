@@ -1,5 +1,15 @@
 """Streaming readers of JSON Lines, and of JSON documents of any size.
 
+An *entry* is one key with its value. These are the shapes of a document:
+
+    entries       {"key": "a", "value": 1} {"key": "b", "value": 2}
+    an array      [{"key": "a", "value": 1}, {"key": "b", "value": 2}]
+    a map         {"a": 1, "b": 2}
+    an envelope   {"results": [{...}, {...}], "total": 2}, which is refused
+
+``Text`` is a position in the file, and "here" means that position. Its ``buffer`` has what was read
+so far, from the offset ``at`` on. ``take`` moves on, and ``read_more`` extends the buffer.
+
 The standard library decodes each entry. Only the brackets and commas between entries are read here.
 
 Rules:
@@ -54,6 +64,7 @@ _TYPED_ITEM: Final = r'\{\s*"[^"]*"\s*:\s*\{\s*"(?:[SNB]S?|M|L|BOOL|NULL)"\s*:'
 _TYPED_ITEMS: Final = re.compile(rf"(?:\[\s*)?{_TYPED_ITEM}")
 _BATCH: Final = re.compile(r'\[\s*\{\s*"PutRequest"\s*:\s*\{\s*"Item"')
 _OF_A_SCAN: Final = frozenset(("ScannedCount", "TableName"))
+"""This and the three patterns above recognise DynamoDB's JSON, which has a reader of its own."""
 _OBJECTS: Final = re.compile(r'\[\s*\{|\{\s*"(?:total|hits)"')
 _RECORDS: Final = re.compile(r"(?i)items|rows|data|results?|records|entries|kvs|hits|doc(ument)?s")
 _METADATA: Final = re.compile(
@@ -61,6 +72,7 @@ _METADATA: Final = re.compile(
     r"|pagination|offset|limit|(has_?)?more|header|took|timed_out|shards|status|success|ok|rid"
     r"|ConsumedCapacity|LastEvaluatedKey)"
 )
+"""The usual names of an envelope's counts and cursors. ``_RECORDS`` has those of its list."""
 
 
 def read_lines(content: PeekableFile) -> Entries:
@@ -147,7 +159,7 @@ def _first_members(text: Text) -> tuple[dict[str, int], bool]:
     """Where the first values of the object that begins here are in the buffer, by their names, and
     whether the object ends after them."""
     found = dict[str, int]()
-    name = None
+    name = None  # the tokens alternate between a name and its value
     end = text.at + 1
     with suppress(json.JSONDecodeError):
         while len(found) <= _ENTRY_MEMBERS_MAX and (it := _NO_SEPARATOR.search(text.buffer, end)):
@@ -161,6 +173,7 @@ def _first_members(text: Text) -> tuple[dict[str, int], bool]:
 
 
 def _refuse_envelope(text: Text) -> None:
+    """Raise ``ValueError`` if the object that begins here only wraps a list of records."""
     found, is_whole = _first_members(text)
     names = [name for name in found if not _METADATA.fullmatch(name) and name != "UnprocessedKeys"]
     if "Items" in found and found.keys() & _OF_A_SCAN:
@@ -168,7 +181,7 @@ def _refuse_envelope(text: Text) -> None:
     if len(names) != 1:
         return
     name = names[0]
-    value = text.buffer[found[names[0]] :]
+    value = text.buffer[found[name] :]
     is_empty_scan = found.keys() & _OF_A_SCAN and re.match(r"\[\s*\]", value)
     if name in ("Item", "Items") and (_TYPED_ITEMS.match(value) or is_empty_scan):
         raise ValueError("the file is DynamoDB's JSON: pass --format dynamodb and --key-column")
@@ -211,7 +224,7 @@ def parts(text: Text, closing: str) -> Iterator[int]:
         text.take(1)
         return
     number = 0
-    while not number or _expect(text, "," + closing) == ",":
+    while number == 0 or _expect(text, "," + closing) == ",":
         number += 1
         text.begin_entry()
         text.skip_space()

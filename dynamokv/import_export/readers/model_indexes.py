@@ -52,5 +52,5 @@ def offer_indexes(indexes: dict[str, tuple[str, ...]], bucket: Key, atomic: bool
             _log.warning("%r needs a function, because %r would not be read as names", name, keys)
         else:
             options = " ".join([place, *map(option, ("--field", "--sort-by"), keys)])
-            word = "-- " * name.startswith("-") + shell_word(name)
+            word = ("-- " if name.startswith("-") else "") + shell_word(name)
             _log.warning('python -m dynamokv index "$RING_URL" create %s %s', options, word)

@@ -24,6 +24,7 @@ _XZ: Final = b"\xfd7zXZ\0"
 _HERD: Final = re.compile(
     rb"(?s)\x80.(?:\x95.{8})?(?=(?:c|\x8c\x18)django_redis\.client\.herd.{1,3}Marker)"
 )
+"""``PROTO`` and an optional ``FRAME``, if the name of the marker's class follows."""
 _NAMES: Final = b"\x8c\x18django_redis.client.herd\x94\x8c\x06Marker\x94"
 _MARKERS: Final = {
     _NAMES + b"\x93\x94)\x81": _NAMES + b"\x86\x94)\x86",

@@ -50,7 +50,7 @@ class Layout(ABC):
 
     DEFAULT_PREFIX: ClassVar[bytes] = b""
     HAS_LARGE_ENTRIES: ClassVar[bool] = False
-    """Whether an import writes large entries."""
+    """Whether an import writes large entries: values over 1 MiB, stored in several parts."""
 
     NEEDS_UPGRADE: ClassVar[bool] = False
     """Whether the adapter of earlier releases fails on a large entry."""
@@ -98,6 +98,7 @@ class Layout(ABC):
         return key.startswith(self.prefix) if self.prefix else self._is_unclaimed(key, data)
 
     def _is_unclaimed(self, key: bytes, data: bytes) -> bool:
+        """Whether the string does not look like one of another library."""
         name = adapter_of(key, data)
         return name is None or isinstance(self, LAYOUTS[name])
 
@@ -259,7 +260,7 @@ class Limits(Layout):
     def to_ring(self, key: bytes, data: bytes) -> tuple[bytes, Any] | None:
         if (name := key.removeprefix(self.prefix + b":")) == key:
             return None
-        if name.startswith(b"{") and name.endswith((b"}", b"}/-1")):
+        if name.startswith(b"{") and name.endswith((b"}", b"}/-1")):  # a sliding window's two keys
             raise LeftOut(WINDOW)
         if not _INTEGER.fullmatch(data):
             raise LeftOut(UNKNOWN_VALUE)
@@ -330,11 +331,10 @@ class KeyValue(Layout):
         collection = _json(data)["collection"].encode(errors="surrogatepass")
         name = key.removeprefix(collection + b"::")
         quoted = quote(collection, safe="").encode()
-        first = (
-            quoted if len(quoted) <= self._COLLECTION_BYTES_MAX else b"#" + _hex_hash(collection)
-        )
-        second = b":" + name if len(name) <= self._KEY_BYTES_MAX else b"#" + _hex_hash(name)
-        return first + b"/" + second, data.decode()
+        if len(quoted) > self._COLLECTION_BYTES_MAX:
+            quoted = b"#" + _hex_hash(collection)
+        suffix = b":" + name if len(name) <= self._KEY_BYTES_MAX else b"#" + _hex_hash(name)
+        return quoted + b"/" + suffix, data.decode()
 
     def to_redis(self, key: bytes, value: Any) -> tuple[bytes, bytes]:
         data = _string(value)

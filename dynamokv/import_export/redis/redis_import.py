@@ -127,7 +127,9 @@ def _warn_of(adapters: Counter[str]) -> None:
         _log.warning(
             "%d keys look like those of %s, whose adapter will not find them: import them with "
             "--for %s (in Python, backup.import_for)",
-            *(number, adapter, adapter),
+            number,
+            adapter,
+            adapter,
         )
 
 

@@ -1,5 +1,8 @@
 """Copies the keys of one adapter from Redis into a ring, and back: docs/from-redis.md.
 
+An *adapter* is dynamokv's backend for a library such as Django or Celery. A ``Layout`` converts one
+key and value between what the library's Redis backend stores and what its adapter stores.
+
 Rules:
     - Both directions use the same ``layouts``, keep each key's expiry, and leave their source as it
       is. Neither deletes a key, and neither replaces one unless it is told to.
@@ -12,7 +15,6 @@ Rules:
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, TypeAlias
 
@@ -140,8 +142,9 @@ def import_for(
     if adapter == "django" and key_prefix is None and not bucket:
         with Server(url) as server:
             strings = server.strings(match, bytes_max=bytes_max)
-            layouts = _caches(Django.prefix_in_redis(*it[:2]) for it in strings)
-    used, large = set[Layout](), Counter[bool]()
+            layouts = _caches(Django.prefix_in_redis(key, data) for key, data, _ in strings)
+    used = set[Layout]()
+    large_written = large_kept = 0
     as_json = unpacked = 0
     with Server(url) as server:
         for key, data, ttl in server.strings(match, progress, bytes_max):
@@ -151,18 +154,27 @@ def import_for(
                 if row := _row(scope, name, value, ttl):
                     first.offer(*row)
                     writes.add(*row)
+                elif _write_large(store, layout, scope, name, value, ttl, overwrite):
+                    large_written += 1
                 else:
-                    large[_write_large(store, layout, scope, name, value, ttl, overwrite)] += 1
+                    large_kept += 1
             except LeftOut as reason:
                 server.leave_out(key, str(reason))
             else:
                 used.add(layout)
-                as_json += layout.needs_json(value)
-                unpacked += layout.unpacks(data)
+                if layout.needs_json(value):
+                    as_json += 1
+                if layout.unpacks(data):
+                    unpacked += 1
     writes.finish()
     _warn_of_serializer(unpacked, as_json)
-    written, kept = writes.written + large[True], writes.kept + large[False]
-    return Moved(written, kept, writes.expired + server.gone, server.report("Redis"), _names(used))
+    return Moved(
+        written=writes.written + large_written,
+        kept=writes.kept + large_kept,
+        expired=writes.expired + server.gone,
+        unsupported=server.report("Redis"),
+        buckets=_names(used),
+    )
 
 
 def _warn_of_serializer(unpacked: int, as_json: int) -> None:
@@ -200,14 +212,16 @@ def export_for(
         if adapter == "django" and key_prefix is None and not bucket:
             layouts = _caches(Django.prefix_in_ring(*it) for it in _atomic_keys(store, pace))
         for finished, layout in enumerate(layouts):
-            scope, rows = _scope(store, layout), RingRows(store, pace)
+            scope = _scope(store, layout)
+            rows = RingRows(store, pace)
             rows.scope = rows.scope._replace(prefix=scope.prefix)
             for page in rows.pages():
                 for start in range(0, len(page), READ_AT_ONCE):
                     found = rows.records(page[start : start + READ_AT_ONCE])
                     for strings in _pipelines(_strings(store, server, layout, found)):
                         taken = server.write(strings, overwrite=overwrite)
-                        written, kept = written + taken, kept + len(strings) - taken
+                        written += taken
+                        kept += len(strings) - taken
                     used.add(layout)
                 progress(Progress((finished + rows.done) / len(layouts), written + kept, 0))
     if _has_items_or_counters(store, pace):
@@ -325,7 +339,7 @@ def _atomic_keys(store: BlockingStore, pace: Pacer) -> Iterator[tuple[bytes, byt
 
 
 def _pipelines(strings: Iterable[_String]) -> Iterator[list[_String]]:
-    """The strings, some at a time. A page of heads may stand for gigabytes."""
+    """The strings, some at a time. One page of large entries may hold gigabytes."""
     pipeline = []
     room = READ_BYTES
     for string in strings:
