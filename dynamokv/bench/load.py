@@ -138,6 +138,7 @@ class Load:
 
     def start_closed_loop(self, callers: int = CALLERS, rate: float | None = None) -> None:
         """Run ``callers`` callers until ``stop``, together at ``rate`` calls per second at most."""
+        # The times at which calls are due, shared by all callers. Without a rate, that is now.
         schedule = itertools.count(perf_counter(), 1 / rate) if rate else iter(perf_counter, None)
         self._start(*(self._closed_loop(schedule) for _ in range(callers)))
 
@@ -171,7 +172,8 @@ class Load:
         outcomes.seconds = perf_counter() - self._phase_began
         if self._pending:
             await asyncio.wait(self._pending)
-        self._outcomes, self._phase_began = Outcomes(), perf_counter()
+        self._outcomes = Outcomes()
+        self._phase_began = perf_counter()
         return outcomes
 
     async def stop(self) -> Outcomes:
@@ -181,7 +183,8 @@ class Load:
         return await self.end_phase()
 
     def _start(self, *loops: Coroutine[Any, Any, None]) -> None:
-        self._stopping, self._phase_began = False, perf_counter()
+        self._stopping = False
+        self._phase_began = perf_counter()
         self._loops = [asyncio.create_task(loop) for loop in loops]
 
     async def _open_loop(self, steps: Iterable[tuple[float, float]]) -> None:

@@ -243,9 +243,7 @@ class RingRows:
         found = {}
         if len(atomic) < len(names):
             listed = {key[ROW_PREFIX_BYTES:]: record for key, record in rows}
-            found = self._read_ordinary(
-                {name: listed[name] for name in names if name not in set(atomic)}
-            )
+            found = self._plain({name: listed[name] for name in names if name not in set(atomic)})
         if atomic:
             found |= self.atomic_records(atomic)
         wall_ms = self.scope.clock.wall_ms()
@@ -257,7 +255,7 @@ class RingRows:
             and not is_empty_catalog(name, record)
         }
 
-    def _read_ordinary(self, listed: dict[bytes, bytes]) -> dict[bytes, bytes]:
+    def _plain(self, listed: dict[bytes, bytes]) -> dict[bytes, bytes]:
         """The records of ordinary keys, given the heads that a quorum has ``listed``."""
 
         def read(names: list[bytes], level: Consistency) -> dict[bytes, bytes]:

@@ -395,9 +395,8 @@ class RingWrites:
         wall_ms = self._scope.clock.wall_ms()
         present = _versions_to_write(record, wall_ms) if record else []
         ours = {sets.content_of(it.value) for it in taken}
-        versions = (
-            _versions_over(record, held, wall_ms) if _has_own_value(held, wanted, wall_ms) else []
-        )
+        had_own_value = _has_own_value(held, wanted, wall_ms)
+        versions = _versions_over(record, held, wall_ms) if had_own_value else []
         versions += [it for it in present if sets.content_of(it.value) not in ours]
         # The ring is known to have room for as many siblings as it has taken.
         newest = versions[-len(taken) :]

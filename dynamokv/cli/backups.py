@@ -105,7 +105,7 @@ def restore(arguments: argparse.Namespace) -> int:
             share=arguments.share,
             progress=report,
         )
-    show(arguments, f"{done.name}: {outcome(done[1:])}", done._asdict())
+    show(arguments, f"{done.name}: {outcome(done)}", done._asdict())
     return 0
 
 
@@ -137,14 +137,15 @@ def add_overwrite(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def outcome(done: tuple[int, int, int], destination: str = "the ring") -> str:
+def outcome(
+    done: backup.Restored | backup.Copied | backup.Moved, destination: str = "the ring"
+) -> str:
     """What became of the keys of a restore or an import."""
-    count, kept, expired = done
-    text = f"{count:,} keys written"
-    if kept:
-        text += f"; left as {destination} has them: {kept:,} (--overwrite replaces them)"
-    if expired:
-        text += f"; left out because they have expired: {expired:,}"
+    text = f"{done.written:,} keys written"
+    if done.kept:
+        text += f"; left as {destination} has them: {done.kept:,} (--overwrite replaces them)"
+    if done.expired:
+        text += f"; left out because they have expired: {done.expired:,}"
     return text
 
 

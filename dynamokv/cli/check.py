@@ -1,5 +1,8 @@
 """The verdict of ``status`` in words, and what ``--check`` adds: whether a host can be spared now.
 
+A ``Status`` is the dict that ``kv.status()`` returns: one member's view of the ring. A result is a
+list of phrases, such as "ring 'shop' is well: 3 of 3 members are up" and "one host can be spared".
+
 Rules:
     - The check fails for what waiting or a repair can change. A ring that can never spare a host,
       such as one of a single member, passes and is told so. So does one that only adds extra
@@ -107,7 +110,8 @@ def check(
     silent: Sequence[str] = (),
 ) -> tuple[bool, list[str]]:
     """Whether the check passes, and what it says. ``changes`` describe the data that moves."""
-    (heading, *details), obstacles = verdict(status, silent), list(changes)
+    heading, *details = verdict(status, silent)
+    obstacles = list(changes)
     directory = connection.directory_in(ring)
     if directory is not None and not isinstance(store.config, dynamokv.NodeConfig):
         if directory.exists():
@@ -122,7 +126,7 @@ def check(
         obstacles.append("a member is still to get its share of the data")
     name = f"ring {status['cluster']!r}"
     is_well = health_with(status, silent) == "well"
-    if not (obstacles or silent or not status["healthy"] or member_faults(status)):
+    if status["healthy"] and not (obstacles or silent or member_faults(status)):
         heading = heading if is_well else f"{name} passes the check: {_count_up(status)}"
         return True, [heading, *details, _what_a_stop_costs(status)]
     if is_well:

@@ -164,7 +164,7 @@ class _Parser(argparse.ArgumentParser):
         because scripts use it: ``--con`` stays ``--config``."""
         found: list[Any] = super()._get_option_tuples(option_string)
         earlier = [
-            it
+            it  # argparse's (action, option string, ...)
             for it in found
             if it[1] not in LATER_OPTIONS and it[0].container.title != member.OTHER_SETTINGS
         ]

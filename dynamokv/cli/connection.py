@@ -106,13 +106,18 @@ def connected(
     any_site: bool = False,
     **settings: Any,
 ) -> Store:
-    """An open handle of the ring that these words name. ``any_site``: the command changes nothing
-    and reads no key, so a second site may run it. ``waits``: for a member of this host that
-    is starting; otherwise its seeds are asked."""
+    """An open handle of the ring that these words name.
+
+    Args:
+        waits: wait for a member of this host that is starting. Otherwise its seeds are asked.
+        any_site: the command changes nothing and reads no key. So it may run even if the URL is
+            that of a *second site*: one whose address is served from another data directory, as
+            when a staging site has a copy of production's URL.
+    """
     for name in _OPTIONS:
         if getattr(arguments, name) is not None:
             settings[name] = getattr(arguments, name)
-    if "site" in arguments:
+    if "site" in arguments:  # under ``manage.py``, the settings of the application name the ring
         return _of_site(arguments.site, settings, waits=waits, any_site=any_site)
     try:
         return _opened(ring, settings, waits=waits, any_site=any_site)

@@ -1,7 +1,12 @@
 """The command ``drain``: it tells the member of this host that the host is about to stop.
 
-The member hands over as it would at the exit of its application, which is then no longer guessed,
-and needs no exit handlers. Meanwhile and afterwards, it serves the calls of its host.
+The member then *hands over*: it steps aside, so that the ring serves without it, or under
+``leave_on_exit`` it leaves for good. It would try the same at the exit of its application, but
+there it has to guess whether the host stops, and exit handlers may not run. Meanwhile and
+afterwards, it serves the calls of its host.
+
+The command reaches the member in one of two ways. It attaches to a shared member as a worker. A
+member that has no socket for workers gets a ``DrainRequest`` through its data directory.
 """
 
 from __future__ import annotations
@@ -49,15 +54,17 @@ def run(arguments: argparse.Namespace) -> int:
     logging.getLogger("dynamokv.ring").setLevel(logging.INFO)  # it says why a member stays
     result = asyncio.run(_drain(config, timeout or ATTACH_SECONDS))
     show(arguments, _TEXTS[result], {"result": result})
-    return int(result == "failed")
+    return 1 if result == "failed" else 0
 
 
 async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
+    """Let the member hand over. Returns a key of ``_TEXTS``."""
     from dynamokv.runtime.shared.directory import SharedDirectory
     from dynamokv.runtime.shared.worker import open_shared
     from dynamokv.runtime.shutdown.drain_request import DrainRequest  # these load the store
 
     directory = SharedDirectory(config)
+    # A member that is not shared runs without the lock that ``is_taken`` looks at.
     is_unshared = not directory.is_taken() and (directory.is_open() or not directory.was_used())
     if is_unshared or (directory.is_taken() and directory.start()):  # it has no socket, or none yet
         patience = timeout if directory.is_open() else min(timeout, UNSEEN_SECONDS)

@@ -246,17 +246,16 @@ def import_(arguments: argparse.Namespace) -> int:
         connection.connected(arguments, [arguments.ring]) as client,
         reporting(sys.stderr) as report,
     ):
-        file, format = _source(arguments.file), _format_of(arguments, "json")
         done = backup.import_from(
             client,
-            file,
-            format=format,
+            _source(arguments.file),
+            format=_format_of(arguments, "json"),
             progress=report,
             on_first=_show_first,
             **table,
             **_options(arguments, "atomic"),
         )
-    show(arguments, outcome(done[1:]), done._asdict())
+    show(arguments, outcome(done), done._asdict())
     return 0
 
 
@@ -288,7 +287,8 @@ def _dry_run(arguments: argparse.Namespace, table: dict[str, Any]) -> int:
     count = expired = 0
     for entries in keys:
         count += len(entries)
-        expired += not entries
+        if not entries:
+            expired += 1
         for entry in entries[: PREVIEW_ENTRIES - len(first)]:
             first.append(entry)
             if not arguments.json:
@@ -315,7 +315,7 @@ def _import_redis(arguments: argparse.Namespace) -> int:
         )
     kind = "str" if arguments.text else "bytes (--text makes them str)"
     counters = "integers are int, other " if arguments.atomic else ""
-    lines = [outcome(done[:3]), f"{counters}values are {kind}", *_not_copied(done.unsupported)]
+    lines = [outcome(done), f"{counters}values are {kind}", *_not_copied(done.unsupported)]
     show(arguments, "\n".join(lines), done._asdict())
     return 0
 
@@ -343,7 +343,7 @@ def _moved(done: backup.Moved, destination: str) -> str:
     """What became of the keys of an adapter."""
     where = f"atomic buckets: {', '.join(done.buckets)}"
     none = "no key of this adapter was copied: check the URLs, --key-prefix and --bucket"
-    lines = [outcome(done[:3], destination), where if done.buckets else none]
+    lines = [outcome(done, destination), where if done.buckets else none]
     return "\n".join([*lines, *_not_copied(done.unsupported)])
 
 

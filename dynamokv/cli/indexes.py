@@ -131,7 +131,8 @@ def _definition(index: dict[str, Any]) -> str:
     """The options that create this index."""
     words = [f"--{it}={quoted(index[it])}" for it in ("field", "each") if index[it]]
     words += [f"--sort-by={quoted(it)}" for it in index["sort_by"]]
-    return " ".join((words or ["(a function)"]) + ["--unique"] * index["unique"])
+    text = " ".join(words) or "(a function)"
+    return f"{text} --unique" if index["unique"] else text
 
 
 def _create(client: connection.Store, arguments: argparse.Namespace) -> int:

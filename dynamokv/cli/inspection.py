@@ -1,7 +1,10 @@
 """Commands that look inside a ring: ``buckets``, ``top`` and ``explain``.
 
+Each command gets a dict from the library, here called ``found``. It prints that as it is with
+``--json``, and otherwise as the tables that the ``_..._lines`` functions make of it.
+
 Rules:
-    - They show keys, so they connect as ``get`` does, and never as a second site.
+    - They show keys, so they connect as ``get`` does, which refuses another application's ring.
     - A key is printed as the arguments that name it, ready to be pasted after ``explain``. The
       entry of an index is not, because its name contains a value.
     - A member that has not answered is named.
@@ -24,7 +27,7 @@ from dynamokv.api.inspection.census import SAMPLE_ROWS, census
 from dynamokv.bulk.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
 from dynamokv.cli.declared_indexes import index_named
-from dynamokv.cli.keys import _add_key, _bucket, _count, _key
+from dynamokv.cli.keys import add_key_arguments, bucket_in, key_in, parse_limit
 from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.text import ProgressBar, duration, printable, quoted, size, table
 from dynamokv.errors import UsageError
@@ -170,12 +173,12 @@ def _top_lines(found: dict[str, Any]) -> list[str]:
 
 
 def explain_arguments(parser: argparse.ArgumentParser) -> None:
-    _add_key(parser)
+    add_key_arguments(parser)
 
 
 def explain(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, [arguments.ring]) as kv:
-        found = _bucket(kv, arguments).explain(_key(arguments))
+        found = bucket_in(kv, arguments).explain(key_in(arguments))
         _print(arguments, _explain_lines(found), found)
         if all(owner["state"] == "missing" for owner in found["owners"]):
             explain_miss(kv, arguments, "no such key")
@@ -234,7 +237,7 @@ def _add_ring(parser: argparse.ArgumentParser, limit: int, of: str) -> None:
     parser.add_argument("addresses", nargs="*", metavar="RING", help=connection.RING)
     connection.add_arguments(parser)
     parser.add_argument(
-        "--limit", type=_count, default=limit, metavar="N", help=f"{of} (default: {limit})"
+        "--limit", type=parse_limit, default=limit, metavar="N", help=f"{of} (default: {limit})"
     )
 
 
@@ -243,7 +246,10 @@ def _named(it: dict[str, Any]) -> str:
     if it.get("index_entry"):
         return f"(in {index_named(it['partition_key'])})"
     words = [f"--bucket={quoted(it['bucket'])}"]
-    words += ["--atomic"] * it.get("atomic", False) + ["--counters"] * it.get("counter", False)
+    if it.get("atomic"):
+        words.append("--atomic")
+    if it.get("counter"):
+        words.append("--counters")
     if "partition_key" in it:
         words.append(f"--ordered={quoted(it['partition_key'])}")
     if key := it.get("key"):

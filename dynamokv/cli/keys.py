@@ -47,11 +47,11 @@ EXIT_ABSENT = 3
 """Exit status for a missing key, so that a script can tell it from an error."""
 
 STANDARD = "-"
-_ABSENT = object()
+ABSENT = object()
 
 
 def get_arguments(parser: argparse.ArgumentParser) -> None:
-    _add_key(parser)
+    add_key_arguments(parser)
     form = parser.add_mutually_exclusive_group()
     form.add_argument(
         "--json", action="store_true", help="print the value as JSON, even if it is a string"
@@ -71,11 +71,11 @@ def get(arguments: argparse.Namespace) -> int:
             raise
         # The application's own serializer wrote it, which no command has.
         value = _value(arguments, serializer=Undecoded())
-        if value is not _ABSENT:
+        if value is not ABSENT:
             is_set = type(value) is set
             print(json.dumps({"$set": [*map(stored, sorted(value))]} if is_set else stored(value)))
             return 0
-    if value is _ABSENT:
+    if value is ABSENT:
         return EXIT_ABSENT
     if arguments.raw:
         sys.stdout.buffer.write(_raw(value))
@@ -88,7 +88,7 @@ def get(arguments: argparse.Namespace) -> int:
 
 def _value(arguments: argparse.Namespace, **settings: Any) -> Any:
     with connection.connected(arguments, [arguments.ring], **settings) as client:
-        if (value := _read(client, arguments)) is _ABSENT:
+        if (value := _read(client, arguments)) is ABSENT:
             explain_miss(client, arguments, "no such key", cure=_as_sort_key(client, arguments))
         return value
 
@@ -98,7 +98,8 @@ def _as_sort_key(client: connection.Store, arguments: argparse.Namespace) -> str
     if arguments.ordered is None or arguments.sort_key:
         return ""
     with suppress(InvalidKey, QuorumError, Overloaded):  # a hint must not fail the command
-        key, bucket = parse_sort_key(arguments.key), _bucket(client, arguments, keep_all)
+        key = parse_sort_key(arguments.key)
+        bucket = bucket_in(client, arguments, keep_all)
         items = Internals(bucket)
         if (
             key in bucket
@@ -113,19 +114,19 @@ def _as_sort_key(client: connection.Store, arguments: argparse.Namespace) -> str
 
 def _read(client: connection.Store, arguments: argparse.Namespace) -> Any:
     """The whole value of the key, also of a large entry, or the items of its set."""
-    key = _key(arguments)
+    key = key_in(arguments)
     if arguments.counters:
-        counters = _bucket(client, arguments)
-        return count if (count := counters.get(key)) or key in counters else _ABSENT
+        counters = bucket_in(client, arguments)
+        return count if (count := counters.get(key)) or key in counters else ABSENT
     if arguments.bucket and not arguments.atomic and arguments.ordered is None:
         with suppress(SerializationError):  # the ordinary read says what is wrong, if anything
-            return client.sets(fsencode(arguments.bucket)).get(key) or _ABSENT
+            return client.sets(fsencode(arguments.bucket)).get(key) or ABSENT
     if arguments.atomic:
-        atomic = _bucket(client, arguments)
-        return (LargeBucket(atomic) if arguments.ordered is None else atomic).get(key, _ABSENT)
-    bucket = Internals(_bucket(client, arguments))
+        atomic = bucket_in(client, arguments)
+        return (LargeBucket(atomic) if arguments.ordered is None else atomic).get(key, ABSENT)
+    bucket = Internals(bucket_in(client, arguments))
     record = _record(bucket, key)
-    value = calls.value_of(bucket.scope, record, _ABSENT, calls.NO_SEAL, key)
+    value = calls.value_of(bucket.scope, record, ABSENT, calls.NO_SEAL, key)
     if record and (siblings := len(dots_of(record))) > 1:
         print(
             f"dynamokv: the key {quoted(shown(key))} has {siblings} siblings from concurrent "
@@ -145,7 +146,7 @@ def _raw(value: object) -> bytes:
 
 
 def put_arguments(parser: argparse.ArgumentParser) -> None:
-    _add_key(parser, counters=False)
+    add_key_arguments(parser, counters=False)
     parser.add_argument(
         "value",
         metavar="VALUE",
@@ -179,9 +180,9 @@ def put(arguments: argparse.Namespace) -> int:
     if "stored_value" in arguments:  # the cache of a site has its own encoding
         value = arguments.stored_value(value)
     with connection.connected(arguments, [arguments.ring], **settings) as client:
-        bucket = _bucket(client, arguments, may_be_first=True)
+        bucket = bucket_in(client, arguments, may_be_first=True)
         with _minding_indexes(client, arguments):
-            bucket.put(_key(arguments), value, ttl=arguments.ttl)
+            bucket.put(key_in(arguments), value, ttl=arguments.ttl)
     return 0
 
 
@@ -226,12 +227,13 @@ def _from_json(text: str) -> tuple[Any, dict[str, Any]]:
 
 
 def delete_arguments(parser: argparse.ArgumentParser) -> None:
-    _add_key(parser)
+    add_key_arguments(parser)
 
 
 def delete(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, [arguments.ring]) as client:
-        bucket, key = _bucket(client, arguments, keep_all), _key(arguments)
+        bucket = bucket_in(client, arguments, keep_all)
+        key = key_in(arguments)
         if arguments.atomic:
             with _minding_indexes(client, arguments):
                 is_missing = not bucket.delete(key)
@@ -281,7 +283,7 @@ def keys_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--reverse", action="store_true", help="with --ordered: list the greatest key first"
     )
-    parser.add_argument("--limit", type=_count, metavar="N", help="stop after N keys")
+    parser.add_argument("--limit", type=parse_limit, metavar="N", help="stop after N keys")
 
 
 def keys(arguments: argparse.Namespace) -> int:
@@ -293,7 +295,8 @@ def keys(arguments: argparse.Namespace) -> int:
             "have no order"
         )
     with connection.connected(arguments, [arguments.ring]) as client:
-        bucket, prefix = _bucket(client, arguments, keep_all), _encoded(arguments, arguments.prefix)
+        bucket = bucket_in(client, arguments, keep_all)
+        prefix = _encoded(arguments, arguments.prefix)
         if arguments.ordered is not None:
             found = bucket.keys(prefix, limit=arguments.limit, reverse=arguments.reverse, **span)
         else:
@@ -328,13 +331,13 @@ def _print_array(names: Iterable[str | bytes]) -> int:
     return count
 
 
-def _count(word: str) -> int:
+def parse_limit(word: str) -> int:
     if not word.isdecimal() or not 0 < int(word) <= sys.maxsize:
         raise argparse.ArgumentTypeError(f"the limit must be a positive whole number, not {word!r}")
     return int(word)
 
 
-def _add_key(parser: argparse.ArgumentParser, *, counters: bool = True) -> None:
+def add_key_arguments(parser: argparse.ArgumentParser, *, counters: bool = True) -> None:
     """The arguments that name one key."""
     connection.add_ring(parser)
     parser.add_argument("key", metavar="KEY", help="the name of the key")
@@ -375,7 +378,7 @@ def _add_bucket(
     return kinds
 
 
-def _key(arguments: argparse.Namespace) -> bytes:
+def key_in(arguments: argparse.Namespace) -> bytes:
     return _encoded(arguments, arguments.key)
 
 
@@ -389,7 +392,7 @@ def names_key_kind(arguments: argparse.Namespace) -> bool:
     return arguments.ordered is not None or arguments.counters or arguments.partition_keys
 
 
-def _bucket(
+def bucket_in(
     client: connection.Store,
     arguments: argparse.Namespace,
     resolver: Resolver | None = None,

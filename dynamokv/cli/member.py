@@ -212,16 +212,12 @@ def run(arguments: argparse.Namespace) -> int:
         )
     logging.basicConfig(level=level, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
     address = arguments.url or arguments.address or setting("address", arguments.config)
-    if not (address or _finds_address(arguments)):
+    if not (address or is_auto(_settings(arguments)[0].address)):
         raise dynamokv.ConfigError(
             "no address to listen on: give the ADDRESS argument as host:port, or give a secret and "
             "seeds on the network, from which the member finds its address"
         )
     return asyncio.run(_serve(arguments))
-
-
-def _finds_address(arguments: argparse.Namespace) -> bool:
-    return is_auto(_settings(arguments)[0].address)
 
 
 async def _serve(arguments: argparse.Namespace) -> int:
@@ -243,7 +239,7 @@ async def _serve(arguments: argparse.Namespace) -> int:
     on_signal(stop)
     farewell = "stopped before the member had joined a ring"
     config, timeout = _settings(arguments)
-    node = BackgroundAsyncNode(None, None, config=config, timeout=timeout)
+    node = BackgroundAsyncNode(address=None, startup_wait=None, config=config, timeout=timeout)
     try:
         async with AsyncExitStack() as stack:
             # First the probes, which have to answer during a long join.
@@ -273,11 +269,11 @@ def _http(node: dynamokv.AsyncNode, address: str | None) -> AbstractContextManag
         host, port = split_address(address)
     except ValueError:
         raise dynamokv.ConfigError(f"--http must be HOST:PORT, not {address!r}") from None
-    return serving(_Asked(node, asyncio.get_running_loop()), host, port)
+    return serving(_ThreadProxy(node, asyncio.get_running_loop()), host, port)
 
 
-class _Asked:
-    """A member that threads ask on its own event loop."""
+class _ThreadProxy:
+    """A blocking proxy of a member, for the HTTP threads. Each call runs on the member's loop."""
 
     def __init__(self, node: dynamokv.AsyncNode, loop: asyncio.AbstractEventLoop) -> None:
         self._node = node

@@ -46,7 +46,9 @@ def explain_miss(
     own = bucket_scope(Internals(client).scope, fsencode(arguments.bucket), arguments.atomic).prefix
     others = f". {cure}" if cure else _other_kinds(client, arguments) + _others(client, own)
     if others or always:
-        where = _options(own) + " --counters" * arguments.counters
+        where = _options(own)
+        if arguments.counters:
+            where += " --counters"
         if arguments.ordered is not None:
             where += f" --ordered={quoted(shown(arguments.ordered))}"
         print(printable(f"dynamokv: {missing} with {where}{others}"), file=sys.stderr)
@@ -77,13 +79,18 @@ def _other_kinds(client: Store, arguments: argparse.Namespace) -> str:
 
 
 def _others(client: Store, own: bytes) -> str:
+    """Names the other buckets that have keys. A bucket is given by the prefix of its keys: one byte
+    for its length and whether it is atomic, and then its name."""
     try:
         found = Internals(client).bucket_prefixes(SAMPLE_KEYS, PAGE_MS)
     except (QuorumError, Overloaded) as error:
         return f". Other buckets (--bucket, --atomic) cannot be listed: {error}"
     others = [it for it in found - {own} if not it.startswith(_INTERNAL, 1)]
+    # By name, but the bucket with the same name and the other kind comes first.
     others.sort(key=lambda it: (it[1:] != own[1:], it[1:], it))
-    named = [*map(_options, others[:SHOWN_MAX]), *(["and more"] if others[SHOWN_MAX:] else [])]
+    named = [*map(_options, others[:SHOWN_MAX])]
+    if len(others) > SHOWN_MAX:
+        named.append("and more")
     is_only_kind_wrong = others and own == atomic_name(others[0][1:], b"")
     cure = ". Try it without --atomic" if is_only_kind_wrong else ""
     return f"{cure}. Other buckets have keys: {', '.join(named)}" if named else ""

@@ -22,7 +22,7 @@ from dynamokv.api.ordered.sort_keys import SortKeyPart
 from dynamokv.bulk.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
 from dynamokv.cli.indexes import add_bucket, bucket_with_index, item_named
-from dynamokv.cli.keys import _count
+from dynamokv.cli.keys import parse_limit
 from dynamokv.cli.sort_keys import parse_parts
 from dynamokv.cli.text import printable, quoted
 
@@ -52,7 +52,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--reverse", action="store_true", help="print the greatest sort key first")
     parser.add_argument(
-        "--limit", type=_count, metavar="N", help="stop after N items, and print the next cursor"
+        "--limit",
+        type=parse_limit,
+        metavar="N",
+        help="stop after N items, and print the next cursor",
     )
     parser.add_argument("--after", metavar="CURSOR", help="go on behind this cursor")
     parser.add_argument(
@@ -66,6 +69,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(arguments: argparse.Namespace) -> int:
     words = {it: word for it in ("wanted", *_BOUNDS) if (word := vars(arguments)[it]) is not None}
     values: dict[str, Any] = {it: _value(word, arguments.text) for it, word in words.items()}
+    # The words that were read as numbers, times or the like, for the hint at the end.
     typed = [word for it, word in words.items() if word != values[it] and '"' not in word]
     with connection.connected(arguments, [arguments.ring]) as client:
         matches = bucket_with_index(client, arguments).query(
@@ -98,7 +102,7 @@ def _value(word: str, is_text: bool) -> SortKeyPart:
 def _print(matches: Iterable[IndexMatch[Any]], as_json: bool) -> IndexMatch[Any] | None:
     """Print a line for each match, or one JSON array. Returns the last match."""
     last = None
-    print(end="[" * as_json)
+    print(end="[" if as_json else "")
     for match in matches:
         value = plain(match.value, JSON_TYPES, lenient=True)
         if as_json:
@@ -112,5 +116,5 @@ def _print(matches: Iterable[IndexMatch[Any]], as_json: bool) -> IndexMatch[Any]
         else:
             print(item_named(match.partition_key, match.key), json.dumps(value), sep="\t")
         last = match
-    print(end="]\n" * as_json)
+    print(end="]\n" if as_json else "")
     return last

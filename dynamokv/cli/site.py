@@ -1,4 +1,4 @@
-"""The command line within a site, as ``manage.py dynamokv`` runs it.
+"""The command line within a Django project, its *site*, as ``manage.py dynamokv`` runs it.
 
 Rules:
     - The site's settings name the ring, so no command has that argument.
@@ -73,6 +73,7 @@ def _parse(argv: Sequence[str], cache_of: CacheOf) -> argparse.Namespace:
     cache = cache_of(arguments.cache, arguments.session, arguments.version)
     directory = getattr(cache.config, "data_dir", None)
     ring = f"dynamokv://{quote(fsencode(directory.absolute()))}" if directory else "-"
+    # Fill in the arguments that the parser has left out. Commands have three names for the ring.
     vars(arguments).update(ring=ring, address=ring, addresses=[ring])
     vars(arguments).update(config=None, site=cache.config)
     if arguments.command not in _OF_KEYS:

@@ -66,7 +66,7 @@ def status_arguments(parser: argparse.ArgumentParser) -> None:
         "addresses",
         nargs="*",
         metavar="ADDRESS",
-        help=f"{connection.RING}",
+        help=connection.RING,
     )
     connection.add_arguments(parser)
     parser.add_argument(
@@ -400,9 +400,10 @@ def pace_text(change: StatusOfChange) -> str:
     return ", ".join(parts if seconds is None else [*parts, f"{duration(seconds)} to go"])
 
 
-def _known(
+def _identity_cells(
     node_id: str, member: StatusOfMember, metrics: dict[str, Any] | None
 ) -> tuple[str, str, str, str]:
+    """The first cells of a member's row: its id, address, state and version."""
     state = member["state"]
     if member["membership"] != "up":
         state = f"{state}, {member['membership']}"
@@ -432,7 +433,7 @@ def _member_rows(
                 _latency(figures["write_latency_p99"]),
             )
         share = f"{owned.get(node_id, 0) / replicas:.0%}"
-        rows.append((*_known(node_id, member, figures), share, *load))
+        rows.append((*_identity_cells(node_id, member, figures), share, *load))
     return rows
 
 
@@ -478,13 +479,14 @@ def _healing(node_id: str, metrics: dict[str, Any]) -> tuple[str, ...]:
     """Pending hints, the progress of anti-entropy, and the rows that wait for collection."""
     trees = metrics["trees"]
     horizons = metrics["horizons"]
+    partitions = trees["known"] + trees["unknown"]
     return (
         node_id[:8],
         str(metrics["hinted_keys"]),
         size(metrics["hinted_bytes"]),
-        f"{trees['known']} of {trees['known'] + trees['unknown']}",
+        f"{trees['known']} of {partitions}",
         _ago(trees["compared_ago"]),
-        f"{horizons['partitions']} of {trees['known'] + trees['unknown']}",
+        f"{horizons['partitions']} of {partitions}",
         _ago(horizons["lowest_ago"]),
         str(horizons["passing"]),
     )
@@ -500,7 +502,7 @@ def _latency(seconds: float | None) -> str:
 
 
 def page_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("addresses", nargs="*", metavar="ADDRESS", help=f"{connection.RING}")
+    parser.add_argument("addresses", nargs="*", metavar="ADDRESS", help=connection.RING)
     connection.add_arguments(parser)
     parser.add_argument(
         "--port", type=int, default=0, help="port of the web page (default: any free port)"

@@ -22,7 +22,7 @@ from dynamokv import Overloaded, QuorumError, SerializationError
 from dynamokv.api.serializers.values import Undecoded
 from dynamokv.bulk.plain_values import JSON_TYPES, plain, stored
 from dynamokv.cli import connection
-from dynamokv.cli.keys import _ABSENT, _add_key, _bucket, _key, _read
+from dynamokv.cli.keys import ABSENT, _read, add_key_arguments, bucket_in, key_in
 from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.text import printable
 
@@ -34,7 +34,7 @@ CHECK_SECONDS: Final = 0.5
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    _add_key(parser, counters=False)
+    add_key_arguments(parser, counters=False)
     parser.add_argument(
         "--json", action="store_true", help="print each value as JSON, even if it is a string"
     )
@@ -50,13 +50,15 @@ def run(arguments: argparse.Namespace) -> int:
 def _lines(arguments: argparse.Namespace) -> Generator[str, None, None]:
     """The line of each state. A client reads either the values of the default serializer, or the
     bytes of an application's own. So a value of the other kind needs another client."""
-    undecoded = has_just_failed = has_begun = False
+    undecoded = False  # the client returns the stored bytes
+    has_just_failed = False  # if the other kind of client fails too, the error is raised
+    has_begun = False
     while True:
         settings: dict[str, Any] = {"serializer": Undecoded()} if undecoded else {}
         try:
             with connection.connected(arguments, [arguments.ring], **settings) as client:
                 for value in _values(client, arguments):
-                    if value is _ABSENT and not has_begun:
+                    if value is ABSENT and not has_begun:
                         explain_miss(client, arguments, "no such key yet")
                     has_just_failed = False
                     has_begun = True
@@ -74,7 +76,7 @@ def _values(client: connection.Store, arguments: argparse.Namespace) -> Iterator
     has_failed = False
     while not _reader_is_gone():
         try:
-            with _bucket(client, arguments).watch(_key(arguments), _ABSENT) as watch:
+            with bucket_in(client, arguments).watch(key_in(arguments), ABSENT) as watch:
                 while not _reader_is_gone():
                     values = _next_value(watch, client, arguments)
                     if has_failed:
@@ -93,7 +95,8 @@ def _next_value(watch: Any, client: connection.Store, arguments: argparse.Namesp
     with contextlib.suppress(SerializationError):
         if (entry := watch.get(CHECK_SECONDS)) is None:
             return []
-        if not arguments.atomic and (others := len(entry.values) - (entry.value is not _ABSENT)):
+        shown = 0 if entry.value is ABSENT else 1
+        if not arguments.atomic and (others := len(entry.values) - shown):
             _say(f"older siblings that are not shown: {others}; the command explain lists them")
         if entry.value is not None or not arguments.atomic:
             return [entry.value]
@@ -102,7 +105,7 @@ def _next_value(watch: Any, client: connection.Store, arguments: argparse.Namesp
 
 
 def _line(value: Any, *, as_json: bool, undecoded: bool) -> str:
-    if value is _ABSENT:
+    if value is ABSENT:
         return MISSING_JSON if as_json else MISSING
     if undecoded and isinstance(value, bytes):
         return json.dumps(stored(value))

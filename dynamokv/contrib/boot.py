@@ -1,7 +1,8 @@
-"""Adapters start the member of their host when the application boots.
+"""Starts the shared member of this host when an application with one of the adapters boots.
 
-Otherwise a host that gets no request would be missing from the ring. But commands and scripts load
-the application too, and should be guests (``api.host``). ``runtime.servers`` tells them apart:
+A handle normally opens at its first call, so a host that gets no request would be missing from the
+ring. But commands and scripts load the application too. They should only use a member that is
+running, because one that they ran would stop when they end. So the role of the program decides:
 
 =========  ===========================================  =======================================
 role       programs                                     starts the member
@@ -47,7 +48,7 @@ def store_of(url: str, **settings: Any) -> dynamokv.Client | dynamokv.Node:
 
 def start(store: Any) -> None:
     """If this is a shared member, start it in the background when the role says so."""
-    opening = lazy_opening(store)
+    opening = lazy_opening(store)  # None unless the handle opens at its first call
     if opening is None or opening.opened or not _may_run_member(store):
         return
     if (role := detect(store.config.server).role) is Role.COMMAND:
@@ -55,6 +56,7 @@ def start(store: Any) -> None:
     from dynamokv.api.for_adapters.host import HostPolicy, is_missed  # as above
 
     with ignoring(DynamoKVError):  # the first call reports it
+        # Missed: no process runs the member, and starting it adds no stranger to the ring.
         if role is Role.SERVER or is_missed(store.config):
             serve(store)
             return
@@ -72,7 +74,7 @@ def serve(store: Any) -> None:
         if _may_run_member(store) and store.config.server != "command":
             opening.keep_open()
         else:
-            uwsgi.in_workers(opening.open_soon)
+            uwsgi.in_workers(opening.open_soon)  # at once, unless uWSGI has yet to fork
 
 
 def is_late(store: Any) -> bool:

@@ -28,6 +28,7 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.plumbing.drivers import settle
 from dynamokv.api.plumbing.tracing import is_background, traced
 from dynamokv.errors import ClosedError, HandleError, Overloaded, SerializationError
+from dynamokv.util.backoff import Backoff
 from dynamokv.util.logs import get_logger
 from dynamokv.util.threads import MaskedThread
 
@@ -186,7 +187,7 @@ class Receiver:
 
     def _run(self, first_attempt: Future[None]) -> None:
         is_background.set(True)
-        pause = BACKOFF_SECONDS[0]
+        backoff = Backoff(*BACKOFF_SECONDS)
         while not self._stopped.is_set():
             try:
                 self._listen(first_attempt)
@@ -204,8 +205,11 @@ class Receiver:
                 settle(first_attempt, None)
                 if is_final:
                     return
-                pause = BACKOFF_SECONDS[0] if last is None else min(2 * pause, BACKOFF_SECONDS[1])
-                self._stopped.wait(pause)
+                if last is None:  # the first failure since a success
+                    backoff.reset()
+                else:
+                    backoff.take()
+                self._stopped.wait(backoff.pause)
         settle(first_attempt, None)
 
     def _listen(self, first_attempt: Future[None]) -> None:

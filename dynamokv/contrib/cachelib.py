@@ -107,6 +107,7 @@ class DynamoKVCache(BaseCache):
             start(store)
         self.store = store
         self.key_prefix = key_prefix or ""
+        # The store and the name for which a bucket was last opened, and that bucket.
         self._last: tuple[object, str, LargeBucket] | None = None
         _CACHES.add(self, store, self.key_prefix)
 

@@ -119,6 +119,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         settings = (app.conf.result_backend_transport_options or {}).get("dynamokv", {})
         self.store = store_of(_with_commas(url or ""), **settings)
         self._bucket = LargeBucket(self.store.atomic(BUCKET), is_lasting=True)
+        # Celery makes its backend at the first use, which may be the sending of the first task.
         callers = (frame.f_code.co_name for frame, _ in traceback.walk_stack(None))
         if "send_task" in callers and is_late(self.store):
             log.warning(STARTED_LATE)
@@ -310,7 +311,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         """
         wait = ResultWait(timeout)
         rounds = 0
-        pending: dict[str, Any] = dict.fromkeys(task_ids)
+        pending: dict[str, Any] = dict.fromkeys(task_ids)  # each with its last stored state
         for task_id in [it for it in pending if it in self._cache]:
             if (meta := self._cache[task_id])["status"] in READY_STATES:
                 del pending[task_id]
@@ -322,7 +323,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
             for task_id, value in zip(ids, values, strict=True):
                 if value is None or value == pending[task_id]:
                     continue
-                pending[task_id], meta = value, self.decode_result(value)
+                meta = self.decode_result(value)
+                pending[task_id] = value
                 if on_message:
                     on_message(meta)
                 if meta["status"] in READY_STATES:

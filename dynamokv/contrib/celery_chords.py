@@ -1,7 +1,17 @@
 """What the ring holds of a running Celery chord: a counter, and a log of the finished parts.
 
-A part takes the next number from the counter, and stores its outcome in the slot of that number.
-docs/formats/celery.md lists the keys.
+A chord is a group of tasks, its *header*, and one more task, its *body*, which runs with all their
+results. A *part* is one task of the header. When it ends, it takes the next number from the
+counter, and stores its outcome in the slot of that number. These are the keys of a chord, which
+docs/formats/celery.md has in full:
+
+    COUNTER                the size of the chord, and how many parts have ended
+    COUNTER.slot.N         the outcome of the Nth part that has ended; together they are the log
+    COUNTER.receipt.HASH   the number of a part's slot, so that a repeated part takes no second one
+    COUNTER.added          how many parts were added while the chord ran
+    COUNTER.sent           shows that the chord was sent, and holds the version of the group's key
+    COUNTER.renewed        expires when the other keys are due for their renewal
+    GROUP                  the ids and the nesting of the header's tasks
 
 Rules:
     - The counter may count a part twice, but never misses one. So it only says when to look: a
@@ -12,10 +22,11 @@ Rules:
     - Finishing deletes the keys. A part that comes later finds no chord, and changes nothing.
     - The counter stays for ``expires`` after each part. Renewing all slots each time would take
       quadratic time, so they live twice as long, and are renewed about twice in ``expires``.
-    - One small key outlives an unfinished chord, so that its next part fails the body. With Redis,
-      the caller would wait for ever.
-    - Workers of version 1 of the format count a part without filling its slot, and the one that
-      counts last sends the body. Their results are under the keys of their tasks.
+    - The key ``sent`` outlives an unfinished chord, so that its next part fails the body. With
+      Redis, the caller would wait for ever.
+    - During an upgrade, some workers use version 1 of the format, which has no log. They count a
+      part without filling its slot, and the one that counts last sends the body. Their results are
+      under the keys of their tasks.
 """
 
 from __future__ import annotations
@@ -159,6 +170,7 @@ class Chord:
         return size > 0 and count >= size + (added or 0)
 
     def _keep_open(self) -> bool:
+        """Extend the life of the counter. False if the chord has ended; raises if it expired."""
         if self._call(self._bucket.touch, self._counter, _ttl(self._expires)):
             return True
         sent = self._call(self._bucket.read, self._sent)
@@ -199,9 +211,8 @@ class Chord:
                 is_filled = fill(record)
             except dynamokv.ValueTooLarge as cause:
                 error = EncodeError(f"the {part.state} result cannot be stored: {cause}")
-                is_filled = fill(
-                    self._encode(Part(part.task_id, part.index, states.FAILURE, error))
-                )
+                failure = Part(part.task_id, part.index, states.FAILURE, error)
+                is_filled = fill(self._encode(failure))
             if is_filled:
                 return number
             self._call(self._bucket.touch, self._slot(number), self._ttl)

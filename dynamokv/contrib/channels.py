@@ -1,5 +1,9 @@
 """A channel layer for Django Channels, on the ring of a cache: ``docs/libraries/websockets.md``.
 
+Each message is published on one pub/sub channel of the ring, to which all processes listen. A
+*named* channel has a fixed name, and any worker may receive on it. All others were made by
+``new_channel``, and belong to one process.
+
 Rules:
     - As in the pub/sub layer of channels_redis, a channel and its groups live in the process that
       receives on it (``local_channels``). So a process that dies leaves nothing behind.
@@ -105,9 +109,10 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         return LocalChannels(
             self._store,
             self._ring_channel,
-            self.get_capacity,
-            (self.expiry, self.group_expiry),
-            lambda channel: self._groups().get(self._key(channel)),
+            capacity=self.get_capacity,
+            expiry=self.expiry,
+            group_expiry=self.group_expiry,
+            stored_groups=lambda channel: self._groups().get(self._key(channel)),
         )
 
     def _store(self) -> Any:

@@ -1,5 +1,8 @@
 """Sessions as atomic keys, changed by compare-and-set. Format: ``docs/formats/flask-session.md``.
 
+The browser's cookie holds the id, which is the key. Several requests of one browser may overlap, so
+each saves only its own ``Edit``. A login or a logout *ends* the id, and may give it a *successor*.
+
 - An id is live until it ends, and never becomes live again. Only a new random id is ever written
   without a version of a live record, so no slow or repeated write can bring a session back.
 - An ended id leaves a tombstone, which tells slow requests how it ended and what replaced it. The
@@ -75,9 +78,9 @@ class Edit:
         """
         merged = dict(current)
         for name in (*self.written, *self.removed):
-            read = self.before.get(name)
-            left = self.after.get(name)
-            held = current.get(name)
+            read = self.before.get(name)  # what this request read
+            left = self.after.get(name)  # what it left
+            held = current.get(name)  # what the ring holds now
             if held == read:
                 merged[name] = left
             elif name == FLASHES and not any(isinstance(one, list) for one in (read, left, held)):
@@ -205,7 +208,9 @@ class SessionStore:
         left = found.ttl or 0.0
         if "ended" in stored:
             age = self._tombstone_ttl(id) - left
-            return Record(id, version, age, {}, Ending(stored["ended"]), stored["successor"])
+            return Record(
+                id, version, age, ending=Ending(stored["ended"]), successor=stored["successor"]
+            )
         if isinstance(values, dict):
             now = {str(name): [value] for name, value in values.items()}
             by_old_instances = Edit(stored.get("format_1", {}), now)
@@ -240,7 +245,7 @@ class SessionStore:
         writes = edit.after != edit.before or edit.renewed or not self._is_fresh(opened)
         guarded = writes and opened.version and opened.format_1 is None
         for attempt in range(ATTEMPTS_MAX):
-            record = opened if guarded and not attempt else self._follow_renewals(id)
+            record = opened if guarded and attempt == 0 else self._follow_renewals(id)
             if edit.remembered and (record.ending or record.id != id):
                 return None  # it may have been a logout; if not, the next request is remembered
             try:

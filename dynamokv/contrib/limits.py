@@ -312,7 +312,8 @@ def _hit_moving(limit: int, expiry: int, amount: int, log: _Log | None) -> _Log:
     if sum(hits.values()) + amount > limit:
         raise _Full
     if len(hits) >= EXACT_ENTRIES:
-        now += -now % (expiry * 1000 // EXACT_ENTRIES)
+        step_ms = expiry * 1000 // EXACT_ENTRIES
+        now += -now % step_ms  # rounds up
     hits[now] = hits.get(now, 0) + amount
     return [[at, cost] for at, cost in hits.items() if cost > 0]
 

@@ -1,5 +1,9 @@
 """The channels and groups of one process, for the layer for Django Channels (``channels``).
 
+A *channel* here is Django's: a named mailbox on which a consumer receives. A *group* is a set of
+channels. All processes share one pub/sub channel of the ring, on which a listener thread gets each
+payload, or ``MISSED`` where some may have been lost.
+
 Rules:
     - Every message goes to every listening process, which keeps it only for its own channels.
     - A payload is ``verb name body``. Only receivers decode the body, so each gets its own copy.
@@ -95,7 +99,8 @@ class LocalChannels:
 
     Args:
         capacity: returns that of a channel.
-        expiries: seconds for which an unused channel stays if it is abandoned, and otherwise.
+        expiry: seconds for which an unused channel stays if it is abandoned.
+        group_expiry: the same for any other channel.
         stored_groups: reads the groups of a named channel from the ring.
     """
 
@@ -104,13 +109,15 @@ class LocalChannels:
         store: StoreGetter,
         ring_channel: str,
         capacity: Callable[[str], int],
-        expiries: tuple[float, float],
+        expiry: float,
+        group_expiry: float,
         stored_groups: Callable[[str], set[str]],
     ) -> None:
         self.channels: dict[str, Channel] = {}
-        self.listener = Receiver(store, ring_channel, self._deliver, self._tend)
+        self.listener = Receiver(store, ring_channel, self._deliver, self._on_idle)
         self._capacity = capacity
-        self._expiry, self._group_expiry = expiries
+        self._expiry = expiry
+        self._group_expiry = group_expiry
         self._stored_groups = stored_groups
         self._groups: dict[str, dict[str, Channel]] = {}
         self._lock = threading.RLock()
@@ -166,8 +173,8 @@ class LocalChannels:
         """A marker may never arrive. Apply its change, after the earlier ones of that channel."""
         with self._lock:
             if marker in self._changes:
-                name = self._changes[marker][0]
-                markers = [it for it, (its, _) in self._changes.items() if its == name]
+                name, _ = self._changes[marker]
+                markers = [it for it, (channel, _) in self._changes.items() if channel == name]
                 for earlier in markers[: markers.index(marker) + 1]:
                     self._changes.pop(earlier)[1]()
 
@@ -186,7 +193,7 @@ class LocalChannels:
             self._make_room()
         self._read_groups()
 
-    def _tend(self) -> None:
+    def _on_idle(self) -> None:
         with self._lock:
             self._sweep()
         self._read_groups()
@@ -234,7 +241,7 @@ class LocalChannels:
         with self._lock:
             channels = list(self.channels.values())
         waiting = [body for channel in channels for body in channel.mailbox.payloads()]
-        holders = Counter(map(id, waiting))
+        holders = Counter(map(id, waiting))  # a group's channels share one object for a message
         total = sum({id(body): len(body) for body in waiting}.values())
         if total <= WAITING_BYTES_MAX * KEPT_SHARE:
             self._bytes_at_most = total

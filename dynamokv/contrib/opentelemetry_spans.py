@@ -1,5 +1,9 @@
 """Client spans by OpenTelemetry's conventions for databases, and the wrappers that make them.
 
+``TracedMethod.wrap`` replaces one method of a class that is declared with ``@traced``. That
+declaration, its ``owner``, says which methods only read, and which are lazy: ``listings`` return an
+iterator, and ``generators`` a generator of requests. Their span lasts until that is exhausted.
+
 Rules:
     - The outermost call gets the span. It is kept in a context variable, so the calls that it makes
       get none, and other threads and tasks do not disturb it.
@@ -38,7 +42,8 @@ _END: Final = object()
 
 
 class CallSpan:
-    """The span of one call. What runs within ``with`` is part of that call."""
+    """The span of one call. What runs within ``with`` is part of that call. ``miss`` is the class
+    of the exception, if any, by which the call reports a missing key, and which is no failure."""
 
     def __init__(self, span: trace.Span, miss: type | None) -> None:
         self.span = span
@@ -65,7 +70,8 @@ class CallSpan:
         """Mark the span as failed, unless the call was cancelled or the ring has done its part."""
         if self.is_over:
             return  # from a task that has outlived the call
-        self.may_be_local, kind = False, type(error)
+        self.may_be_local = False
+        kind = type(error)
         if isinstance(error, Exception) and kind is not self._miss and not self._callback_failed:
             name = f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.")
             self.span.set_attribute("error.type", name)
@@ -82,28 +88,29 @@ class CallSpan:
 
     def call_back(self, function: Function, *args: Any) -> Any:
         """Run a function of the application, whose calls get spans below this one."""
-        token = self._leave()
+        token = self._enter_callback()
         try:
             result = function(*args)
         finally:
             context.detach(token)
-        return self._return(result)
+        return self._callback_returned(result)
 
     async def await_back(self, function: Function, *args: Any) -> Any:
         """``call_back`` for a coroutine function."""
-        token = self._leave()
+        token = self._enter_callback()
         try:
             result = await function(*args)
         finally:
             context.detach(token)
-        return self._return(result)
+        return self._callback_returned(result)
 
-    def _leave(self) -> Any:
-        self.may_be_local, self._callback_failed = False, True  # until it has returned
+    def _enter_callback(self) -> Any:
+        self.may_be_local = False
+        self._callback_failed = True  # until it has returned
         traced_call.set(None)
         return context.attach(trace.set_span_in_context(self.span))
 
-    def _return(self, result: Any) -> Any:
+    def _callback_returned(self, result: Any) -> Any:
         self._callback_failed = False
         traced_call.set(self)
         return result
@@ -179,6 +186,7 @@ class TracedMethod:
         return awaited if inspect.iscoroutinefunction(method) else blocking
 
     def _with_callback(self, method: Function) -> Function:
+        """If the method takes a function of the application, make that run below the span."""
         if (name := CALLBACKS.get(self._operation)) is None:
             return method
         at = list(inspect.signature(method).parameters).index(name)

@@ -24,6 +24,7 @@ REQUESTS_MAX: Final = 128
 """Requests of one reading. In a larger ring, each reading renews the figures of some members."""
 
 COUNTED: Final = ("requests", "request_seconds")
+"""Figures that only grow. ``SUMMED`` and ``GREATEST`` are gauges, combined as their names say."""
 SUMMED: Final = (
     "storage_used", "hinted_keys", "hinted_bytes", "in_flight", "in_flight_bytes", "calls_waiting",
     "hints_full", "snapshots_open", "snapshot_image_bytes",

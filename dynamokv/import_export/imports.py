@@ -149,16 +149,8 @@ def import_from(
     schema = tables.schema_of(key_column, sort_column, expires_column, columns)
     source = _ImportSource(file, format, schema, delimiter, backslashes, table)
     if isinstance(file, str) and is_redis_url(file):
-        copied = import_redis(
-            store,
-            file,
-            bucket=bucket,
-            atomic=atomic,
-            overwrite=overwrite,
-            share=share,
-            progress=progress,
-            on_first=on_first,
-        )
+        run = partial(import_redis, store, file, bucket=bucket, atomic=atomic)
+        copied = run(overwrite=overwrite, share=share, progress=progress, on_first=on_first)
         return Restored("", copied.written, copied.kept, copied.expired)
     writes = RingWrites(store, Pacer(store, share), overwrite=overwrite, unique=bool(schema.keys))
     rows = source.rows(Internals(store).scope, bucket, atomic)

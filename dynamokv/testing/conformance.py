@@ -501,7 +501,8 @@ class QuarantineConformance:
                 refused.append(key)
             else:
                 assert value in (None, self.LATER)
-                gone += [key] * (value is None)
+                if value is None:
+                    gone.append(key)
         return refused, gone
 
     def test_reads_fail_in_quarantined_ranges_and_nowhere_else(

@@ -126,8 +126,10 @@ class SimulatedDisk:
     def replace(self, source: Path, target: Path) -> None:
         """Atomic rename over the target."""
         with _TrackedCall(self, Operation.REPLACE, target):
-            before, after = self.image.parent(source), self.image.parent(target)
-            moved, replaced = before.visible.get(source.name), after.visible.get(target.name)
+            before = self.image.parent(source)
+            after = self.image.parent(target)
+            moved = before.visible.get(source.name)
+            replaced = after.visible.get(target.name)
             if moved is None:
                 raise os_error(errno.ENOENT, source)
             if isinstance(moved, Directory) and source in target.parents:

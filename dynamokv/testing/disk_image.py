@@ -286,7 +286,7 @@ def distinct(inodes: Iterable[Inode]) -> list[Inode]:
 
 
 def _files(directory: Directory, path: Path) -> Iterator[tuple[Path, Inode]]:
-    for name, node in sorted(directory.visible.items(), key=lambda item: item[0]):
+    for name, node in sorted(directory.visible.items()):
         if isinstance(node, Inode):
             yield path / name, node
         else:

@@ -161,6 +161,7 @@ def _replay(content: bytearray, start: int, end: int, changes: list[FileWrite | 
 
 
 def _first_steps(journal: list[Step], share: float) -> list[Step]:
+    """The changes of names that survive if each directory has written this share of its own."""
     left = Counter(id(at) for step in journal for at in _directories(step))
     left = Counter({at: int(share * number) for at, number in left.items()})
     kept: list[Step] = []
@@ -170,6 +171,7 @@ def _first_steps(journal: list[Step], share: float) -> list[Step]:
             kept.append(step)
             left.subtract(directories)
         else:
+            # No later step of these directories survives either.
             left.update(dict.fromkeys(directories, -len(journal)))
     return kept
 
@@ -197,14 +199,10 @@ def _rebuild(root: Directory, steps: list[Step], content: Callable[[Inode], byte
         for entry in changes.get(id(node), ()):
             entry.apply(names)
         copies[id(node)] = directory = Directory()
-        directory.durable = {name: rebuilt(at) for name, at in sorted(names.items(), key=_name)}
+        directory.durable = {name: rebuilt(at) for name, at in sorted(names.items())}
         directory.visible = dict(directory.durable)
         return directory
 
     made = rebuilt(root)
     assert isinstance(made, Directory)
     return Image(made)
-
-
-def _name(item: tuple[str, Node]) -> str:
-    return item[0]

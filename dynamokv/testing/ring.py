@@ -193,9 +193,9 @@ class Ring(Closing):
             _checked_count(len(self) + 1)
             name = f"n{len(participants.started) + 1}"
             seeds = [node.address for node in self.nodes]
-            config = placed(
-                self._config, zone, self._home.region or None if region is None else region
-            )
+            if region is None:
+                region = self._home.region or None
+            config = placed(self._config, zone, region)
             self._place(f"{name}:1", config)  # which may fail, so before the machine exists
             node = self._start(machine_of(self.cluster, name, config), config, seeds)
             participants.started.append(node)
@@ -600,7 +600,7 @@ class Participants:
 
 LATENCY_NS: Final = (100_000, 5_000_000, 4)
 """Latency of a message, as in a local network: 0.1 ms to 5 ms, and mostly below one. So each seed
-has its own order of events."""
+has its own order of events. The three numbers are the arguments of ``Delay.set``."""
 
 COMMIT_NS: Final = (100_000, 10_000_000, 4)
 """Latency of an fsync, with the same distribution."""
@@ -634,9 +634,11 @@ def _checked_seed(seed: object) -> int:
 
 
 def _checked_seconds(seconds: object) -> float:
-    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
-        raise UsageError(f"advance() needs a positive number of seconds, not {repr_of(seconds)}")
-    if not 0 < seconds < limits.DURATION_MS_MAX / 1000:
+    if (
+        isinstance(seconds, bool)
+        or not isinstance(seconds, (int, float))
+        or not 0 < seconds < limits.DURATION_MS_MAX / 1000
+    ):
         raise UsageError(f"advance() needs a positive number of seconds, not {repr_of(seconds)}")
     return seconds
 

@@ -92,7 +92,7 @@ def test_watch_counts_the_siblings_that_it_does_not_show(kv, capsys):
             partition_keys=False,
             sort_key=False,
         )
-        with kv.watch("k", watch._ABSENT) as changes:
+        with kv.watch("k", watch.ABSENT) as changes:
             until(lambda: watch._next_value(changes, kv, arguments), "the first value")
         return capsys.readouterr().err
 

@@ -39,7 +39,7 @@ _COUNTS: Final = (
     ("instances", 1, 3, "processes that call the ring; without RING, they are its members"),
     ("callers", 1, 16, "concurrent callers in each instance"),
 )
-"""The name, minimum, default and help of options."""
+"""The options that take a number, each as (name, minimum, default, help)."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

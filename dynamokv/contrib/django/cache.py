@@ -13,14 +13,15 @@ Rules:
       of ``add`` look taken, and a throttle look unused. ``OPTIONS["IGNORE_EXCEPTIONS"]`` hides them
       all the same. So does ``migrate``, which runs before the ring exists, and must not stop half
       way. Sessions have rules of their own, in ``sessions.py``.
-    - A value over 1 MiB is a large entry (``api/large``) once all members are upgraded, because
-      earlier versions take no stored value for a miss. ``OPTIONS["LARGE_ENTRIES"]`` overrides that.
+    - A value over 1 MiB is split over several keys, as a *large entry*, but only once all members
+      are upgraded: earlier versions would fail to read it, where they should report a miss.
+      ``OPTIONS["LARGE_ENTRIES"]`` overrides that.
     - What ``set`` and ``get_or_set`` store may be evicted, unless ``OPTIONS["EVICT"]`` is false.
-      Never so an integer, which may be a counter, a session that has no other copy, or what ``add``
-      stores, which may be a lock.
+      Three things are never evicted: an integer, which may be a counter; a session that has no copy
+      in the database; and what ``add`` stores, which may be a lock.
     - A value that is too large, or that may be evicted and finds no room, is not cached. It deletes
       the older one, which would be stale. Only a session raises.
-    - An async read that the table of copies answers takes no thread, unless the project's own code
+    - An async read that this host's memory answers takes no thread, unless the project's own code
       has a part in it: an overridden method, a ``KEY_FUNCTION`` or a serializer. That code may
       block, or take a tenant from the thread's database connection. Errors are left to the thread.
 """
@@ -125,8 +126,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         self._encoding = _Encoding(serializers[0] or serializers[1])
         self._ignores_errors = _pop_flag(options, "IGNORE_EXCEPTIONS")
         self._evicts = _pop_flag(options, "EVICT", default=True)
-        is_chosen = "LARGE_ENTRIES" in options
-        self._splits = _pop_flag(options, "LARGE_ENTRIES") if is_chosen else None
+        # Whether to write large entries. With None, that depends on the ring's upgrade.
+        self._splits = _pop_flag(options, "LARGE_ENTRIES") if "LARGE_ENTRIES" in options else None
         live_in_tests = _pop_flag(options, "LIVE_IN_TESTS")
         self._source = source_of(location, options, live_in_tests=live_in_tests)
         self._opened: tuple[BlockingStore, LargeBucket] | None = None
@@ -267,6 +268,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         return self._encoding.load(data)
 
     def _skip(self, key: str, name: Key, error: DynamoKVError) -> None:
+        """A value could not be cached: delete the older one. For a session, raise the error."""
         if not sessions.is_session(key):
             self._bucket.skip(name, error)
             return

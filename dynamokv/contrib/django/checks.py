@@ -72,7 +72,7 @@ def _about_caches(aliases: list[str]) -> checks.CheckMessage:
 
 
 def _caches() -> dict[str, tuple[Any, str]]:
-    """The source and the prefix of each dynamokv cache."""
+    """By alias, each dynamokv cache's *source*, from which it gets its store, and its prefix."""
     found = {}
     for alias, _ in _ours(caches.settings, "django.cache"):
         with ignoring(Exception):
@@ -102,11 +102,13 @@ def _groups(users: Mapping[str, tuple[Any, str]]) -> list[list[str]]:
 
 
 def _is_shared(one: tuple[Any, str], other: tuple[Any, str]) -> bool:
-    if one[1] != other[1]:
+    source, prefix = one
+    other_source, other_prefix = other
+    if prefix != other_prefix:
         return False
-    if one[0] is other[0]:
+    if source is other_source:
         return True
-    stores = one[0].known_store(), other[0].known_store()
+    stores = source.known_store(), other_source.known_store()
     return all(store is not None for store in stores) and is_same_ring(*stores)
 
 

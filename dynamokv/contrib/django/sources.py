@@ -3,9 +3,10 @@
 Django makes a cache object for each thread or request. All with equal settings share one source.
 
 Rules:
-    - Only a process that serves requests is a server of the member (``api.host``). A server
-      opens its store in the background, and a request waits only briefly: a worker that waited long
-      would be killed by its server.
+    - Only a process that serves requests may run the member of its host. The member of a command
+      would stop when that command ends.
+    - Such a process opens its store in the background, and a request waits only briefly for it: a
+      worker that waited long would be killed by its web server.
     - Tests get a ring of their own in each process, whatever the settings say.
 """
 
@@ -112,6 +113,7 @@ class Source(ABC):
     def _store(self, hurried: Callable[[], bool]) -> BlockingStore: ...
 
     def _is_isolated(self) -> bool:
+        """Whether this process runs tests, and so gets a private ring."""
         return not self._live_in_tests and process.runs_tests()
 
     def _ring_of_tests(self) -> Node:
@@ -173,7 +175,7 @@ class Configured(Source):
     ) -> None:
         super().__init__(live_in_tests)
         self._timeout = timeout
-        self._began = forks.PerProcess(monotonic)
+        self._began = forks.PerProcess(monotonic)  # the time of the first ``get`` in each process
         self.handle: Client | Node = (
             member_of_host(config, timeout)
             if isinstance(config, NodeConfig)
@@ -247,7 +249,7 @@ def _new_source(location: Any, options: dict[str, Any], live_in_tests: bool) -> 
     if "store" in options:
         store = options.pop("store")
         if location or options:
-            others = ", ".join(["LOCATION"] * bool(location) + [*options])
+            others = ", ".join(["LOCATION", *options] if location else options)
             raise ConfigError(f"OPTIONS['store'] replaces all connection settings: remove {others}")
         return Lent(store, live_in_tests)
     timeout = timeout_of(options.pop("timeout", None))

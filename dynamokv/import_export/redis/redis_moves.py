@@ -15,6 +15,7 @@ Rules:
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, TypeAlias
 
@@ -140,11 +141,9 @@ def import_for(
     writes = RingWrites(store, Pacer(store, share), overwrite=overwrite)
     bytes_max = heads.BYTES_MAX if LAYOUTS[adapter].HAS_LARGE_ENTRIES else limits.VALUE_BYTES_MAX
     if adapter == "django" and key_prefix is None and not bucket:
-        with Server(url) as server:
-            strings = server.strings(match, bytes_max=bytes_max)
-            layouts = _caches(Django.prefix_in_redis(key, data) for key, data, _ in strings)
+        layouts = _django_caches_in(url, match, bytes_max)
     used = set[Layout]()
-    large_written = large_kept = 0
+    large = Counter[bool]()  # large entries, by whether they were written
     as_json = unpacked = 0
     with Server(url) as server:
         for key, data, ttl in server.strings(match, progress, bytes_max):
@@ -154,27 +153,26 @@ def import_for(
                 if row := _row(scope, name, value, ttl):
                     first.offer(*row)
                     writes.add(*row)
-                elif _write_large(store, layout, scope, name, value, ttl, overwrite):
-                    large_written += 1
                 else:
-                    large_kept += 1
+                    large[_write_large(store, layout, scope, name, value, ttl, overwrite)] += 1
             except LeftOut as reason:
                 server.leave_out(key, str(reason))
             else:
                 used.add(layout)
-                if layout.needs_json(value):
-                    as_json += 1
-                if layout.unpacks(data):
-                    unpacked += 1
+                as_json += layout.needs_json(value)
+                unpacked += layout.unpacks(data)
     writes.finish()
     _warn_of_serializer(unpacked, as_json)
-    return Moved(
-        written=writes.written + large_written,
-        kept=writes.kept + large_kept,
-        expired=writes.expired + server.gone,
-        unsupported=server.report("Redis"),
-        buckets=_names(used),
-    )
+    written = writes.written + large[True]
+    kept = writes.kept + large[False]
+    return Moved(written, kept, writes.expired + server.gone, server.report("Redis"), _names(used))
+
+
+def _django_caches_in(url: str, match: Key, bytes_max: int) -> list[Layout]:
+    """A layout for each ``KEY_PREFIX`` that a pass over the server finds."""
+    with Server(url) as server:
+        strings = server.strings(match, bytes_max=bytes_max)
+        return _caches(Django.prefix_in_redis(key, data) for key, data, _ in strings)
 
 
 def _warn_of_serializer(unpacked: int, as_json: int) -> None:

@@ -1,4 +1,9 @@
-"""A bound on a simulated member's store, by the measure of ``memory_bytes_max``."""
+"""Size limits for the store of a simulated member, so that tests can fill it and see it evict.
+
+A real engine measures how full it is, and tells the core through ``ports.Bounded``. These classes
+do that for a store that is only a dict of rows. ``SimulatedBound`` stands for the setting
+``memory_bytes_max``, and ``SimulatedVolume`` for a small disk that other programs share.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +25,9 @@ class SimulatedBound:
         self.limit_bytes = limit_bytes
         self.bound = Bound.of("memory", "memory_bytes_max", limit_bytes)
         self._disk = disk
-        self._sampled_bytes, self._lasting_share = 0.0, 1.0  # as of the last sample
+        # At the last sample: the size of the store, and the share of it that cannot be evicted.
+        self._sampled_bytes = 0.0
+        self._lasting_share = 1.0
         self._on_full: Callable[[Bound | None], None] = lambda _: None
 
     @property
@@ -29,7 +36,8 @@ class SimulatedBound:
 
     @property
     def lasting_bytes(self) -> float:
-        """As for ``ports.HasRoom``."""
+        """An estimate of the bytes that cannot be evicted. Rows are sampled again once the size of
+        the store has changed enough."""
         used_bytes = self.used_share * self.limit_bytes
         if has_changed(self._sampled_bytes, used_bytes, self.limit_bytes):
             self._sampled_bytes = used_bytes
@@ -64,6 +72,7 @@ class SimulatedVolume(SimulatedBound):
         return self.used_share * self.limit_bytes
 
     def measure(self) -> None:
+        """Follow the space that the other programs leave. The store may fill half of it."""
         capacity = self._total_bytes - self._other_bytes()
         self.limit_bytes = max(capacity // 2, 1)
         share = capacity / self._total_bytes

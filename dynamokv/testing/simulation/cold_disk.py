@@ -1,4 +1,9 @@
-"""Simulated cold reads: any read may miss the page cache, and none may block the event loop."""
+"""Simulated cold reads: any read may miss the page cache, and none may block the event loop.
+
+A row is *cold* if reading it would have to wait for the disk. On the event loop, such a read raises
+``WouldBlock``, and the runtime repeats it on a thread that may wait. This module wraps the reads of
+a store, so that a test decides which rows are cold.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +23,8 @@ class ColdDisk(NamedTuple):
     Attributes:
         is_cold: asked for each row that the event loop reads, and for the end of each range.
         latency: the time before a fetch reads, and again until the event loop has its result.
-        polls: a miss names its page, so that the event loop tries again before a thread does.
+        polls: a cold read raises ``PageMiss``, as on a fast disk. The event loop then tries again
+            itself, before it leaves the read to a thread.
     """
 
     is_cold: Callable[[bytes], bool]
@@ -52,5 +58,5 @@ class ColdDisk(NamedTuple):
 
 
 def refuse_to_wait() -> None:
-    """``on_wait`` of a working set."""
+    """Fail the simulation, if a step of the core is about to wait for the disk."""
     raise AssertionError("this read could block the event loop: its step has not fetched the row")

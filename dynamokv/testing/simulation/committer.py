@@ -1,4 +1,8 @@
-"""``CommitQueue`` without a thread: a job is done at the end of a simulated latency.
+"""The write path of a simulated member: the production ``CommitQueue``, in virtual time.
+
+That queue gathers a member's writes into batches, and starts one *job* at a time: a pair of the
+work on the store, and a callback for its result. In production, a thread runs the job. Here it runs
+at the end of a simulated latency.
 
 Until then, nothing of a batch is in the store. If the process crashes within that time, ``machine``
 decides which part of the batch reaches the disk.
@@ -86,7 +90,7 @@ class SimulatedCommitter(CommitQueue):
         disk."""
         job = self._job
         self._job = None
-        return job[0] if job is not None else lambda: ""
+        return job[0] if job is not None else lambda: ""  # the work, without its callback
 
     def _start(self, job: Job) -> None:
         self._job = job
@@ -100,6 +104,7 @@ class SimulatedCommitter(CommitQueue):
         self._later(self._latency.sample(), when_due)
 
     def _start_aside(self, job: Job) -> None:
+        """Start a job that runs beside the writes, as on a thread of its own."""
         work, on_result = job
 
         def run() -> None:

@@ -61,7 +61,8 @@ class MemoryDisk(MemoryEngine):
         here: all unsynced rows are lost."""
         if isinstance(loss, Kill):
             left = MemoryDisk(self.rows)
-            left._durable, left._unsynced = dict(self._durable), list(self._unsynced)
+            left._durable = dict(self._durable)
+            left._unsynced = list(self._unsynced)
             return left
         share = loss.contents if isinstance(loss, PowerCut) else 0.0
         rows = dict(self._durable)

@@ -68,7 +68,8 @@ class SimulatedLink:
         to: the other end, while connected.
         route: the name of this connection at the other end.
         made_ns: when it was connected.
-        under_way: number of frames in flight, from the owner and to it.
+        under_way: number of frames in flight, for each *way*: 0 from the owner, and 1 to it.
+        arrives_ns: for each way, when its last frame arrives. The next one comes later.
     """
 
     __slots__ = ("address", "arrives_ns", "made_ns", "name", "owner", "route", "to", "under_way")
@@ -93,7 +94,7 @@ class Endpoint:
         self.listener = listener
         self.links: dict[bytes, SimulatedLink] = {}
         self.routes: dict[bytes, SimulatedLink] = {}
-        self.news: list[tuple[bytes, bool]] = []
+        self.news: list[tuple[bytes, bool]] = []  # links that went up or down, yet to be reported
         self._remembered: dict[bytes, bytes] = {}
 
     def connect(self, peer: bytes, address: str) -> None:
@@ -116,9 +117,11 @@ class Endpoint:
             return False
         link = self.links.get(peer)
         if link is not None and link.to is not None:
-            return self.network.carry(link, 0, self, link.to, frame)
+            return self.network.carry(link, way=0, source=self, target=link.to, frame=frame)
         link = self.routes.get(self._remembered.get(peer, peer))
-        return link is not None and self.network.carry(link, 1, self, link.owner, frame)
+        return link is not None and self.network.carry(
+            link, way=1, source=self, target=link.owner, frame=frame
+        )
 
     def remember(self, peer: bytes, route: bytes) -> None:
         """Frames of this peer arrive by this route, so answers take it."""

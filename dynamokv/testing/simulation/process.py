@@ -57,7 +57,8 @@ from dynamokv.wire import codec
 from dynamokv.wire.messages import ManageRequest, Message, Poll, SnapshotRequest
 
 LINE: Final = b"direct line "
-"""The names of the connections of direct calls begin with this."""
+"""A *direct call* is a blocking call that bypasses the event loop, on a connection of its own. The
+names of those connections begin with this."""
 
 BACKGROUND_JOBS_SECONDS: Final = 1.0
 """Time between two runs of the background jobs of an LSM store."""
@@ -154,9 +155,9 @@ class Process:
         self.refused: list[str] = []
         self.reports: list[str] = []
         self._tickets = 0
-        self._deadline = math.inf
-        self._timer_at = 0
-        self._timer_for = math.inf
+        self._deadline = math.inf  # when the core next wants a tick, by the process's own clock
+        self._timer_at = 0  # when the timer fires, in virtual time
+        self._timer_for = math.inf  # the deadline for which that timer was set
         self.service_ns = 0
         self._busy = False
         self.waiting: deque[Action] = deque()
@@ -181,8 +182,9 @@ class Process:
         self.executor.handle(e.Observe, self._inspect)
         if self.committer is not None:
             self.line = WaitingLine(self.member_state, self.executor, self._after_seconds)
-            parts = self.member_state, self.committer, self.executor.answer, self._after_seconds
-            self.snapshots = Snapshots(*parts)
+            self.snapshots = Snapshots(
+                self.member_state, self.committer, self.executor.answer, self._after_seconds
+            )
             if has_images(self.committer.engine):
                 self.snapshots.sweep()
         self.calls = SimulatedCalls(self, listener.answer)
@@ -468,7 +470,8 @@ class _ProcessListener:
 
 
 TICKETS: Final = 1 << 32
-"""Tickets of calls are above this number."""
+"""Calls that go through the production queue have tickets above this number. Requests that are
+passed directly to the core have those up to it."""
 
 
 class SimulatedCalls(Calls):

@@ -1,4 +1,8 @@
-"""The table of a simulated member's copies under read leases."""
+"""The read table of a simulated process, as a dict.
+
+The read table holds copies of the records that a process may read without asking other members,
+under a read lease. It answers only while it is *open*, that is until the lease runs out.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,8 @@ class DictTable:
         self.hits = 0
         self.copies: dict[bytes, bytes] = {}
         self._clock = clock
-        self._until = (-inf, 0)
+        self._until = (-inf, 0)  # the end of the lease, by the monotonic and by the wall clock
+        # After ``note_uses``, a stamp for each name: its time of last use, and a count of uses.
         self._uses: dict[bytes, int] | None = None
 
     @property
@@ -25,9 +30,10 @@ class DictTable:
 
     def get(self, name: bytes) -> bytes | None:
         copy = self.copies.get(name) if self.is_open else None
-        self.hits += copy is not None
-        if copy is not None and self._uses is not None:
-            self._uses[name] = counted(self._uses.get(name, 0), self._clock.wall_ms())
+        if copy is not None:
+            self.hits += 1
+            if self._uses is not None:
+                self._uses[name] = counted(self._uses.get(name, 0), self._clock.wall_ms())
         return copy
 
     def has(self, name: bytes) -> bool:
@@ -49,6 +55,7 @@ class DictTable:
         self._uses = self._uses or {}
 
     def last_use(self, name: bytes) -> int:
+        """Return the stamp of a name, and reset its count. 0 if it was never used."""
         uses = self._uses or {}
         if stamp := uses.get(name, 0):
             uses[name] = stamp & ~COUNT_MASK

@@ -1,6 +1,12 @@
 """A cache backend with the methods and the results of django-redis.
 
-It is a class of its own, because some of these results differ from those of ``DynamoCache``.
+It derives from ``DynamoCache``, and is a class of its own because some results differ. Most methods
+adapt the arguments or the result of the inherited one. They share three conventions:
+
+- ``@command`` refuses the argument ``client``, and makes each error one of redis-py's too.
+- ``with self._ignoring()`` swallows an error of the ring under ``IGNORE_EXCEPTIONS``. The method
+  then reaches its final ``return None``.
+- A key is *made* if it has its prefix and version already, as from ``client.make_key``.
 """
 
 from __future__ import annotations
@@ -295,7 +301,8 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         old: int = self.version if version is None else version
         with self._ignoring():
             name = self._key(key, old)
-            entry, data = self._bucket.read(name), self._bucket.get(name, NO_VALUE)
+            entry = self._bucket.read(name)
+            data = self._bucket.get(name, NO_VALUE)
             if not entry.exists or data is NO_VALUE:
                 raise ValueError(one_line(f"Key '{key}' not found"))
             plain_key = key.rsplit(":", 1)[1] if is_made(key) else key

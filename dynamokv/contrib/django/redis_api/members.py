@@ -1,10 +1,12 @@
-"""Equality of members: an integer may have several encodings, which Redis holds as one member.
+"""Decides when two members of a set or a sorted set are the same, as Redis would.
 
-An integer is stored as it is, but an ``IntEnum`` is serialized. With JSON, Redis gets the text
-``2`` for both. In a sorted set django-redis serializes all members, so msgpack makes them one too.
+Redis compares members by their bytes. Here, the integer 2 is stored as a number, but an ``IntEnum``
+of that value goes through the cache's serializer. With JSON, Redis would get the text ``2`` for
+both, and hold them as one member. In a sorted set, django-redis serializes all members, so there
+the same happens with msgpack.
 
-Such members are compared as integers, and keep their stored encodings. Workers of earlier releases
-compare the encodings, and would not find a member that was rewritten.
+So a serialized member that equals an integer is compared as that integer. But it keeps its stored
+bytes: workers of earlier releases compare those, and would not find a member that was rewritten.
 """
 
 from __future__ import annotations
@@ -32,7 +34,11 @@ class SerializedInteger(int):
 
 
 def merged(stored: dict[Any, Any], identify: Callable[[Any], Any]) -> dict[Any, Any]:
-    """Stored members by their identity. Of two scores of one member, the higher one counts."""
+    """A stored collection, in which members that ``identify`` makes equal have become one.
+
+    Of two scores of one member, the higher one counts, because a sorted set is stored in order.
+    """
+    # Each member is also in its value, because a dict does not return the key that it holds.
     found: dict[Any, tuple[Any, Any]] = {}
     for data, value in stored.items():
         member = identify(data)

@@ -114,6 +114,7 @@ class RedisEncoding(_Encoding):
         text = data.encode() if type(data) is str else data
         if type(text) is not bytes:
             return data
+        # A sorted set has its integers serialized, and a set has them as decimal digits.
         is_short = kind == SORTED_SET and len(text) <= _BINARY_INTEGER_BYTES_MAX
         if is_short or text.removeprefix(b"-").isdigit():
             with ignoring(Exception):  # A member of another serializer must not fail the call.

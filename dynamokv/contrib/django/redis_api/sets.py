@@ -1,5 +1,8 @@
 """The sets of django-redis. Two members are the same if Redis would get the same bytes.
 
+A set is one value of the cache: a dict from each encoded member to None, or to a claim's token.
+``_members`` reads that dict, and ``_change`` edits it by compare-and-set.
+
 ``smove`` writes two keys. It claims the member in its source, adds it to the destination, and then
 removes it from the source. So a process that dies in between loses no member.
 
@@ -263,7 +266,8 @@ class SetMethods(CollectionCache):
 
         def replace(data: Any) -> tuple[Any, int]:
             own = self._unpacked(SET, data) if len(others) < len(keys) else {}
-            members = {it: own.get(it) for it in combine(*(set(found.get(k, own)) for k in keys))}
+            combined = combine(*(set(found.get(key, own)) for key in keys))
+            members = {it: own.get(it) for it in combined}
             if combine is set.union:  # Claims stay, unless their members are added again.
                 members |= dict.fromkeys(it for other in found.values() for it in other)
             return packed(SET, members), len(members)

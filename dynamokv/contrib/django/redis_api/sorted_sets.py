@@ -69,11 +69,16 @@ class SortedSetMethods(CollectionCache):
             stored = None
             for member, given in scores.items():
                 old = members.get(member)
-                if xx if old is None else nx:
-                    continue
-                score = _score(given + old) if incr and old is not None else given
-                if old is None or not ((gt and score <= old) or (lt and score >= old)):
-                    count += old is None or bool(ch and score != old)
+                if old is None:
+                    if not xx:
+                        count += 1
+                        members[member] = stored = given
+                elif not nx:
+                    score = _score(given + old) if incr else given
+                    if (gt and score <= old) or (lt and score >= old):
+                        continue
+                    if ch and score != old:
+                        count += 1
                     members[member] = stored = score
             self._sort(members)
             return stored if incr else count
