@@ -5,7 +5,7 @@
     @message(65, Trait.TO_REPLICA | Trait.WRITE)
     class Accept(NamedTuple):
         id: int
-        epoch: int
+        version: int
         budget_ms: Duration
         ballot: Ballot
         keys: OneAtomicRow
@@ -148,9 +148,9 @@ class WireField(NamedTuple):
     name: str
     type: Any
     limits: Bounds
-    of_list: Bounds | None
-    parallel_to: str
-    may_be_empty: bool
+    of_list: Bounds | None = None
+    parallel_to: str = ""
+    may_be_empty: bool = False
 
 
 _MOST: Final = {int: U64_MAX, str: limits.TEXT_BYTES_MAX}
@@ -160,7 +160,8 @@ def _split(hint: Any) -> tuple[Any, Bounds, list[Any]]:
     """The type in an annotation, its limits, and all that is attached to it."""
     kind, *notes = get_args(hint) if get_origin(hint) is Annotated else (hint,)
     found = next((it for it in notes if type(it) is Bounds), Bounds())
-    return kind, found._replace(most=_MOST.get(kind)) if found.most is None else found, notes
+    bounds = found._replace(most=_MOST.get(kind)) if found.most is None else found
+    return kind, bounds, notes
 
 
 def fields_of(cls: type[Any]) -> list[WireField]:
@@ -170,12 +171,12 @@ def fields_of(cls: type[Any]) -> list[WireField]:
     for name, hint in get_type_hints(cls, include_extras=True).items():
         kind, own, notes = _split(hint)
         if get_origin(kind) is not list:
-            fields.append(WireField(name, kind, own, None, "", False))
+            fields.append(WireField(name, kind, own))
             continue
         kind, of_item, _ = _split(*get_args(kind))
         if "parallel" in notes:
             fields.append(WireField(name, kind, of_item, own, last_list, "or empty" in notes))
         else:
-            fields.append(WireField(name, kind, of_item, own, "", False))
+            fields.append(WireField(name, kind, of_item, own))
             last_list = name
     return fields

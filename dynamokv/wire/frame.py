@@ -7,6 +7,9 @@ Layout::
 The ring tag is the start of the ring's random id, or zeros while the sender does not know it. The
 sender is the node id of a member, or zeros for a client. Both are checked before the messages are
 decoded, so that a frame of another ring costs nothing.
+
+Nearly all messages have a *fixed form*: CBOR whose numbers and lengths have their full width. A
+generated reader for each type decodes that quickly. The library cbor2 decodes all other forms.
 """
 
 from __future__ import annotations
@@ -30,11 +33,11 @@ _HEAD = Struct(">BB8s16s")
 HEAD_BYTES = _HEAD.size
 HEAD = slice(HEAD_BYTES)
 _BODY = slice(HEAD_BYTES, None)
-_FIRST = HEAD_BYTES + 1
-_COUNT = slice(HEAD_BYTES, _FIRST)
-
+# The CBOR head of a list with fewer than 24 items is one byte: 0x80 plus their number.
+_FIRST_MESSAGE = HEAD_BYTES + 1
+_LIST_HEAD = slice(HEAD_BYTES, _FIRST_MESSAGE)
 _COUNTDOWNS = {list_of(count): range(count, 0, -1) for count in range(1, 24)}
-"""By the head of a list, if that is one byte: how many messages are left before each one."""
+"""By such a head: how many messages are left before each one, such as 3, 2, 1."""
 
 _reader_of = READERS.get
 
@@ -69,7 +72,8 @@ def encode_timed(
     frame_head: bytes, messages: list[Message], life: int, now: Callable[[], float]
 ) -> bytes:
     """``encode_frame``. If a message has a time budget, a ``Stamp`` comes first. It has the
-    sender's ``life``, and says when the frame was sent (``protocol.overload.queue_delay``)."""
+    id of the sender's run (``life``) and the present time, so that the receiver can tell how long
+    the frame has waited in queues."""
     if len(messages) == 1:
         [message] = messages
         if (kind := type(message)) in _TIMED:
@@ -114,9 +118,11 @@ class FrameReader:
             ValueError: at least one message is malformed; then the whole frame is refused.
         """
         messages: list[Message] = []
-        at = _FIRST
-        for left in _COUNTDOWNS.get(frame[_COUNT], ()):
-            end = _reader_of(frame[at : at + KEY_BYTES], read_nothing)(frame, at, messages)
+        at = _FIRST_MESSAGE
+        for left in _COUNTDOWNS.get(frame[_LIST_HEAD], ()):
+            # A reader appends its message, and returns where that ends; or else ``None``.
+            read = _reader_of(frame[at : at + KEY_BYTES], read_nothing)
+            end = read(frame, at, messages)
             if not end:
                 # This message is not in the fixed form, so cbor2 reads it and those behind it.
                 rest = b"".join((list_of(left), memoryview(frame)[at:]))
@@ -124,6 +130,7 @@ class FrameReader:
             at = end
         if messages and at == len(frame):
             return messages
+        # The list is long, or the frame is malformed.
         body = self._decode(frame[_BODY])
         if type(body) is not list or len(body) > limits.MESSAGES_PER_FRAME_MAX:
             raise ValueError(

@@ -1,12 +1,28 @@
 """Code generation: the functions that check, write and read a message, made from its declaration.
 
 Each function is compiled when it is first called, as ``dataclasses`` compiles methods. It is as
-fast as one written by hand, and the import compiles nothing.
+fast as one written by hand, and the import compiles nothing. There are three for each message:
+
+- ``WRITERS`` encode it as a CBOR list of its tag and its fields.
+- ``READERS`` decode and validate its fixed form.
+- ``CHECKS`` validate any other form, after cbor2 has decoded it.
 
 A message is written in its *fixed form* if it has no text or topology, and each of its lists has
 one item, as in nearly all traffic. That form is valid CBOR whose numbers and lengths have their
-full width, so a ``Struct`` packs and unpacks it, and a value is copied only once. cbor2 writes and
-reads all else.
+full width, so a ``Struct`` packs and unpacks it, and a value is copied only once. For example,
+``Replicated(id=7)``, whose tag is 2, and its reader, in essence::
+
+    82 02 1b 00 00 00 00 00 00 00 07
+
+    def read_Replicated(frame, at, messages):
+        if (end := at + 11) > len(frame): return
+        head0, id_ = Struct(">3sQ").unpack_from(frame, at)
+        if head0 != bytes.fromhex("82 02 1b"): return
+        messages.append(Replicated(id_))
+        return end
+
+The last field of some messages is *implied*: it has no position on the wire, and travels inside the
+others. Such a message is in ``PACK``, which encodes that field, and ``UNPACK``, which recovers it.
 
 Rules:
     - Source text is made of declarations alone, never of what a peer has sent.
@@ -38,6 +54,9 @@ _BYTES = b"\x5a"
 _LIST_OF_ONE = b"\x81"
 _FALSE = 0xF4
 
+_LENGTH: Final = "I"
+"""The format of ``struct`` for the length of a byte string."""
+
 KEY_BYTES: Final = 3
 """The length of the prefix by which a message is looked up in ``READERS``."""
 
@@ -53,12 +72,13 @@ class _Source:
     def __init__(self, cls: type[Any]) -> None:
         self.cls = cls
         self.tag = TAG_OF[cls]
-        self.fields = fields_of(cls)[: -1 if cls in PACK else None]
+        self.fields = fields_of(cls)[: -1 if cls in PACK else None]  # without an implied one
         self.variables = "".join(f"{it.name}_, " for it in self.fields)
         self.lines: list[str] = []
         self._objects: dict[str, Any] = {}
 
-    def name(self, value: object) -> str:
+    def bind(self, value: object) -> str:
+        """Make an object available to the function. Returns its name there."""
         name = f"object{len(self._objects)}"
         self._objects[name] = value
         return name
@@ -78,13 +98,13 @@ class _Source:
         if limits.most not in (None, U64_MAX):
             yield f"{measure} <= {limits.most}"
         if limits.test:
-            yield f"{self.name(limits.test)}({value})"
+            yield f"{self.bind(limits.test)}({value})"
         if limits.distinct:
             yield f"(len({value}) < 2 or len(set({value})) == len({value}))"
 
     def message(self, values: str) -> str:
         """The expression for the message with these fields, validated if it has that method."""
-        made = f"{self.name(tuple.__new__)}({self.name(self.cls)}, ({values}))"
+        made = f"{self.bind(tuple.__new__)}({self.bind(self.cls)}, ({values}))"
         if not hasattr(self.cls, "validate"):
             return made
         self.lines.append(f"(message := {made}).validate()")
@@ -129,11 +149,14 @@ def _make_check(cls: type[Any]) -> _Function:
         add(f"{indent}if not ({condition}): raise ValueError({text!r})")
 
     def test(value: str, kind: Any, limits: Bounds) -> tuple[str, str]:
-        is_typed = f"type({value}) is {kind.__name__}" + f" and not {value} >> 64" * (kind is int)
+        """The condition for a valid value, as source text and in words."""
+        is_typed = f"type({value}) is {kind.__name__}"
+        if kind is int:
+            is_typed += f" and not {value} >> 64"
         further = source.conditions(value, kind, limits)
         return " and ".join([is_typed, *further]), _expected(kind, limits)
 
-    add(f"if len(item) != {count + 1}: item = {source.name(partial(_completed, cls, count))}(item)")
+    add(f"if len(item) != {count + 1}: item = {source.bind(partial(_completed, cls, count))}(item)")
     add(f"_, {source.variables} = item")
     for name, kind, limits, of_list, parallel_to, may_be_empty in source.fields:
         if of_list is None:
@@ -149,9 +172,11 @@ def _make_check(cls: type[Any]) -> _Function:
         for condition in source.conditions(f"{name}_", list, of_list):
             require(condition, name, _expected(list, of_list))
         if parallel_to:
-            condition = f"len({name}_) == len({parallel_to}_)" + f" or not {name}_" * may_be_empty
+            condition = f"len({name}_) == len({parallel_to}_)"
+            if may_be_empty:
+                condition += f" or not {name}_"
             require(condition, name, f"as many items as {parallel_to}")
-    implied = f"{source.name(UNPACK[cls])}(item)" if cls in UNPACK else ""
+    implied = f"{source.bind(UNPACK[cls])}(item)" if cls in UNPACK else ""
     add(f"return {source.message(source.variables + implied)}")
     return source.compile("check", "item")
 
@@ -162,19 +187,21 @@ def _make_check(cls: type[Any]) -> _Function:
 @lru_cache(maxsize=256)
 def list_of(length: int) -> bytes:
     """The CBOR head of a list of this length."""
+    # Each 0 takes one byte, so cutting them off leaves the head.
     return codec.encode([0] * length)[: -length or None]
 
 
 def _start(cls: type[Any]) -> bytes:
     """The head of a message's list, and its tag."""
-    return list_of(1 + len(cls._fields) - (cls in PACK)) + codec.encode(TAG_OF[cls])
+    fields = cls._fields[:-1] if cls in PACK else cls._fields
+    return list_of(1 + len(fields)) + codec.encode(TAG_OF[cls])
 
 
 def _runs(source: _Source) -> list[list[_Slot]]:
     """The fixed form, in runs of one ``Struct`` each; none if the message has no such form.
 
-    A byte string of variable length ends its run: the run has the length, with the format ``I``,
-    and the bytes follow.
+    A byte string of variable length ends its run: the run has the length, in the format
+    ``_LENGTH``, and the bytes follow.
     """
     runs: list[list[_Slot]] = [[]]
     constant = _start(source.cls)
@@ -193,11 +220,13 @@ def _runs(source: _Source) -> list[list[_Slot]]:
             format = f"{length}s"
         else:
             head = _BYTES
-            format = "I"
+            format = _LENGTH
         constant += _LIST_OF_ONE + head if field.of_list else head
-        runs[-1] += [(f"{len(constant)}s", constant)] * bool(constant) + [(format, field)]
+        if constant:
+            runs[-1].append((f"{len(constant)}s", constant))
+        runs[-1].append((format, field))
         constant = b""
-        if format == "I":
+        if format == _LENGTH:
             runs.append([])
     return [run for run in runs if run]
 
@@ -207,9 +236,9 @@ def _struct(run: list[_Slot]) -> struct.Struct:
 
 
 def _unreserved(source: _Source) -> list[str]:
-    """The conditions under which the other fields imply the default of an implied field."""
+    """The conditions that no field has a value which is reserved to carry the implied field."""
     reserved = RESERVED_VALUES.get(source.cls, {})
-    return [f"{name}_ not in {source.name(values)}" for name, values in reserved.items()]
+    return [f"{name}_ not in {source.bind(values)}" for name, values in reserved.items()]
 
 
 def _make_reader(cls: type[Any]) -> _Function:
@@ -228,9 +257,10 @@ def _make_reader(cls: type[Any]) -> _Function:
         ]
         heads = {f"head{at}": it for at, (_, it) in enumerate(run) if isinstance(it, bytes)}
         add(f"if (end := at + {layout.size}) > len(frame): return")
-        add(f"{', '.join(targets)}, = {source.name(layout.unpack_from)}(frame, at)")
-        add(f"if [{', '.join(heads)}] != {source.name([*heads.values()])}: return")
-        if run[-1][0] == "I":
+        add(f"{', '.join(targets)}, = {source.bind(layout.unpack_from)}(frame, at)")
+        add(f"if [{', '.join(heads)}] != {source.bind([*heads.values()])}: return")
+        ends_with_bytes = run[-1][0] == _LENGTH
+        if ends_with_bytes:  # Their variable holds their length so far.
             add(f"{targets[-1]} = frame[end : (at := end + {targets[-1]})]")
     conditions = _unreserved(source)
     values = ""
@@ -245,9 +275,9 @@ def _make_reader(cls: type[Any]) -> _Function:
             conditions += source.conditions(value, kind, limits)
         values += f"[{value}], " if of_list else f"{value}, "
     add(f"if not ({' and '.join(conditions) or True}): return")
-    implied = source.name(cls._field_defaults[cls._fields[-1]]) if cls in PACK else ""
+    implied = source.bind(cls._field_defaults[cls._fields[-1]]) if cls in PACK else ""
     add(f"messages.append({source.message(values + implied)})")
-    add("return at" if runs[-1][-1][0] == "I" else "return end")
+    add("return at" if ends_with_bytes else "return end")
     return source.compile("read", "frame, at, messages")
 
 
@@ -274,7 +304,7 @@ def _write_fixed(source: _Source, runs: list[list[_Slot]]) -> None:
     conditions = [f"len({it.name}_) == 1" for it in source.fields if it.of_list]
     conditions += _unreserved(source)
     if cls in PACK:
-        conditions.append(f"implied is {source.name(cls._field_defaults[cls._fields[-1]])}")
+        conditions.append(f"implied is {source.bind(cls._field_defaults[cls._fields[-1]])}")
     for run in runs:
         arguments = []
         for format, it in run:
@@ -282,17 +312,20 @@ def _write_fixed(source: _Source, runs: list[list[_Slot]]) -> None:
                 arguments.append(repr(it))
                 continue
             value = f"{it.name}_[0]" if it.of_list else f"{it.name}_"
-            arguments.append({"I": f"len({value})", "B": f"{_FALSE} + {value}"}.get(format, value))
+            arguments.append(
+                {_LENGTH: f"len({value})", "B": f"{_FALSE} + {value}"}.get(format, value)
+            )
             if format.endswith("s"):  # ``pack`` would cut or pad it
                 conditions.append(f"len({value}) == {it.limits.most}")
-        parts += f"{source.name(_struct(run).pack)}({', '.join(arguments)}), "
-        parts += f"{value}, " * (format == "I")
+        parts += f"{source.bind(_struct(run).pack)}({', '.join(arguments)}), "
+        if format == _LENGTH:
+            parts += f"{value}, "
     # A field that does not fit is left to cbor2, so that the receiver says what is wrong with it.
     source.lines += (
         "try:",
         f"    if {' and '.join(conditions) or True}: return {parts}",
-        f"except {source.name((struct.error, TypeError))} as error:",
-        f"    {source.name(raise_interrupt)}(error)",
+        f"except {source.bind((struct.error, TypeError))} as error:",
+        f"    {source.bind(raise_interrupt)}(error)",
     )
 
 
@@ -301,15 +334,16 @@ def _make_writer(cls: type[Any]) -> _Function:
     only the frame copies it."""
     source = _Source(cls)
     add = source.lines.append
-    add(f"({source.variables}{'implied' * (cls in PACK)}) = message")
+    add(f"({source.variables}{'implied' if cls in PACK else ''}) = message")
     if runs := _runs(source):
         _write_fixed(source, runs)
-    fields = f"*{source.name(PACK[cls])}(message)" if cls in PACK else "*message"
+    fields = f"*{source.bind(PACK[cls])}(message)" if cls in PACK else "*message"
     for name, kind, limits, of_list, _, _ in source.fields:
+        # Records and values are the lists of byte strings without further rules.
         if of_list and kind is bytes and limits.test is None and limits.is_data is None:
             add(f"if len({name}_) == 1 and len({name}_[0]) >= {LARGE_BYTES}:")
-            add(f"    return {source.name(_write_large)}({source.tag}, {fields})")
-    add(f"return ({source.name(codec.encode)}(({source.tag}, {fields})),)")
+            add(f"    return {source.bind(_write_large)}({source.tag}, {fields})")
+    add(f"return ({source.bind(codec.encode)}(({source.tag}, {fields})),)")
     return source.compile("write", "message")
 
 

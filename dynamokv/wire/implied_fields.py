@@ -4,6 +4,9 @@ Earlier releases drop a frame with an unknown field, and a member does not know 
 clients. So these fields travel inside older ones, in the form that every release understands. No
 other layer knows that form.
 
+Such a field is the last of its message. ``Replicate`` and ``Fetch`` have ``purpose``, which says
+whether they serve a call or repair. ``Failed``, ``Refused`` and ``JoinAnswer`` have ``cause``.
+
 Rules:
     - ``purpose`` travels as the budget. Two budgets mean repair, and a call is never sent with one
       of them. Otherwise a member in doubt would answer a read that has that timeout.
@@ -61,11 +64,13 @@ def _pack_purpose(message: Fetch | Replicate) -> tuple[Any, ...]:
         budget_ms = REPAIR_BUDGETS.get(budget_ms, budget_ms)
     elif budget_ms:
         budget_ms = REPAIR_BUDGET_MS
+    # The id and the version come before the budget, and the keys and their data after it.
     return (*message[:2], budget_ms, *message[3:5])
 
 
 def _unpack_replicate(fields: list[Any]) -> Any:
-    return REPAIR if fields[3] in REPAIR_BUDGETS else CALL
+    budget_ms = fields[3]  # after the tag, the id and the version
+    return REPAIR if budget_ms in REPAIR_BUDGETS else CALL
 
 
 def _unpack_fetch(fields: list[Any]) -> Any:
@@ -81,18 +86,21 @@ def _pack_cause(message: Failed | Refused | m.JoinAnswer) -> tuple[Any, ...]:
         detail = _DETAILS.get(cause, detail)
         if (phrase := _PHRASES.get(cause, "")) not in detail:
             detail = f"{detail[: limits.TEXT_BYTES_MAX - len(phrase) - 2]}; {phrase}"
+    # ``NO_ROOM`` needs a text that ``_NO_ROOM`` matches, and in an overload also ``_AT_BOUND``.
     lacks_bound = getattr(message, "code", 0) == m.FailedCode.OVERLOADED and _AT_BOUND not in detail
     if m.NO_ROOM in message.cause and (lacks_bound or m.NO_ROOM not in _cause_of(detail, *lines)):
         detail = f"the memory or disk of a member is full ({detail or 'it has refused the write'})"
         detail = detail[: limits.TEXT_BYTES_MAX]
-    return (*message[:-2], detail)
+    return (*message[:-2], detail)  # The last two fields are the detail and the cause.
 
 
 def _cause_of(detail: str, *lines: str) -> Cause:
     """The causes that these texts stand for. ``lines`` say why each owner has failed."""
     found = [it for it, text in _DETAILS.items() if text == detail]
     found += [it for it, phrase in _PHRASES.items() if phrase in detail]
-    return Cause(sum(found) + any(map(_NO_ROOM.search, (detail, *lines))) * m.NO_ROOM.value)
+    if any(map(_NO_ROOM.search, (detail, *lines))):
+        found.append(m.NO_ROOM)
+    return Cause(sum(found))
 
 
 def with_present_advice(refusal: Failed) -> str:

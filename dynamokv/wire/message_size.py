@@ -21,8 +21,17 @@ LONG_BYTES: Final = 9
 
 
 class _DataFields(dict[type[Any], list[tuple[int, int]]]):
-    """For each type of message, the positions of its data, each with the bytes of one item. These
-    are 0 for a list of byte strings, whose items differ."""
+    """For each type of message, the positions of the fields that count, each with the bytes of one
+    item. A field counts if its ``is_data`` says so, and by default if it holds byte strings.
+
+    =======================  ==================================
+    field                    bytes of one item
+    =======================  ==================================
+    a list of numbers        ``LONG_BYTES``
+    a list of byte strings   0, because each has to be measured
+    one byte string          1
+    =======================  ==================================
+    """
 
     def __missing__(self, cls: type[Any]) -> list[tuple[int, int]]:
         found = self[cls] = [
@@ -44,7 +53,8 @@ def message_bytes(message: Message) -> int:
 
 
 def chunks(messages: Iterable[Message]) -> Iterator[list[Message]]:
-    """The messages in parts that each fit into a frame of the usual size, with one more."""
+    """The messages in parts that each fit into a frame of the usual size, and leave room for
+    one more message: the frame's ``Stamp``."""
     chunk: list[Message] = []
     size = 0
     for message in messages:

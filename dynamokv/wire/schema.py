@@ -4,8 +4,8 @@ Other modules derive their sets of messages with ``having``, at import, and keep
 own: a request that is missing from such a list stays unanswered, or fails with the wrong error.
 
 Rules:
-    - Each module that declares messages is imported here or by ``messages.py``, so that the schema
-      is complete.
+    - Each module that declares messages is imported here or by ``messages/__init__.py``, so that
+      the schema is complete.
     - If a message contains anything unknown, its whole frame is refused.
     - An error that says "not applied" must be true. A layer that abandons a request that may have
       been applied takes the error from ``code_without_answer``.

@@ -149,10 +149,11 @@ def decode_block(block: Block) -> tuple[list[bytes], list[bytes]]:
     if xxh3_64_digest(body) != block.data[:_CHECKSUM_BYTES]:
         raise ValueError("a block of a stream fails its checksum")
     match codec.decode(body):
-        case [block.start, block.following, list(keys), list(found)] if len(keys) == len(
-            found
-        ) and {bytes}.issuperset(map(type, keys + found)):
+        case [block.start, block.following, list(keys), list(found)] if len(keys) == len(found):
+            # The keys must ascend, from ``start`` on, and stay below ``following``.
             ends = [*keys, block.following]
-            if block.start <= ends[0] and all(map(lt, keys, ends[1:])) and are_data_rows(keys):
+            are_bytes = {bytes}.issuperset(map(type, keys + found))
+            is_sorted = are_bytes and block.start <= ends[0] and all(map(lt, keys, ends[1:]))
+            if is_sorted and are_data_rows(keys):
                 return keys, found
     raise ValueError("a block of a stream does not hold the sorted rows of its range")

@@ -47,7 +47,7 @@ class PutRequest(NamedTuple):
     ``contexts`` are tokens, ``b""`` for none; the list is empty if there is none at all. The values
     expire ``ttl_ms`` after the put by the coordinator's wall clock, or at ``expires_ms``, which
     keeps the expiry of an earlier write. 0 means no expiry. For a counter, the context names a
-    change instead (``stored/counters.py``).
+    change instead (``records/counters.py``).
 
     A name with a context may be repeated. Its writes are applied in their order.
     """
@@ -194,7 +194,7 @@ class Failed(NamedTuple):
     @classmethod
     def because(cls, id: int, code: int, detail: str, cause: Cause = NO_CAUSE) -> Failed:
         """The failure of a request for which no replica was counted."""
-        return cls(id, code, 0, 0, [], detail, cause)
+        return cls(id, code, needed=0, got=0, failed=[], detail=detail, cause=cause)
 
     @property
     def no_room(self) -> bool:
@@ -259,7 +259,15 @@ def scan_of(request: Scan | ReadPage) -> Scan:
     """The ``Scan`` for the same rows."""
     if isinstance(request, Scan):
         return request
-    return Scan(*request[:3], False, request.start, request.until, request.prefix)
+    return Scan(
+        id=request.id,
+        version=request.version,
+        budget_ms=request.budget_ms,
+        own=False,
+        start=request.start,
+        until=request.until,
+        prefix=request.prefix,
+    )
 
 
 @message(22, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS | Trait.FOR_ANY_MEMBER | Trait.HEDGED)

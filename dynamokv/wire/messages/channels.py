@@ -81,7 +81,7 @@ class MessageNumbers:
         self._last[name] = self._number = max(self._number + 1, int(now * NUMBERS_PER_SECOND))
         if len(self._last) > CHANNELS_MAX:
             self._last.popitem(last=False)
-        return Publish(*publish[:5], self.identity, self._number, previous)
+        return Publish(*publish[:5], self.identity, self._number, previous)  # new last three fields
 
     def take_back(self, publish: Publish) -> None:
         """It was certainly not published. If it is the last of its channel, it leaves no gap."""

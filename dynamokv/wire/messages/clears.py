@@ -1,5 +1,8 @@
 """The messages with which a cache is cleared in one step (``protocol/extensions/clearing/``).
 
+A *clear mark* in the topology hides the cache's earlier values, until a background *sweep* has
+deleted them.
+
 ``prefix`` and ``lengths`` select atomic keys, as in a ``ClearMark`` of the ring record. A *version*
 is the latest version of any partition in a member's topology.
 """

@@ -66,6 +66,7 @@ class Introduction(NamedTuple):
         size: the number of members in that record.
         is_durable: its ring was founded with data directories.
         is_provisional: its ring was founded lately, because no seed knew of another one.
+        reach, stake, intent: a ``Reach``, a ``Stake`` and an ``Intent``.
         rejoins: its settings let it set its store aside, and join as a new member.
         is_home: this run began at the address that its directory had recorded, or other members
             have accepted its new one.
@@ -97,6 +98,24 @@ def newcomer(
     cluster: str, partitions: int, n: int, member: bytes, address: str, run: int
 ) -> Introduction:
     """The introduction of a process that has no ring."""
-    no_ring = b"", 0, 0, 0, False, False, Reach.MINORITY.value, Stake.NOTHING.value
-    no_past = False, False, 0, 0, Intent.ANSWER.value
-    return Introduction(cluster, partitions, n, member, address, run, *no_ring, *no_past)
+    return Introduction(
+        cluster=cluster,
+        partitions=partitions,
+        n=n,
+        member=member,
+        address=address,
+        run=run,
+        ring=b"",
+        epoch=0,
+        lineage=0,
+        size=0,
+        is_durable=False,
+        is_provisional=False,
+        reach=Reach.MINORITY.value,
+        stake=Stake.NOTHING.value,
+        rejoins=False,
+        is_home=False,
+        used_ms=0,
+        started_ms=0,
+        intent=Intent.ANSWER.value,
+    )

@@ -1,5 +1,8 @@
 """Loans: the messages between a lender and a borrower (``protocol/extensions/leases``).
 
+A member that holds read leases may *lend* records to other processes, which then read their copies
+without a message. Before it confirms a write of a lent key, it *recalls* the copies.
+
 Rules: those of ``wire.messages``. Only members with ``Feature.LOANS`` are asked for a loan. A
 ``run`` names one borrower for as long as its process lives, whatever its connection.
 """

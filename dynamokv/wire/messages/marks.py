@@ -1,5 +1,8 @@
-"""Messages by which members remember how far each other's stores have come
+"""Messages that detect a member's start from an old copy of its disk
 (``protocol/repair/recovery/stale_disk.py``).
+
+A member keeps a rising counter for each peer in its store, the *mark*, and tells the peer. If the
+peer later remembers a higher mark than the store has, the store has lost writes.
 
 Rules: those of ``wire.messages``. They are sent only to members with ``Feature.MARKS``.
 """

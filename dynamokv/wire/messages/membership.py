@@ -288,8 +288,17 @@ class WrongCluster(NamedTuple):
 
 
 BEFORE_THE_RING: Final = (
-    *(TopologyRequest, TopologyReply, Features, JoinRequest, JoinInRegion, JoinAnswer),
-    *(WrongCluster, Identify, Identified, Introduction, Rival),
+    TopologyRequest,
+    TopologyReply,
+    Features,
+    JoinRequest,
+    JoinInRegion,
+    JoinAnswer,
+    WrongCluster,
+    Identify,
+    Identified,
+    Introduction,
+    Rival,
 )
 
 

@@ -1,5 +1,8 @@
 """Read leases: their messages, and the encoding of a copy (``protocol/extensions/leases``).
 
+A read lease lets its *holder* answer reads from its own store: the *grantor*, another owner,
+answers no write that the holder has not confirmed. A *copy* is a record as it is cached.
+
 ::
 
     copy of an ordinary key = checksum of the context, 8 bytes | record, nothing if there is none

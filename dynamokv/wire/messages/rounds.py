@@ -1,6 +1,9 @@
 """Messages of tombstone garbage collection, see ``repair.tombstone_gc.round`` and
 ``repair.tombstone_gc.horizon_gossip``.
 
+A partition's *horizon* is a time below which its owners have every write, so that older tombstones
+can be dropped. Its first owner, the *driver*, raises it in a *round* of several steps.
+
 Rules: those of ``messages``.
 """
 

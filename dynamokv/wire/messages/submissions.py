@@ -1,5 +1,8 @@
 """The messages of a write in one round trip (``protocol/fast_path/``).
 
+An owner *submits* an atomic write to the key's coordinator, the Paxos proposer. All owners then
+answer the submitter, and not the coordinator, which saves one hop.
+
 Each stands for an older message, which its receiver serves in its place. They need
 ``Feature.ONE_ROUND_TRIP``.
 """

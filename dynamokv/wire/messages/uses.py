@@ -1,4 +1,7 @@
-"""When and how often keys were read: the messages and the timestamps of ``extensions.eviction``.
+"""When and how often keys were read: the messages and the timestamps by which eviction chooses.
+
+A full cache evicts the keys that are least used. Any owner may have served a key's reads, so the
+one that evicts asks the others (``AskUses``).
 
 Members exchange ages, not times, so their clocks need not agree. The messages are sent only to
 members with ``Feature.USE_TIMES``.
@@ -16,10 +19,11 @@ from dynamokv.wire.fields import RowKeys
 
 STAMP_BYTES: Final = 4
 STAMP_MASK: Final = (1 << 8 * STAMP_BYTES) - 1
-"""A stamp is the low bits of the wall clock's milliseconds, which repeat after 49 days."""
+"""A *stamp* is the time of a key's last read: the low bits of the wall clock's milliseconds, which
+repeat after 49 days."""
 
 COUNT_MASK: Final = 15
-"""In the table of copies, these bits of a stamp count reads: one for each 16 ms at most."""
+"""In the read table, the four lowest bits of a stamp count reads: one for each 16 ms at most."""
 
 UNUSED_MS: Final = STAMP_MASK - 3_600_000
 """The age of a key that was not read. Greater ages come from a clock that was set back."""
@@ -42,7 +46,9 @@ class Uses(NamedTuple):
 
     def as_reads(self) -> Reads:
         """The least that this answer shows: one read of each key."""
-        return Reads(self.id, self.ages_ms, [1] * len(self.ages_ms), [0] * len(self.ages_ms))
+        return Reads(
+            self.id, self.ages_ms, counts=[1] * len(self.ages_ms), spans_ms=[0] * len(self.ages_ms)
+        )
 
 
 @message(104)
@@ -57,11 +63,13 @@ class Reads(NamedTuple):
 
 
 def counted(stamp: int, wall_ms: int) -> int:
-    """A stamp of the table of copies, after a read at this time."""
+    """A key's stamp in the read table, after a read at this time. Its high bits become the time,
+    and its low bits count one more read, unless they are full."""
     now = wall_ms & STAMP_MASK
     if stamp ^ now <= COUNT_MASK:
-        return stamp
-    return now & ~COUNT_MASK | min((stamp & COUNT_MASK) + 1, COUNT_MASK)
+        return stamp  # The high bits are equal: a read has been counted in these 16 ms.
+    reads = min((stamp & COUNT_MASK) + 1, COUNT_MASK)
+    return (now & ~COUNT_MASK) | reads
 
 
 def slot_of(name: bytes, slots: int) -> int:
