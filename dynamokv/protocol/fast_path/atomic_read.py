@@ -57,7 +57,7 @@ class FastAtomicRead(FastRead):
             return None
         # ``found`` is ``None`` if the value or the promise is of an outdated ballot. That needs a
         # full round, as does a newer promise that is not yet on disk, or the expiry timer of a
-        # lock.
+        # lock. ``found[0]`` is the ballot.
         if found is None or found[0] != state.acceptor.promised(partition) or is_lock_row(key):
             return None
         ballot, record, _ = self.found = found

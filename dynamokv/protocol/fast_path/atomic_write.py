@@ -9,12 +9,8 @@ Usually the coordinator counts the answers itself (``FastAtomicWrite``). But ano
 round trip (``coordinate_for``). A result of ``None`` leaves the write to the general path, which
 runs both phases, before it has had any effect.
 
-A ``FastAtomicWrite`` only holds data. The inherited constructor keeps the ``request``, its
-``origin``, ``keys`` and ``owners``, the ring's ``epoch`` and the time when it ``began``, and sets
-its timer, ``turn``, to the ``deadline``. ``pending.enter`` registers it: that sets its ``id``,
-notes the peers as ``asked``, and takes their flow-control credit. At a refusal or at the timer, the
-table of pending requests replaces it by the result of ``full``. ``replicate`` returns the ``Write``
-of the rows, and a ``Send`` to each other owner.
+A ``FastAtomicWrite`` only holds data, and has no handlers. At a refusal or at its deadline,
+``full`` turns it into the general operation.
 """
 
 from __future__ import annotations
@@ -63,6 +59,7 @@ class FastAtomicWrite(FastWrite):
         if (proposed := updater.apply_without_prepare(self.keys, calls_of(request))) is None:
             return None
         ballots, keys, made, self.outcomes = proposed  # ``made``: the new record of each key
+        # Register the write, and take the other owners' flow-control credit.
         id = pending.enter(self, others, sum(map(len, keys + made), MESSAGE_BYTES))
         version, budget_ms, cached = state.ring.version, request.budget_ms, keys
         if type(request) is m.AtomicRequest:
@@ -80,6 +77,7 @@ class FastAtomicWrite(FastWrite):
         self.written = e.AcknowledgedRecords(
             keys=cached, records=made, confirmed=self.yes, awaited=self.owners, is_new=True
         )
+        # Write the rows here, and send the Accept to the others.
         self.sent = replicate(state, id, zip(keys, made, strict=True), self.accept, others)
         return self.sent
 

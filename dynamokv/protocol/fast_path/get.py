@@ -5,15 +5,8 @@ answers that they match, ``FastQuorums`` calls ``FastGet.finish``, which replies
 the answer is late, the general ``GetOp`` takes over, which asks further owners, merges versions and
 repairs.
 
-A ``FastGet`` only holds data. The inherited constructor keeps the ``request``, its ``origin``,
-``keys`` and ``owners``, the ring's ``epoch`` and the time when it ``began``, and sets its timer,
-``turn``, to the ``deadline``. ``pending.enter`` registers it: that sets its ``id``, notes the peers
-as ``asked``, and takes their flow-control credit. If the timer fires or the digests differ, the
-table of pending requests replaces it by the result of ``full``, which also takes over ``sent``, the
-messages to retransmit.
-
-``pending.admits`` says whether the limits on load allow a fast request. ``fitting`` keeps as many
-records as fit into one answer.
+A ``FastGet`` only holds data, and has no handlers. ``start`` makes and registers it, and ``full``
+turns it into the general operation.
 """
 
 from __future__ import annotations
@@ -47,7 +40,7 @@ def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Eff
     # ``others`` is empty unless this member is one of two or three owners, all of them healthy.
     others, size = owners and quorums.healthy_others[owners], sum(map(len, names), MESSAGE_BYTES)
     if not (owners and others and quorums.pending.admits(size, reads=True)):
-        return None
+        return None  # or else the limits on load leave no room
     get = FastGet(state, origin, request, keys, owners, size)
 
     # Choose the peer. If some members are slower or farther away than others, take the best one.
@@ -71,9 +64,10 @@ def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Eff
     get.turn = min(get.deadline, now + get.hedge_delay)  # when its timer fires
     state.requests.read_turn = rotation + 1
     load.hedging.budget.earn()  # hedged requests are limited to a share of all reads
+    # Register it, note the peer as ``asked``, and take that peer's flow-control credit.
     id = quorums.pending.enter(get, (peer,), sum(map(len, keys), MESSAGE_BYTES))
     fetch = _new_fetch(id, get.version, request.budget_ms, keys, digests(found))
-    get.sent = [_new_send(peer, fetch)]
+    get.sent = [_new_send(peer, fetch)]  # kept for retransmission
     return get.sent
 
 
@@ -81,7 +75,7 @@ class FastGet(FastRead):
     """A get that waits for its peer.
 
     Attributes:
-        found: this member's records.
+        keys, found: the row keys, and this member's records, as many as fit into one answer.
         version: the version of the topology when they were read.
         collections: the value then of a counter that rises when tombstone collection advances.
         hedge_delay: seconds after which a further owner is asked.

@@ -7,21 +7,8 @@ It writes the new records to its disk, and sends them to the other owners (repli
 ``FastQuorums`` counts the confirmations, and sends the reply that is prepared here. If an owner
 fails, is late or reports a write that the put has missed, the general ``PutOp`` takes over.
 
-A ``FastPut`` only holds data. The inherited constructor keeps the ``request``, its ``origin``,
-``keys`` and ``owners``, the ring's ``epoch`` and the time when it ``began``, and sets its timer,
-``turn``, to the ``deadline``. ``pending.enter`` registers it: that sets its ``id``, notes the peers
-as ``asked``, and takes their flow-control credit. The table of pending requests hands it over in
-``full_operation``: it is replaced by the result of ``full``, which also takes over ``sent``, the
-messages to retransmit.
-
-From its neighbours:
-    - ``pending.admits`` says whether the limits on load allow a fast request.
-    - ``request.contexts`` is empty for a put without contexts, and else has one for each key.
-    - ``make_plain`` (without contexts) and ``make_all`` return a ``NewVersion`` for each key: its
-      new record, and the caller's new context. ``make_all`` returns an error for a refused key, and
-      nothing if the batch has to be split.
-    - A ``WriteSet`` turns those into the records to send, and the ``errors`` for the caller.
-    - ``replicate`` returns the ``Write`` of the rows, and a ``Send`` to each other owner.
+A ``FastPut`` only holds data, and has no handlers. ``start`` makes and registers it, and ``full``
+turns it into the general operation.
 """
 
 from __future__ import annotations
@@ -69,7 +56,7 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         return None
     size = sum(map(len, request.names + request.values), MESSAGE_BYTES)
     if not state.health.writable or state.health.memory_full or not pending.admits(size):
-        return None
+        return None  # The disk, the store or the limits on load leave no room.
     keys, owners = state.ring.locate_all(request.names)  # no owners if they differ between the keys
     # ``others`` is empty unless this member is one of two or three owners, all of them healthy.
     if not (owners and (others := quorums.healthy_others[owners])):
@@ -78,9 +65,9 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     put = FastPut(state, origin, request, keys, owners, size)
     if request.level in SLOPPY and request.sloppy:
         put.turn = silent_at(state, put.deadline, others)  # Then fallback members are asked.
-    # Each key's stored record is read. Its version is the record that replaces it, with the
-    # causal context for the caller.
-    if request.contexts:
+    # Make a ``NewVersion`` of each key: its new record, and the causal context for the caller. A
+    # refused key gets an error instead, and a batch that has to be split gets nothing at all.
+    if request.contexts:  # It has one for each key, or none at all.
         # If the general path has to begin again, the logical clock is set back to this reading, so
         # that both paths make the same versions.
         clock = state.hybrid.last, state.hybrid.needs_ceiling
@@ -94,14 +81,14 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     else:
         put.versions = make_plain(state, request, keys, request.values)
     errors: list[int] = []
-    if request.contexts[1:]:  # Some keys may be refused, or repeated.
+    if request.contexts[1:]:  # Some keys may be refused, or repeated. ``WriteSet`` drops those.
         writes = WriteSet(keys, put.versions, request.contexts)
         keys, records, contexts = writes.keys, writes.records, writes.contexts
         count_refusals(state, errors := writes.errors)
     else:
         records, contexts = [*map(_RECORD, put.versions)], [*map(_CONTEXT, put.versions)]
     sent_bytes = sum(map(len, keys + records), MESSAGE_BYTES)
-    id = pending.enter(put, others, sent_bytes)
+    id = pending.enter(put, others, sent_bytes)  # registers it, and takes the peers' credit
     if sent_bytes - size > LARGE_RECORDS_BYTES:
         state.load.large_records.hold(id, sent_bytes - size)  # the siblings that it keeps
     # ``yes`` collects the owners that have stored it. The reply and ``written`` share that list.
@@ -122,6 +109,7 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         keys, records, confirmed=put.yes, awaited=owners, is_new=True
     )
     message = _new_replicate(id, state.ring.version, request.budget_ms, keys, records)
+    # Write the rows here, and send the message to the others. ``sent`` serves retransmission.
     put.sent = effects = replicate(state, id, zip(keys, records, strict=True), message, others)
 
     # ``make_plain`` may have found a stored record damaged. The sign of that is a new actor id
@@ -139,6 +127,8 @@ class FastPut(FastWrite):
     ``FastQuorums`` adds each owner that has stored them to ``yes``. With this member and one more,
     it sends ``reply``. ``awaits_own_disk``: two peers are not enough. ``keeps_siblings``: an
     owner's report of siblings counts as a plain acknowledgement.
+
+    Its timer fires at ``turn``, which is usually its ``deadline``.
     """
 
     versions: Sequence[NewVersion | PutError]

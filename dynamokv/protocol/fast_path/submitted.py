@@ -126,10 +126,9 @@ def _await_owners(
     in ``sent``, from which the table of pending requests repeats those that get no answer."""
     size = sum(map(len, accept.records), MESSAGE_BYTES)
     sent_at = (write.began + state.clock.monotonic()) / 2  # an estimate
-    # The tuple is the message's size, its time and its deadline, and ``fetches=False`` says that it
-    # is no read. ``-inf`` stands for no deadline. The proposal may be lost between the coordinator
-    # and the third owner, which must not count as unresponsive for that. Any later answer from that
-    # owner returns the credit.
+    # The tuple is the message's size, its time and its deadline, for which ``-inf`` means none. The
+    # proposal may be lost between the coordinator and the third owner, which must not count as
+    # unresponsive for that. Any later answer from that owner returns the credit.
     state.load.credit.take_from(others, write.id, (size, sent_at, -inf), fetches=False)
     return [Send(owner, accept) for owner in (write.coordinator, *others)]
 
@@ -142,12 +141,6 @@ class SubmittedWrite(ForwardOp):
     failure goes back to the caller as ``REPEAT``, which makes it retry. That is safe, because a key
     remembers the unique ids (*tokens*) of its recent writes, and applies none twice. If it may
     have forgotten the token, the retry fails as uncertain.
-
-    Of the parent class, ``take_over`` makes an operation whose request was already sent to one
-    owner: that is ``asked``, and all others are ``untried``. ``_end`` fails it. The parent's
-    handlers pass the coordinator's reply to the caller, and try the next owner after a failure,
-    which this class allows only before the proposal. Its timer does nothing for an atomic write
-    until the deadline, and then fails it.
 
     Attributes:
         yes, no: the owners that have stored the proposal, and those that will not.
@@ -164,6 +157,7 @@ class SubmittedWrite(ForwardOp):
     @classmethod
     def from_fast(cls, fast: FastSubmission) -> SubmittedWrite:
         """Continue a write of the fast path, with the answers that it has had."""
+        # The request is sent already: the coordinator is ``asked``, and all others are ``untried``.
         sent = fast.id, fast.origin, fast.request, fast.owners, fast.coordinator
         # ``epoch`` tells the table whether the topology has changed since the write began.
         # ``version`` is what a further attempt carries to the next owner.
@@ -205,6 +199,7 @@ class SubmittedWrite(ForwardOp):
             # Only this member gets the Nack. The coordinator learns of the higher ballot when the
             # caller retries.
             return self._repeat(state, "another coordinator took over the keys")
+        # Any other answer is the coordinator's own reply, for the caller.
         return super().on_reply(state, peer, message)
 
     def on_failure(self, state: Any, peer: bytes, reason: str, *, untouched: bool) -> list[Effect]:
@@ -213,6 +208,7 @@ class SubmittedWrite(ForwardOp):
             return self._settle(state)
         if self.proposal or self.yes:
             return self._repeat(state, reason)
+        # Only before the proposal may the next owner be tried.
         return ForwardOp.on_failure(self, state, peer, reason, untouched=untouched)
 
     def on_timer(self, state: Any, now: float) -> list[Effect]:
@@ -225,7 +221,7 @@ class SubmittedWrite(ForwardOp):
             # Wait until the deadline for slow disks. A retry could end as uncertain, because later
             # writes may have pushed its token out of the key's list.
             self.turn = self.deadline
-        return super().on_timer(state, now)
+        return super().on_timer(state, now)  # It fails the write at the deadline, and not before.
 
     def waits_for(self, peer: bytes) -> bool:
         is_proposed = self.proposal is not None and peer in self.owners
@@ -266,4 +262,5 @@ class SubmittedWrite(ForwardOp):
         return state.acknowledge(self, done, written)
 
     def _repeat(self, state: ExtendedState, reason: str) -> list[Effect]:
+        """Fail the write, so that its caller sends it again."""
         return self._end(state, FailedCode.REPEAT, reason)
