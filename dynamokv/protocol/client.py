@@ -19,16 +19,6 @@ A client starts in this order. It connects to the seeds, and asks them for the t
 first one it is ``ready``, and connects to the members. Each is in ``peers.connecting`` for up to
 ``LINK_SECONDS``, and is ``up`` once it has named its feature level. A request that finds no owner
 up meanwhile waits in the stage ``HOLD``.
-
-From its neighbours:
-
-- ``features`` keeps the members' levels. Its ``receive`` is true only for the answer that a
-  connection awaits, and not for later pings, which ask the same question. ``earlier`` has the
-  members that may not know regions, and ``strict`` those without sloppy levels.
-- ``feeds`` keeps the requests of watches and channels, outside the table of pending requests. Its
-  ``receive`` returns ``None`` for a message that is not its own. ``flush`` sends those that have
-  waited, as for a link, and fails those whose time is over.
-- ``may_be_local`` says that a borrowed copy could answer a read.
 """
 
 from __future__ import annotations
@@ -111,10 +101,10 @@ class Attempt:
         self.message = request._replace(id=id, version=state.ring.version)
         self.began = now = state.clock.monotonic()
         self.deadline = now + request.budget_ms / 1000
-        # ``route`` orders the owners. ``late`` is the seconds until hedging, or 0 for never.
-        self.owners, late = route(state, request, state.ring.locate(request.names[0])[1], id, now)
-        self.turn = now + late if late else self.deadline
-        self.patience = min(late or state.round_trips.forward_late, request.budget_ms / 1000)
+        _, owners = state.ring.locate(request.names[0])
+        self.owners, hedge_after = route(state, request, owners, id, now)  # 0: never hedged
+        self.turn = now + hedge_after if hedge_after else self.deadline
+        self.patience = min(hedge_after or state.round_trips.forward_late, request.budget_ms / 1000)
 
     def earn(self, state: ProcessState) -> None:
         """Add its share to the budgets for retries and hedged reads, once it is sent. A race with
@@ -129,12 +119,17 @@ class Attempt:
 
     def full(self, state: ProcessState, origin: Origin) -> ForwardOp:
         """Return the operation with which the core goes on, as if it had asked the first owner."""
-        sent = self.id, origin, self.request, self.owners, self.owners[0]
-        down = [owner for owner in self.owners[1:] if owner not in state.peers.up]
-        epoch = self.epoch
-        version = self.message.version
         return ForwardOp.take_over(
-            *sent, epoch=epoch, version=version, began=self.began, hedge_at=self.turn, down=down
+            self.id,
+            origin,
+            self.request,
+            self.owners,
+            first=self.owners[0],
+            epoch=self.epoch,
+            version=self.message.version,
+            began=self.began,
+            hedge_at=self.turn,
+            down=[owner for owner in self.owners[1:] if owner not in state.peers.up],
         )
 
 
@@ -145,7 +140,8 @@ class ClientNode:
         pending: the requests that wait for their answers.
         borrower: fills ``table`` with copies of keys that are read often. A member lends each under
             a lease, and recalls it before a write. Callers read them without a message.
-        feeds: watches of keys, and publish/subscribe channels.
+        feeds: watches of keys, and publish/subscribe channels. It keeps their requests itself, and
+            its ``flush`` sends those that have waited for a link, or fails them when time is over.
         ready: it has a topology.
         topologies_heard: how many topologies members have sent, new or not.
     """
@@ -238,7 +234,7 @@ class ClientNode:
         if type(message) in _SPECIAL:
             return self._special_request(ticket, message)
         if self.borrower and type(message) in READS and may_be_local(self.state, message):
-            # Keys that are read often get borrowed.
+            # A borrowed copy could answer such a read. Keys that are read often get borrowed.
             self.borrower.demand.note(message.names)
         return self.pending.forward(Origin(e.LOCAL, ticket), message)
 
@@ -265,15 +261,14 @@ class ClientNode:
             return None
         state = self._snapshot
         attempt = Attempt(next(self._attempt_ids), request, state)
-        if not attempt.owners or (state.features.earlier and is_regional(request)):
-            # A member of an earlier release may not know a regional consistency level.
+        if not attempt.owners or (state.features.may_lack_regions and is_regional(request)):
             return None
         if state.features.strict and is_sloppy(request):
             return None  # some member's release has no sloppy quorums
         owner = attempt.owners[0]
-        # ``outstanding(owner)[0]`` is the number of messages that the owner has yet to answer.
         is_stopping = state.peers.stopping.get(owner, 0) > attempt.began
-        if owner not in state.peers.up or is_stopping or state.load.credit.outstanding(owner)[0]:
+        unanswered, _ = state.load.credit.outstanding(owner)
+        if owner not in state.peers.up or is_stopping or unanswered:
             return None
         # Until this time, a put of the core may be at another owner than its key's first.
         is_rerouting = attempt.began < state.requests.rerouted_until
@@ -303,7 +298,7 @@ class ClientNode:
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """``step`` for ``Received``, without the event object."""
         if self.feeds.active and (effects := self.feeds.receive(peer, message)) is not None:
-            return effects
+            return effects  # The message was one of the feeds.
         if type(message) in CALL_ANSWERS:
             return self.pending.reply(message.id, peer, message)
         if type(message) in self._messages:
@@ -368,8 +363,8 @@ class ClientNode:
     def _on_topology(self, peer: bytes, fields: list[Any]) -> list[Effect]:
         """A member has sent a topology, encoded as ``fields``. Adopt it if it is newer."""
         state = self.state
-        known = self.state.ring.topology
-        epoch = self.state.ring.epoch
+        known = state.ring.topology
+        epoch = state.ring.epoch
         self.topologies_heard += 1
         if fields == self._adopted:
             # Each member that a starting client asks sends the topology, and to decode it takes
@@ -457,7 +452,7 @@ class ClientNode:
         state = self.state
         ping = self._pings.on_answer(peer)
         if not state.features.receive(peer, message):
-            return ping
+            return ping  # not the answer that a new connection awaits, but that to a later ping
         if why_too_old(state.ring.topology, state.features.levels[peer]):
             return self._exclude(peer)
         state.peers.linked.add(peer)
@@ -495,15 +490,16 @@ class ClientNode:
         return effects
 
     def _on_peer_down(self, event: e.PeerDown) -> list[Effect]:
-        peers = self.state.peers
+        state = self.state
+        peers = state.peers
         peer = NodeId(event.peer)
         if peer in peers.up:
-            peers.changed_at[peer] = self.state.clock.monotonic()
-        self.state.features.on_peer_down(peer)
+            peers.changed_at[peer] = state.clock.monotonic()
+        state.features.on_peer_down(peer)
         self._pings.on_peer_down(peer)
         peers.linked.discard(peer)
         peers.up.discard(peer)
-        if self.state.ring.is_member(peer):
+        if state.ring.is_member(peer):
             self._broken.add(peer)
         if peers.up <= self._broken:
             # Every link has broken once, so other processes may be at all the addresses.
@@ -546,8 +542,8 @@ class ClientNode:
     def _upkeep(self, now: float) -> list[Effect]:
         """The periodic work: drop what has expired, and ask for the topology if it may be stale."""
         state = self.state
-        peers = self.state.peers
-        members = self.state.ring.member_ids
+        peers = state.peers
+        members = state.ring.member_ids
         effects = self._former.tick(now)
         self._asked_epoch = 0
         up = [member for member in members if member in peers.up]
@@ -557,6 +553,7 @@ class ClientNode:
         pause = limits.SEEK_SECONDS if is_seeking else limits.UPKEEP_SECONDS
         self._next_upkeep = now + pause
         if not is_seeking:
+            # The sum changes with each call, so it tells whether the client is idle.
             effects += self._pings.upkeep(state.requests.last_id + self._last_attempt_id)
         request = state.features.topology_request
         if self._has_met_other_ring:

@@ -190,29 +190,46 @@ class MemberNode:
         """The mechanisms, in the order in which they get each event. Who is up, and which
         partitions move, is settled before repair builds on it. A recovery that has ended is
         announced to the peers in the same tick."""
-        detectors = self.reach, self.reach.vitals, self.disk_watch
-        ring = self.gate, *detectors, self.builder, self.life, self.health_log, self.fault_reports
-        repair = self.state.calls, self.anti_entropy, self.hint_delivery, self.collector
-        moves = self.stream_source, self.streams, self.streams.catch_up, self.handoff
-        recovery = self.catching_up, self.stale_disk
-        calls = self.scans, self.older_clients, self.feeds, self.retransmission, self.read_leases
-        caches = self.eviction, self.clearing
-        to_leader = (
+        return (
+            # Who is up, and this member's place in the ring.
+            self.gate,
+            self.reach,
+            self.reach.vitals,
+            self.disk_watch,
+            self.builder,
+            self.life,
+            self.health_log,
+            self.fault_reports,
+            # Repair.
+            self.state.calls,
+            self.anti_entropy,
+            self.hint_delivery,
+            self.collector,
+            # Moves of partitions, and the room for them.
+            self.stream_source,
+            self.streams,
+            self.streams.catch_up,
+            self.handoff,
+            self.life.changes.rooms,
+            self.room_guard,
+            # Recovery from lost writes.
+            self.catching_up,
+            self.stale_disk,
+            # The calls of applications.
+            self.scans,
+            self.older_clients,
+            self.feeds,
+            self.retransmission,
+            self.read_leases,
+            # Caches.
+            self.eviction,
+            self.clearing,
+            # What is asked of the leader, or reported to it.
             self.life.changes.hint_reports,
             self.ring_level,
             self.fences,
             self.life.regrouping,
-        )
-        return (
-            *ring,
-            *repair,
-            *moves,
-            self.life.changes.rooms,
-            self.room_guard,
-            *recovery,
-            *calls,
-            *caches,
-            *to_leader,
+            # Messages that are held back while a background task rests.
             self.state.read_budget,
         )
 
@@ -338,7 +355,7 @@ class MemberNode:
     def next_deadline(self) -> float:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
         state = self.state
-        deadlines = self.state.deadlines
+        deadlines = state.deadlines
         if state.health.closing:
             return inf
         # ``background`` caches the earliest time of the mechanisms. Each review resets it.
@@ -354,20 +371,21 @@ class MemberNode:
         return due
 
     def _on_tick(self, tick: e.Tick) -> list[Effect]:
-        if self.state.health.closing:
+        state = self.state
+        if state.health.closing:
             return []
-        now = self.state.clock.monotonic()
-        effects = adapt_rate(self.state, now, tick.lag) + self.pending.tick(now)
+        now = state.clock.monotonic()
+        effects = adapt_rate(state, now, tick.lag) + self.pending.tick(now)
         for part in self.mechanisms:
             effects += part.tick(now)
         if now < self._next_upkeep:
             return effects
         # The periodic work: once a second, and more often until the member serves.
         ready = self.ready
-        deadlines = self.state.deadlines
+        deadlines = state.deadlines
         self._next_upkeep = deadlines.next_upkeep(now) if ready else now + limits.SEEK_SECONDS
-        if not self.state.health.refusal:
-            effects += self._pings.time(self.state.features.repeat(self.state.ring.member_ids))
+        if not state.health.refusal:
+            effects += self._pings.time(state.features.repeat(state.ring.member_ids))
         if ready:
             # Tell the failure detector whether this member is so full that writes go on without it.
             effects += self.reach.set_passed_over(self.eviction.is_passed_over)
@@ -400,21 +418,22 @@ class MemberNode:
 
     def _on_write_failed(self, event: e.WriteFailed) -> list[Effect]:
         """The disk has refused a write. Leave writes to other owners, and tell the request."""
+        state = self.state
         effects = self.hint_delivery.on_write_failed()
         # Other owners may have accepted what this disk refused, so its ballots are not used again.
-        self.state.proposer.retire_ballots()
+        state.proposer.retire_ballots()
         effects += self.reach.set_passed_over(self.eviction.is_passed_over)
         if not self.life.identity.has_failed_write:
             self.life.identity.has_failed_write = True
-            self.state.health.on_disk(takes_writes=False)
+            state.health.on_disk(takes_writes=False)
             # Peers may hold the refused version. A later one under the same id would erase it.
-            self.state.dots.take_new_actor()
+            state.dots.take_new_actor()
         # The engine's error text must fit into the answer to a client.
         reason = event.reason[: limits.TEXT_BYTES_MAX // 2]
-        me = self.state.node_id
+        me = state.node_id
         cause = m.NO_ROOM if event.no_room else m.NO_CAUSE
         if event.no_room:
-            reason = with_cure(reason, self.state.ring.topology, me)
+            reason = with_cure(reason, state.ring.topology, me)
         return effects + self.pending.fail(event.id, me, reason, untouched=False, cause=cause)
 
     def _on_loss(self, cause: DoubtCause) -> list[Effect]:

@@ -65,9 +65,10 @@ class NodeState(ProcessState):
         custody: the rows and hints that may not be deleted, because the owners may lack them.
         calls: the background requests that await an answer.
         has_owned: this member has owned a partition, in this run or an earlier one.
-        is_arriving: it has never owned one. Or it began with none, or lost all, and has still to
-            get one that has fewer than ``safe_n`` owners in its region.
-        is_new: the same with ``n`` owners: it is ready, but may have extra copies to get.
+        is_arriving: it still waits for its first partitions. That ends once it has owned one, and
+            all that it does not own have ``safe_n`` owners in its region. It begins again if the
+            member loses all partitions.
+        is_new: the same until those have ``n`` owners: it is ready, but may get extra copies.
         topology_listeners: called after each change of the topology.
     """
 
@@ -117,12 +118,12 @@ class NodeState(ProcessState):
         self.hints = HintStore(
             reader,
             clock,
-            self.counters,
+            counters,
             self.read_budget,
             target_bytes=settings.hint_bytes_per_target,
             all_bytes=settings.hint_bytes,
-            owns=lambda partition: self.node_id in self.ring.replicas(partition),
-            is_departing=lambda: self.node_id in self.ring.departing,
+            owns=lambda partition: self.node_id in ring.replicas(partition),
+            is_departing=lambda: self.node_id in ring.departing,
         )
         self.custody = self.trees.custody = Custody(reader, ring, self.hints)
         self.topology_listeners.append(self.custody.on_topology_changed)
@@ -139,7 +140,9 @@ class NodeState(ProcessState):
             self.is_arriving = self.is_new = True
         if self.is_new and self.has_owned:
             home = home_of(topology, self.node_id)
-            fewest = min([len(it) for it in home.owners if self.node_id not in it] or [topology.n])
+            # The fewest owners in this region of any partition that this member does not own.
+            counts = [len(it) for it in home.owners if self.node_id not in it]
+            fewest = min(counts, default=topology.n)
             self.is_arriving &= fewest < topology.safe_n
             self.is_new = fewest < placed_n(home)
         held = filter(self.ring.holds, range(topology.partitions)) if self.node_id else ()

@@ -221,8 +221,8 @@ class RequestRouter:
             # ``strict`` has the members that run a release without sloppy quorums.
             return [e.answer(origin, state.upgrade_needed(ticket))]
         # ``why_no_time`` is ``None``, or a function that says why the system's time is impossible.
-        no_time = kind in _WRITES and state.health.why_no_time
-        if no_time and (why := no_time()) and is_write(message):
+        check_time = kind in _WRITES and state.health.why_no_time
+        if check_time and (why := check_time()) and is_write(message):
             return _refuse_write(origin, message, why)
         # A store that is nearly full notes which keys are read, and lets writes wait for room.
         # ``_make_room`` returns ``None`` if the request may go on now.
@@ -248,8 +248,8 @@ class RequestRouter:
         node = self._node
         state = self._state
         kind = type(message)
-        no_time = kind in _WRITES and state.health.why_no_time
-        if no_time and (why := no_time()) and is_write(message):
+        check_time = kind in _WRITES and state.health.why_no_time
+        if check_time and (why := check_time()) and is_write(message):
             return _refuse_write(Origin(peer, message.id), message, why)
         if state.store.note_reads and (held := self._make_room(peer, None, message)) is not None:
             return held
@@ -340,7 +340,7 @@ class RequestRouter:
 
     def _begin_get(self, origin: Origin, request: m.GetRequest) -> list[Effect]:
         state = self._state
-        now = self._state.clock.monotonic()
+        now = state.clock.monotonic()
         if state.round_trips.distances and origin.peer == LOCAL and is_nearer(state, request):
             # A quorum is far away, and a nearby owner may have a leased copy.
             return self._pending.forward(origin, request)
@@ -355,12 +355,11 @@ class RequestRouter:
 
     def _begin_range(self, origin: Origin, request: m.ListRange) -> list[Effect]:
         state = self._state
-        now = self._state.clock.monotonic()
+        now = state.clock.monotonic()
         if state.health.stalled:
             return self._pending.forward(origin, request)
-        if self._node.read_leases.local.may_list_alone(request) and (
-            own := list_alone(state, origin, request)
-        ):
+        may_list_alone = self._node.read_leases.local.may_list_alone(request)
+        if may_list_alone and (own := list_alone(state, origin, request)):
             return own
         return self._pending.start(RangeOp(state.new_id(), origin, request, now), now)
 
@@ -377,7 +376,7 @@ class RequestRouter:
         # If this disk may be an old copy, new versions need a new id in version vectors.
         self._node.stale_disk.distrust_actor()
         state = self._state
-        now = self._state.clock.monotonic()
+        now = state.clock.monotonic()
         put = kind(state.new_id(), origin, request, now)
         is_busy = state.load.large_records.is_busy
         return start_in_turn(self._pending, put) if is_busy else self._pending.start(put, now)
@@ -385,7 +384,7 @@ class RequestRouter:
     def stand_in(self, origin: Origin, request: m.GetRequest | m.PutRequest) -> list[Effect]:
         """Coordinate a request at a sloppy level that this member has forwarded in vain."""
         state = self._state
-        now = self._state.clock.monotonic()
+        now = state.clock.monotonic()
         if state.health.refusal or state.health.closing:
             return self._refuse(origin, request)
         if type(request) is m.GetRequest:
@@ -395,7 +394,7 @@ class RequestRouter:
 
     def _begin_touch(self, origin: Origin, request: m.Touch) -> list[Effect]:
         state = self._state
-        now = self._state.clock.monotonic()
+        now = state.clock.monotonic()
         if not state.ring.owns(request.name) or state.health.stalled:
             # Only an owner knows who holds read leases.
             return self._pending.forward(origin, request)

@@ -13,23 +13,8 @@ depends on how far it got:
     - One that was not sent, or that a closing member has refused, is simply sent to the next.
     - A lost read is repeated. So is a lost atomic write, whose token keeps it from applying twice.
     - A lost increment fails as ``INDETERMINATE``.
-    - A lost put is first looked up. Each ``question`` of its ``LostPutLookup`` is sent in its
-      place, and ``on_answer`` says what is ``Next``: ``ASK`` again, at once or after a ``PAUSE``;
-      ``GIVE_UP``, because the outcome cannot be told; or ``FINISH``, and repeat the put for the
-      names that are not in ``found``.
-
-From its neighbours:
-    - ``features.levels`` has the member once it has sent its level. ``features.earlier`` has it if
-      its release may be from before multi-region rings, and ``features.strict`` if it has no sloppy
-      levels. ``LATER_REQUESTS`` has the feature that a type of request needs, with an error text.
-    - ``is_recent``: an absence is still short enough to be a restart (``restart_seconds``).
-    - ``NOT_SERVED``: the failures in which too few owners have answered, and nothing was changed.
-      ``REGROUP`` asks the caller to split its batch anew, and ``REPEAT`` to make its calls again.
-    - ``_feeds`` serves watches and channels. Its ``receive`` returns ``None`` for other messages.
-    - The event ``Forget`` says that the application no longer waits for a ticket, and
-      ``Undelivered`` that a message was never sent.
-    - The effect ``Ready`` announces the first topology, and ``NewRing`` one of another ring.
-      ``Observe`` passes a diagnostic message to the runtime.
+    - A lost put is first looked up: its keys are read, and it is repeated only for those that it
+      has not written. If the records cannot tell, it fails as ``INDETERMINATE``.
 """
 
 from __future__ import annotations
@@ -107,9 +92,9 @@ class _Call:
     """
 
     __slots__ = (
-        *("began", "began_ms", "deadline", "is_uncertain", "lookup", "lost", "regroup"),
-        *("request", "sent", "written", "ticket"),
-    )
+        "began", "began_ms", "deadline", "is_uncertain", "lookup", "lost", "regroup", "request",
+        "sent", "ticket", "written",
+    )  # fmt: skip
 
     def __init__(
         self, ticket: int, request: Any, began: float, began_ms: int, deadline: float
@@ -162,12 +147,11 @@ class WorkerNode:
         self._next_deadline = inf
         # When each of the last puts was acknowledged, and its context. See ``note_receipt``.
         self._receipts: deque[tuple[float, bytes]] = deque(maxlen=RECEIPTS_MAX)
-        # Watches of keys, and publish/subscribe channels. ``* self.linked`` gives them an empty
-        # destination while no member is linked.
+        # Watches of keys, and publish/subscribe channels. They are told where to send.
         self._feeds = FeedClient(
             state,
-            PollRelay(state, lambda _: [MEMBER] * self.linked, why_absent),
-            WorkerPublisher(state, lambda: MEMBER * self.linked, why_absent),
+            PollRelay(state, lambda _: [MEMBER] if self.linked else [], why_absent),
+            WorkerPublisher(state, lambda: MEMBER if self.linked else b"", why_absent),
         )
 
     @property
@@ -178,7 +162,7 @@ class WorkerNode:
         answer comes. It must not overtake one that was sent from here and is not waited for: a
         change of a rate limit, or a call that was given up.
         """
-        return self.linked and not (self._unread_id or self.state.features.earlier)
+        return self.linked and not (self._unread_id or self.state.features.may_lack_regions)
 
     def note_receipt(self, done: m.PutDone) -> None:
         """Remember the context of an acknowledged put, so that the lookup of a lost put does not
@@ -200,9 +184,9 @@ class WorkerNode:
             return [Send(MEMBER, m.Identify(0)), *asked, self.ask_topology()]
         if kind is e.PeerDown:
             return self._on_member_lost()
-        if type(event) is e.Undelivered:
+        if type(event) is e.Undelivered:  # A message was never sent.
             return self._on_undelivered(event.message)
-        if type(event) is e.Forget:
+        if type(event) is e.Forget:  # The application no longer waits for a call.
             self._unread_id = self.state.requests.last_id
             self._calls = {id: it for id, it in self._calls.items() if it.ticket != event.ticket}
             return self._feeds.forget(event.ticket)
@@ -217,7 +201,7 @@ class WorkerNode:
         is_expected = self.linked or is_recent(self.state, self._unlinked_at)
         if not is_expected and type(message) not in _ALWAYS_WAIT:
             # The member has been away for longer than a restart takes, so fail at once and do not
-            # block the application. The numbers say that 1 answer was needed, and 0 came.
+            # block the application.
             failed = m.Failed(
                 id=ticket,
                 code=m.FailedCode.UNAVAILABLE,
@@ -237,7 +221,8 @@ class WorkerNode:
         self._calls[id] = call = _Call(ticket, request, began, at_ms, deadline)
         self._next_deadline = min(self._next_deadline, deadline)
         if is_lost:
-            call.lost, call.is_uncertain = True, is_write(request)
+            call.lost = True
+            call.is_uncertain = is_write(request)
         elif type(request) is m.ManageRequest:
             self._unread_id = id
         return self._send(id, call) if self.linked and request.budget_ms else []
@@ -245,7 +230,7 @@ class WorkerNode:
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """``step`` for ``Received``, without the event object."""
         if self._feeds.active and (effects := self._feeds.receive(peer, message)) is not None:
-            return effects
+            return effects  # The message was one of the feeds.
         if type(message) in CALL_ANSWERS:
             return self._on_answer(message)
         if isinstance(message, (m.Features, m.TopologyReply)):
@@ -259,7 +244,7 @@ class WorkerNode:
         if type(message) is m.Identified:
             self.member = NodeId(message.node_id)
         elif type(message) is SampleReads:
-            return [e.Observe(e.Origin(peer, 0), message)]
+            return [e.Observe(e.Origin(peer, id=0), message)]  # The runtime answers it.
         elif type(message) is m.Refused and m.Cause.CLOSING in message.cause:
             # The member answers what it has begun. What it refuses waits for the next member.
             self._unlink()
@@ -271,7 +256,8 @@ class WorkerNode:
 
     def _send(self, id: int, call: _Call) -> list[Effect]:
         """Send a request, or find out first whether it was applied."""
-        left_ms = max(1, round((call.deadline - self.state.clock.monotonic()) * 1000))
+        state = self.state
+        left_ms = max(1, round((call.deadline - state.clock.monotonic()) * 1000))
         request: Any = _unwritten_part(call) if call.written else call.request
         call.sent = True
         if call.lost and type(request) is m.AtomicBatch:
@@ -289,22 +275,23 @@ class WorkerNode:
             request = call.lookup.question(left_ms)
             left_ms = request.budget_ms
         # Copy the request with new first fields: id, topology version and time budget.
-        request = type(request)(id, self.state.ring.version, left_ms, *request[3:])
-        if self.state.features.strict and is_sloppy(request):
+        request = type(request)(id, state.ring.version, left_ms, *request[3:])
+        if state.features.strict and is_sloppy(request):
             return self._reply(id, call, no_sloppy_levels(0, "the member of this host"))
-        if self.state.features.earlier:
-            # The member's release may not know the consistency levels of multi-region rings.
-            request = self.state.for_any_release(request)
-        if type(request) is m.PutRequest and is_too_new(self.state, request, MEMBER):
+        if state.features.may_lack_regions:
+            request = state.for_any_release(request)
+        if type(request) is m.PutRequest and is_too_new(state, request, MEMBER):
             # The put writes a key twice. The member's release cannot, so the caller splits it.
             return self._reply(id, call, m.Failed.because(0, m.FailedCode.REGROUP, ONE_BY_ONE))
-        needed, text = LATER_REQUESTS.get(type(request), (None, ""))
-        if needed is None or self.state.features.supports(MEMBER, needed):
+        required = LATER_REQUESTS.get(type(request))  # Only types of later releases are listed.
+        if required is None or state.features.supports(MEMBER, required.feature):
             return [Send(MEMBER, request)]
         if type(request) is m.ReadPage:
             # An earlier release can at least list the page's keys, without their values.
             return [Send(MEMBER, m.scan_of(request))]
-        return self._reply(id, call, m.Failed.because(0, m.FailedCode.UNSUPPORTED, text))
+        return self._reply(
+            id, call, m.Failed.because(0, m.FailedCode.UNSUPPORTED, required.why_unsupported)
+        )
 
     def _look_up(self, call: _Call, put: m.PutRequest) -> LostPutLookup:
         """Begin to find out whether a lost put was applied, by reading its keys."""
@@ -323,7 +310,7 @@ class WorkerNode:
         if call.lookup is not None:
             return self._on_looked_up(call, call.lookup, message)
         if call.lost and type(message) is m.Failed and message.code in NOT_SERVED:
-            # A member that has just begun may not reach the others yet.
+            # Too few owners have answered. A member that has just begun may not reach them yet.
             return self._pause(call)
         if type(message) is m.PutDone:
             self.note_receipt(message)
@@ -368,7 +355,7 @@ class WorkerNode:
     def _on_topology(self, message: m.TopologyReply) -> list[Effect]:
         """Adopt the member's topology. It ends the handshake, so waiting requests are sent."""
         state = self.state
-        known = self.state.ring.topology
+        known = state.ring.topology
         topology = decode(message.topology)
         is_new = known is not None and topology.cluster_id != known.cluster_id
         # After a split brain, a new member may be on the side whose topology has a lower epoch.
@@ -386,7 +373,7 @@ class WorkerNode:
         if not self.ready:
             self.ready = True
             effects.append(e.Ready())
-        self.linked = MEMBER in state.features.levels
+        self.linked = MEMBER in state.features.levels  # once it has named its level too
         return effects + self._send_waiting() + self._feeds.flush()
 
     def _send_waiting(self) -> list[Effect]:
@@ -395,7 +382,8 @@ class WorkerNode:
 
     def _unlink(self) -> None:
         if self.linked:
-            self.linked, self._unlinked_at = False, self.state.clock.monotonic()
+            self.linked = False
+            self._unlinked_at = self.state.clock.monotonic()
 
     def _on_member_lost(self) -> list[Effect]:
         """The link has broken. All calls wait for the next member, and those sent count as lost."""
@@ -430,7 +418,6 @@ class WorkerNode:
                     code = m.FailedCode.UNAVAILABLE
                 text = _LATE if self.linked else self.why_not_ready()
                 text = text if call.lookup is None else _UNKNOWN
-                # The fields: id (set by ``_reply``), code, answers needed and got, failed, detail.
                 effects += self._reply(
                     id, call, m.Failed(id=0, code=code, needed=1, got=0, failed=[], detail=text)
                 )
@@ -439,6 +426,7 @@ class WorkerNode:
         return effects + self._send_waiting()
 
     def _reply(self, id: int, call: _Call, message: Any) -> list[Effect]:
+        """End a call with this answer, whose id becomes the call's ticket."""
         del self._calls[id]
         if call.is_uncertain and type(message) is m.Failed and m.Cause.INDEXED not in message.cause:
             # Whatever this member says, the lost one may have applied the write.

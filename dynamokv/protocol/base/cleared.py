@@ -35,10 +35,9 @@ from dynamokv.wire.messages.clears import CLEARED_MS
 
 def _clearing(marks: Sequence[ClearMark], key: bytes, ballot: bytes) -> list[ClearMark]:
     """The marks that clear what was written to a row under this ballot."""
-    # ``version`` is the ballot's epoch.
     name = key[ROW_PREFIX_BYTES:]
-    version = int.from_bytes(ballot[:8])
-    return [mark for mark in marks if version < mark.epoch and mark.covers(name)]
+    epoch = int.from_bytes(ballot[:8])
+    return [mark for mark in marks if epoch < mark.epoch and mark.covers(name)]
 
 
 def is_marked(marks: Sequence[ClearMark], key: bytes) -> bool:

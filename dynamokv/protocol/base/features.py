@@ -17,6 +17,7 @@ from typing import Final
 
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.ring.record import RingRecord
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import (
     Failed,
     FailedCode,
@@ -38,18 +39,23 @@ from dynamokv.wire.messages.features import (
 from dynamokv.wire.messages.fences import FenceRequest
 from dynamokv.wire.messages.snapshots import SnapshotRequest
 
-EARLIER_RELEASE: Final = "a member may run an earlier release"
 
-LATER_REQUESTS: Final[dict[type[object], tuple[Feature, str]]] = {
-    ReadPage: (Feature.PAGES, EARLIER_RELEASE),
-    ClearRequest: (Feature.CLEARS, EARLIER_RELEASE),
-    Inspect: (Feature.INSPECTION, EARLIER_RELEASE),
-    SnapshotRequest: (Feature.SNAPSHOTS, EARLIER_RELEASE),
-    RaiseLevel: (Feature.KEY_KINDS, f"a member {NOT_UPGRADED}"),
-    FenceRequest: (Feature.STORED_INDEXES, f"a member {NOT_UPGRADED}"),
+class Requirement(NamedTuple):
+    """The feature that a type of request needs, and the text of its failure without that."""
+
+    feature: Feature
+    why_unsupported: str = "a member may run an earlier release"
+
+
+LATER_REQUESTS: Final[dict[type[object], Requirement]] = {
+    ReadPage: Requirement(Feature.PAGES),
+    ClearRequest: Requirement(Feature.CLEARS),
+    Inspect: Requirement(Feature.INSPECTION),
+    SnapshotRequest: Requirement(Feature.SNAPSHOTS),
+    RaiseLevel: Requirement(Feature.KEY_KINDS, f"a member {NOT_UPGRADED}"),
+    FenceRequest: Requirement(Feature.STORED_INDEXES, f"a member {NOT_UPGRADED}"),
 }
-"""Requests that a member of an earlier release does not know, each with the feature that it needs,
-and the text of its failure."""
+"""The requests that a member of an earlier release does not know."""
 
 
 class PeerFeatures:
@@ -59,7 +65,7 @@ class PeerFeatures:
         levels: the feature level of each member that has answered.
         last_levels: the same, also after its connection has broken.
         awaited: the members that have not answered on their present connection.
-        earlier: the connected members that may run a release from before multi-region rings.
+        may_lack_regions: the connected members whose releases may not know multi-region rings.
         strict: the members whose last known release has no sloppy consistency levels.
         refused: the connected members that are too old for the ring, and why. They count as down.
         waives_rollback: this joining member ignores its setting ``rollback_to``, by which it would
@@ -72,7 +78,7 @@ class PeerFeatures:
         self.levels: dict[bytes, int] = {}
         self.last_levels: dict[bytes, int] = {}
         self.awaited: set[bytes] = set()
-        self.earlier: set[bytes] = set()
+        self.may_lack_regions: set[bytes] = set()
         self.strict: set[bytes] = set()
         self.refused: dict[bytes, str] = {}
         self.waives_rollback = False
@@ -94,7 +100,7 @@ class PeerFeatures:
     def on_peer_up(self, member: bytes) -> list[Effect]:
         """A connection to a member is new: ask for its level."""
         self.awaited.add(member)
-        self.earlier.add(member)
+        self.may_lack_regions.add(member)
         return self.repeat([member])
 
     def repeat(self, members: Iterable[bytes]) -> list[Effect]:
@@ -116,7 +122,7 @@ class PeerFeatures:
         self.awaited.remove(member)
         self.levels[member] = self.last_levels[member] = level
         if level >= Feature.REGIONS:
-            self.earlier.discard(member)
+            self.may_lack_regions.discard(member)
         if level >= Feature.SLOPPY_LEVELS:
             self.strict.discard(member)
         else:
@@ -127,7 +133,7 @@ class PeerFeatures:
         """The connection to a member broke."""
         self.levels.pop(member, None)
         self.awaited.discard(member)
-        self.earlier.discard(member)
+        self.may_lack_regions.discard(member)
         self.refused.pop(member, None)
 
 
@@ -139,10 +145,9 @@ def needed_level(record: RingRecord | None) -> tuple[int, str]:
     # The agreed level is permanent, and above the other two, which count only while they are used.
     if record.level:
         return record.level, f"enabled the features of {release_with(record.level)}"
-    # Multiplying by ``False`` gives the level 0, for a feature that is not in use.
     return max(
-        (Feature.REGIONS * bool(record.regions), "regions"),
-        (Feature.CLEARS * bool(record.clears), "a cleared cache that is still being swept"),
+        (Feature.REGIONS if record.regions else 0, "regions"),
+        (Feature.CLEARS if record.clears else 0, "a cleared cache that is still being swept"),
     )
 
 

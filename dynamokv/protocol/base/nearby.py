@@ -56,7 +56,8 @@ def pass_on(
     received, because the merged rows are not durable yet.
     """
     changed = dict(rows)
-    news = [it for it in zip(keys, received, strict=False) if it[1] and it[0] in changed]
+    pairs = zip(keys, received, strict=False)
+    news = [(key, record) for key, record in pairs if record and key in changed]
     neighbours = peers.up - ring.abroad - {ring.node_id}
     messages: dict[NodeId, Replicate] = {}
     for key, record in news:
@@ -64,7 +65,6 @@ def pass_on(
             if owner not in messages:
                 # Id 0 asks for no answer. An owner that misses this is compared with its neighbours
                 # when it returns, or within a round of anti-entropy.
-                # The fields: id, topology version, budget_ms, keys, records, purpose.
                 messages[owner] = Replicate(
                     id=0, version=ring.version, budget_ms=0, keys=[], records=[], purpose=REPAIR
                 )

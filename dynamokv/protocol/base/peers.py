@@ -61,10 +61,11 @@ class Peers:
         away = {peer: at for peer, at in self.changed_at.items() if peer not in self.up}
         self.changed_at = {peer: away.get(peer, now) for peer in members}
 
-    def recently_returned(self, now: float) -> set[NodeId]:
-        """Peers that were unreachable until recently: they may have missed writes."""
-        horizon = now - limits.RETURNED_PEER_SECONDS
-        self.returned = {peer: at for peer, at in self.returned.items() if at > horizon}
+    def prune_returned(self, now: float) -> set[NodeId]:
+        """Drop the peers from ``returned`` that came back long ago, and return the others: they may
+        have missed writes."""
+        since = now - limits.RETURNED_PEER_SECONDS
+        self.returned = {peer: at for peer, at in self.returned.items() if at > since}
         return set(self.returned)
 
     def forget(self, peer: NodeId) -> None:

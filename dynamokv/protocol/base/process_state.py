@@ -219,7 +219,7 @@ class ProcessState:
         record = self.ring.topology
         # ``JointOwners`` is the tuple of the old owners of a moving partition, with the next ones
         # as an attribute. The slice makes a plain tuple of the old ones.
-        stages = (owners,) if type(owners) is not JointOwners else (owners[:], owners.next_owners)
+        stages = (owners[:], owners.next_owners) if type(owners) is JointOwners else (owners,)
         if not (self.ring.regional and record):
             return [(it, replicas_needed(level, len(it))) for it in stages]
         # With regions, a level may ask for a quorum in the caller's region, or in several.

@@ -97,7 +97,8 @@ class RingMap:
         self.epoch = topology.epoch
         self.owners = topology.owners
         self.version = max(topology.versions)
-        self.clears, self.fences = topology.clears, dict(topology.fences)
+        self.clears = topology.clears
+        self.fences = dict(topology.fences)
         # The wish ends once the ring has raised its level.
         self.wants_level &= topology.level < Feature.RING_LEVELS
         member_ids = tuple([m.node_id for m in topology.members if m.state is not MemberState.LOST])
@@ -133,9 +134,9 @@ class RingMap:
         self.far = frozenset([peer for peer in zones if has_neighbour and zones[peer] != zone])
         # A member's region is in the topology. A client is in the one that it names, or else in the
         # ring's first. If the first has no name, a name that no member has also means the first.
-        first = (*topology.regions, "")[0]
-        is_other = named in topology.region_of.values() or (named and first)
-        self.region = region = topology.region_of.get(self.node_id, named if is_other else first)
+        first = topology.regions[0] if topology.regions else ""
+        uses_named = named in topology.region_of.values() or (named and first)
+        self.region = region = topology.region_of.get(self.node_id, named if uses_named else first)
         self.abroad = frozenset([it for it, its in topology.region_of.items() if its != region])
         self.is_idle = region not in (topology.regions or ("",))
         self.regional = REGIONAL if self.is_idle or len(topology.regions) > 1 else frozenset()
@@ -290,7 +291,8 @@ def _requested_owners(record: RingRecord) -> tuple[tuple[NodeId, ...], ...]:
     found: dict[tuple[int, int], tuple[NodeId, ...]] = {}
     rows = []
     for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
-        if (state := (id(owners), id(move))) not in found:
-            found[state] = record.owners_of(partition)
-        rows.append(found[state])
+        identity = id(owners), id(move)
+        if identity not in found:
+            found[identity] = record.owners_of(partition)
+        rows.append(found[identity])
     return tuple(rows)

@@ -103,7 +103,7 @@ class RpcCaller(Generic[Subject]):
         if subject in self.open:
             self.cancel(subject)
         table = self._table
-        now = self._table.clock.monotonic()
+        now = table.clock.monotonic()
         call = Rpc(self, subject, peer, request, seconds, tries, now, now + seconds)
         self.open[subject] = table.open[request.id, peer] = call
         table.deadlines.report(call.deadline)

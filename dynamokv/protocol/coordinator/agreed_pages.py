@@ -10,11 +10,6 @@ next backup skips the partition if its fingerprint is the same.
 The coordinator of a scan (``scan.py``) takes its ``roots_of`` the page's partitions, and asks the
 other owners through a ``Comparison``. It then calls ``read`` for the partitions before the first
 one that differs.
-
-A ``Scan`` names the ``partitions`` of a page, and a ``prefix`` of the names. Its result,
-``Scanned``, has the rows, and the key ``following`` them, at which the next page begins.
-``content`` says whether a backup wants whole ``RECORDS``, or only their heads.
-``reader.is_changing`` says that a write in a range of keys is queued or under way.
 """
 
 from __future__ import annotations
@@ -75,10 +70,10 @@ class Comparison:
     def end(self, prefix: bytes) -> int:
         """The first partition whose names with this prefix this node cannot list alone: another
         owner's root differs, or the comparison is outdated."""
-        others = (
+        unusable = (
             it for it in self._roots if it in self._differing or self._is_outdated(it, prefix)
         )
-        return next(others, max(self._roots) + 1)
+        return next(unusable, max(self._roots) + 1)
 
     def _is_outdated(self, partition: int, prefix: bytes) -> bool:
         """Whether the local tree has been dropped since, or an atomic key may have changed. A page
@@ -94,7 +89,7 @@ class Comparison:
         # The range has no atomic keys, or this node alone is the quorum.
         if first >= end or not self._asked:
             return False
-        # A write under way may be in the rows before it changes the root.
+        # A write of this range that is under way may be in the rows before it changes the root.
         if reader.is_changing(first, end):
             return True
         if trees.root(partition) == self._roots[partition]:
@@ -114,7 +109,8 @@ class Comparison:
 
 def read(state: NodeState, scan: Scan, content: int | None) -> tuple[Scanned, int]:
     """The first rows of partitions that have a tree, and the number of deleted rows that were left
-    out. ``content`` is None for a listing of keys. Raises ``StorageError``."""
+    out. ``content`` says whether a backup wants values, and is None for a listing of keys. Raises
+    ``StorageError``."""
     filled = filter(state.trees.rows, scan.partitions)  # A tree knows if its partition is empty.
     pages = state.load.background_rate.part_of(PAGES_AT_ONCE)
     whole = content == Content.RECORDS
@@ -129,6 +125,7 @@ def read(state: NodeState, scan: Scan, content: int | None) -> tuple[Scanned, in
 def fingerprints_of(state: NodeState, scan: Scan, rows: Scanned) -> list[bytes]:
     """The fingerprints of the partitions that ``read`` has just shown, wholly or in part. They
     describe what was read, which may be newer than what was compared."""
+    # The next page begins at the key ``following``.
     shown = [it for it in scan.partitions if partition_range(it)[0] < rows.following]
     # A write in progress may be in the rows before it is in the tree. The fingerprint would then
     # not describe the rows, and a later backup could skip the partition wrongly.

@@ -25,19 +25,6 @@ counter, and then puts with the context of that read. That context may cover sha
 coordinator lacks, and it has no totals. So the caller sends the offsets of what it has read in the
 put's value. The coordinator joins the context into the counter's vector clock, and calls ``reset``.
 
-``CounterParts`` sorts a record's siblings into ``shares`` and ``bases``, dicts keyed by version in
-the order of the dots, and ``resets``. Of all resets together, it has the latest ``cut``, and each
-actor's latest offset in ``offsets``. The methods used here are:
-
-- ``latest_share(actor)``, ``closes(share)``, and ``offset_of(share)``: how much of it was reset.
-- ``sums(shares)``: a dict from expiry to the sum of these shares, less their offsets, and of the
-  base that counts for that expiry. It includes expired parts, and sums of 0. So it is empty only if
-  no share is given and no base counts.
-- ``count(wall_ms)``: the total of those sums of all shares that have not expired, with the last of
-  their expiries. ``None`` if there is no such sum: the counter is missing, deleted or expired.
-- ``merge_reset(encoded)``: adds an encoded reset to ``cut`` and ``offsets``.
-- ``offsets_after_reset()``: ``offsets``, brought up to each actor's latest share.
-
 Rules:
     - An increment replaces only the latest share of its own actor. A member that may have lost a
       write takes a new actor id, so a forgotten total never replaces a larger one.
@@ -95,23 +82,25 @@ class SentIncrement(NamedTuple):
         the quorum's copies, shows the older share, and the result is the new one, expiring at noon.
         """
         parts = CounterParts(merged.versions)
-        sent = self.parts.latest_share(actor)
-        held = parts.latest_share(actor)
+        sent = self.parts.latest_share(actor)  # the share as the increment has made it
+        held = parts.latest_share(actor)  # and as the merge has it
         if not (sent and held):
             return None
-        opened, _, total = self.parts.shares[sent]
+        opened, _rest_ms, total = self.parts.shares[sent]
         if (parts.shares[held].opened, held.expires_ms) != (opened, sent.expires_ms):
             return None  # A later increment has opened another share, or has corrected this one.
         is_new = opened == sent.dot.time
         offset = parts.offsets.get(actor)
         # Whether the merge has a reset that the coordinator lacked, and that has seen this share.
         was_reset = offset and offset != self.parts.offsets.get(actor) and opened <= offset.time
+        earlier_total = total - self.amount
         # Go on only if this increment is all that counts of the share: it has opened the share, or
         # a reset that the coordinator had missed cancels the earlier ones.
-        if not (is_new or (was_reset and parts.offset_of(held) == total - self.amount)):
+        if not (is_new or (was_reset and parts.offset_of(held) == earlier_total)):
             return None
-        if others := CounterParts({*merged.versions} - {held}).count(wall_ms):
-            expires_ms = others.expires_ms  # The counter exists, so the increment joins it.
+        # Without live parts there is no count: the counter is missing, deleted or expired.
+        if count_of_others := CounterParts({*merged.versions} - {held}).count(wall_ms):
+            expires_ms = count_of_others.expires_ms  # The increment joins the counter.
         elif is_new and not self.parts.sums(self.parts.shares.keys() - {sent}):
             # The coordinator had no other share or base, not even an expired one. So the share has
             # joined nothing, and already has the expiry of a new counter.
@@ -142,16 +131,16 @@ class CounterWrite:
     def increment(self, amount: int, wall_ms: int, expires_ms: int) -> None:
         """Add an amount. ``expires_ms`` applies if that creates the counter."""
         parts = CounterParts(self.state.versions)
-        count = parts.count(wall_ms)
+        count = parts.count(wall_ms)  # ``None`` if the counter is missing, deleted or expired
         expires_ms = count.expires_ms if count else expires_ms
         own = [it for it in parts.shares if it.dot.actor == self._actor and it.alive(wall_ms)]
         # Expired parts go. A reset stays, because its offsets count even after its expiry.
         self._drop({it for it in self.state.versions if not it.alive(wall_ms)} - {*parts.resets})
         self._fold()
         time = self._next_time()
-        share = Share(time, REST_MIN_MS, 0)
-        # This actor's latest live share, if it has one: an actor's dots are in order of time.
-        for last in own[-1:]:
+        share = Share(opened=time, rest_ms=REST_MIN_MS, total=0)
+        if own:
+            last = own[-1]  # Shares are in the order of their dots.
             # A share has one expiry, so an increment with another expiry opens a new share.
             if time < parts.closes(last) and last.expires_ms == expires_ms:
                 share = parts.shares[last]  # It is still open, so its total goes on.
@@ -159,7 +148,7 @@ class CounterWrite:
             else:
                 # No shorter than before, so that an actor's shares close, and fold, in order.
                 rest_ms = max(2 * wall_ms_of(time - last.dot.time), parts.shares[last].rest_ms)
-                share = Share(time, min(rest_ms, REST_MAX_MS), 0)
+                share = Share(opened=time, rest_ms=min(rest_ms, REST_MAX_MS), total=0)
         self._add(time, share._replace(total=share.total + amount).encode(), expires_ms)
 
     def reissue(self, share: Version) -> None:
@@ -175,6 +164,7 @@ class CounterWrite:
         parts = CounterParts(self.state.versions)
         time = self._next_time()
         parts.merge_reset(read)
+        # ``offsets_after_reset`` brings each actor's offset up to its latest share.
         # Keep an offset only for a share that may still come back. This actor's own cannot grow any
         # more: its next increment opens a new one.
         offsets = {
@@ -195,16 +185,24 @@ class CounterWrite:
         """Replace the closed shares with a base for each expiry, and drop needless offsets."""
         parts = CounterParts(self.state.versions)
         horizon = self._horizon
+        # ``parts.cut`` is the latest cut of all resets.
         if horizon <= max([parts.cut, *(it.cut for it in parts.bases.values())]):
             return
         closed = {it for it in parts.shares if parts.closes(it) < horizon}
-        # ``sums`` adds these shares to the bases that count, by expiry. Other bases are outdated.
-        if closed or len(parts.bases) > len(parts.sums(())):
+        # ``sums`` has one total for each expiry: of the base that counts, and of the given shares
+        # less their offsets.
+        has_outdated_bases = len(parts.bases) > len(parts.sums(()))
+        if closed or has_outdated_bases:
             self._drop({*closed, *parts.bases})
             for expires_ms, total in sorted(parts.sums(closed).items()):
                 self._add(self._next_time(), FoldedShares(horizon, total).encode(), expires_ms)
+        # An offset stays while an unfolded share is reduced by it, or its share may still come.
         used = {it.dot.actor for it in parts.shares if it not in closed and parts.offset_of(it)}
-        offsets = {a: it for a, it in parts.offsets.items() if a in used or it.closes >= horizon}
+        offsets = {
+            actor: offset
+            for actor, offset in parts.offsets.items()
+            if actor in used or offset.closes >= horizon
+        }
         if offsets != parts.offsets or len(parts.resets) > 1:
             self._drop(parts.resets)
             self._add_reset(self._next_time(), parts.cut, offsets)
@@ -223,8 +221,6 @@ class CounterWrite:
 
     def _add(self, time: int, value: bytes, expires_ms: int) -> None:
         versions, context = self.state
-        new = Version(
-            Dot(self._actor, time), value, tombstone=False, expires_ms=expires_ms
-        )  # not a tombstone
+        new = Version(Dot(self._actor, time), value, tombstone=False, expires_ms=expires_ms)
         # ``pruned`` drops redundant entries of the vector clock, and no version.
         self.state = pruned(tuple(sorted((*versions, new))), {**context, self._actor: time})

@@ -4,10 +4,8 @@ That owner, the *delegate*, answers alone if it holds a read lease, and otherwis
 with a second one. Without it, R owners would send all records, and this member would check and
 merge them. A single key is not worth the second round trip.
 
-The delegate is only a short cut in the ordinary quorum read, ``GetOp``. That read sends its first
-questions in ``_ask_first``, and keeps the owners that it has asked in ``waiting``, and the others
-in ``spare``. If the delegate has not answered after ``backoff`` seconds, ``_hedge`` asks spare
-owners for their records. After any failure, the get starts again without a delegate.
+The delegate is only a short cut in the ordinary quorum read. If it is late, the get asks the other
+owners for their records, as a hedge. After any failure, it starts again without a delegate.
 """
 
 from __future__ import annotations
@@ -23,9 +21,9 @@ from dynamokv.wire.messages import GetDone, GetRequest, Message
 
 def may_delegate(state: NodeState, request: GetRequest) -> bool:
     """Whether the router should delegate a batch: it needs a majority of the owners, this member is
-    none of them, and the ring has no old releases (``earlier``), far members or regions. Nor may
+    none of them, and the ring has no old releases, far members or regions. Nor may
     the partition be moving (``JointOwners``)."""
-    if request.level not in MAJORITIES or state.features.earlier:
+    if request.level not in MAJORITIES or state.features.may_lack_regions:
         return False
     owners = state.ring.locate(request.names[0])[1]
     is_far = state.round_trips.distances or state.ring.regional
@@ -33,7 +31,12 @@ def may_delegate(state: NodeState, request: GetRequest) -> bool:
 
 
 class DelegatedGet(GetOp):
-    """One ``GetRequest`` whose first attempt goes to a ``delegate``."""
+    """One ``GetRequest`` whose first attempt goes to a ``delegate``.
+
+    Attributes:
+        waiting, spare: the owners that were asked, and those that a hedge may still ask.
+        backoff: the seconds until that hedge.
+    """
 
     delegate: NodeId | None = None
     _has_tried = False
@@ -44,13 +47,14 @@ class DelegatedGet(GetOp):
         return super().start(state)
 
     def _ask_first(self, state: NodeState, peers: list[NodeId], now: float) -> list[Effect]:
+        """Send the whole request to the best of these owners, if this is the first attempt."""
         load = state.load
         has_tried = self._has_tried
         self._has_tried = True
         if has_tried or self.reads.is_split:  # If the keys have moved apart, no owner has them all.
             return super()._ask_first(state, peers, now)
         # This hedge repeats the whole read, so only the slowest answers of coordinators get one.
-        tail = min(load.answer_times.gets.tail, limits.FORWARD_LATE_SECONDS)
+        tail = min(load.answer_times.gets.tail, limits.FORWARD_LATE_SECONDS)  # 99th percentile
         self.backoff = max(load.hedging.delay, tail)
         late = now - self.backoff
         slow = state.peers.slow

@@ -3,38 +3,28 @@ which coordinates it. The owner's answer is returned unchanged.
 
 A client forwards every request, because it owns nothing. A member forwards a write if it does not
 own the key, if its disk refuses writes, or if it is full. It forwards a read if a near owner can
-save it a long way; for its batches of reads, see ``delegated_get.py``.
+save it a long way.
 
-The owners are tried in turn, each once per topology, within one deadline. A read goes to the next
-owner after any failure. A put does so only if it certainly was not applied. A late read is
-*hedged*: it is sent to the next owner too, and the first answer counts.
+The owners are tried in turn, each once per topology, within one deadline. An owner that refuses has
+done nothing, so the next is tried. If its answer is lost or late, the kind of request decides:
+
+=======================  =====================================  ============================
+request                  the answer is lost                     the answer is late
+=======================  =====================================  ============================
+a read, or a touch       try the next owner                     ask the next too (a *hedge*)
+a put                    fail: it may have been applied         wait
+one atomic call          try the next, which detects a repeat   wait
+a batch of atomic calls  tell the sender to repeat each call    wait
+=======================  =====================================  ============================
 
 At the sloppy consistency levels, a request that no owner takes goes on along the key's preference
 list. A member that reaches itself there coordinates it as a fallback member.
 
-Other requests that come here are a ``Touch``, which extends an expiry, and those for *atomic* keys,
-which are decided by Paxos. The table of pending requests calls ``start`` and the ``on_`` methods;
-``turn`` is when it calls ``on_timer`` next.
-
-Puts of one key stay in order. Suppose that a process sends ``x = 1`` to the key's first owner,
-which then begins to lag. If ``x = 2`` went to a quicker owner, it could be applied first, and be
+Puts of one key stay in order. Usually they all go to the key's first owner. But in a batch, or if
+owners are slow or far, a put may be *rerouted* to another. Suppose that ``x = 1`` is at an owner
+that has begun to lag. If ``x = 2`` went to a quicker one, it could be applied first, and be
 overwritten. So ``start`` looks for unanswered puts of the key, and sends the new one the same way.
 If they are at several owners, or one is not sent yet, the new put waits in the stage ``HOLD``.
-
-From its neighbours:
-
-- ``route`` returns the order of the owners, and the seconds until a hedge, or 0 for never.
-- ``answer_times.lags`` has the members that answer late, and ``round_trips.distances`` those
-  outside the local network. Both are usually empty. ``forward_late`` is the seconds after which a
-  coordinator's answer is overdue.
-- ``credit`` knows the unanswered messages to each peer. A peer ``is_silent`` if an answer is
-  overdue, and may still come. ``credit.short`` has the peers that may have no credit left.
-- ``peers.connecting`` says until when a client awaits a new link, and ``peers.stopping`` until when
-  a member that has announced its shutdown is avoided.
-- ``needs_no_owner`` is true for a get at a sloppy level, and for such a put with the flag
-  ``sloppy``. ``is_repeated_write`` is true for an atomic write that is marked ``again``.
-- Of the codes of failure, ``REGROUP`` tells the sender to split its batch anew, ``REPEAT`` to send
-  an atomic request again, and ``INDETERMINATE`` that its write may have been applied.
 """
 
 from __future__ import annotations
@@ -75,9 +65,12 @@ early."""
 _LOST: Final = "the connection to the coordinator was lost before it answered"
 
 _FOR_ANY_MEMBER: Final = having(Trait.FOR_ANY_MEMBER)
-_AWAY: Final = FailedCode.UNAVAILABLE, FailedCode.READ_FAILED  # It could not reach a quorum.
-_NOT_DONE: Final = *_AWAY, FailedCode.OVERLOADED, FailedCode.RATE_LIMITED
+_NO_QUORUM: Final = FailedCode.UNAVAILABLE, FailedCode.READ_FAILED
+_NOT_DONE: Final = *_NO_QUORUM, FailedCode.OVERLOADED, FailedCode.RATE_LIMITED
 """The answers of an owner that has changed nothing."""
+
+_MUST_END_FIRST: Final = None
+"""In place of the coordinator of an earlier put that cannot be followed, and has to be awaited."""
 
 
 def is_too_new(state: ProcessState, put: Any, coordinator: bytes) -> bool:
@@ -90,8 +83,8 @@ def _may_replace(earlier: m.PutRequest, later: m.PutRequest) -> bool:
     """Whether the earlier put has no context for a key to which the later one may add a sibling.
     A put without a context is made again if its coordinator had missed a write. It then replaces
     all that the coordinator holds, which might include the later put."""
-    blind = {*earlier.names}.difference(compress(earlier.names, earlier.contexts))
-    return not blind.isdisjoint(compress(later.names, later.contexts))
+    without_context = {*earlier.names}.difference(compress(earlier.names, earlier.contexts))
+    return not without_context.isdisjoint(compress(later.names, later.contexts))
 
 
 class ForwardStage(Enum):
@@ -112,8 +105,8 @@ class ForwardOp(PendingOperation[ProcessState]):
         asked: the owners that have it, and have not answered. Only a hedged request has several.
         untried: the other owners, the preferred ones first.
         failures: for the error message, the owners that did not serve it, and why.
-        short: owners that were passed over, because they have too many unanswered requests of this
-            process: their flow-control *credit* is used up.
+        out_of_credit: owners that were left out, because they have too many unanswered requests
+            of this process.
         version: the version of the ring under which it chose the owners. It is sent along, so that
             a member that has ceased to own the keys refuses the request.
         starts: how often it has chosen owners: once, and again after each change of them.
@@ -144,7 +137,7 @@ class ForwardOp(PendingOperation[ProcessState]):
         self.asked: list[NodeId] = []
         self.untried: list[NodeId] = []
         self.failures: list[tuple[bytes, str]] = []
-        self.short: list[NodeId] = []
+        self.out_of_credit: list[NodeId] = []
 
     @classmethod
     def take_over(
@@ -168,7 +161,8 @@ class ForwardOp(PendingOperation[ProcessState]):
         it.version = version
         it.starts = 1
         it.turn = hedge_at or it.deadline
-        it.asked, it.untried = [first], [*owners[at + 1 :], *owners[:at]]
+        it.asked = [first]
+        it.untried = [*owners[at + 1 :], *owners[:at]]
         it.failures += dict.fromkeys(down, "down").items()
         return it
 
@@ -177,28 +171,25 @@ class ForwardOp(PendingOperation[ProcessState]):
         request = self.request
         requests = state.requests
         now = state.clock.monotonic()
-        if state.features.strict and is_sloppy(request):  # Some member is too old for this level.
+        if state.features.strict and is_sloppy(request):
+            # Some member's release has only strict quorums.
             return self._end(state, FailedCode.UNSUPPORTED, "", state.upgrade_needed(0))
         owners = self._candidates(state)
         if state.peers.connecting and (until := self._link_due(state, owners)) > now:
             # Otherwise a client's first call after a change of the ring would fail.
             return self._hold(until)
-        # Keep this process's puts of one key in order. Usually they all go to the first owner. But
-        # in a batch, or if owners are slow or far, a put may be *rerouted* to another, where it
-        # could overtake an earlier put, and be overwritten by it. So a put goes the way of the
-        # unanswered puts ``ahead`` of it. Until ``rerouted_until``, one may still be in flight.
-        ahead = None
+        earlier_routes = None
         may_reroute = state.load.answer_times.lags or state.round_trips.distances
         if type(request) is m.PutRequest and (
             may_reroute or now < requests.rerouted_until or len(request.names) > 1
         ):
-            ahead = self._routes_ahead(state, request, now)
-            usual = first_owner(state, request.names[0]) if len(request.names) == 1 else None
-            if (len(ahead) > 1 or None in ahead) and now + MILLISECOND < self.deadline:
-                # The earlier puts are at several coordinators, or cannot be followed. Wait.
+            # This put may be rerouted, or an earlier one that was may still be in flight.
+            earlier_routes = self._routes_of_earlier_puts(state, request, now)
+            usual_owner = first_owner(state, request.names[0]) if len(request.names) == 1 else None
+            must_wait = len(earlier_routes) > 1 or _MUST_END_FIRST in earlier_routes
+            if must_wait and now + MILLISECOND < self.deadline:
                 requests.rerouted_until = max(requests.rerouted_until, self.deadline)
                 return self._hold(now + MILLISECOND)
-        # The epoch counts all changes of the topology. The version is its last change of owners.
         self.stage = ASK
         self.epoch = state.ring.epoch
         self.version = state.ring.version
@@ -215,12 +206,13 @@ class ForwardOp(PendingOperation[ProcessState]):
             # The level is ``LOCAL_QUORUM``, and this region has no owner.
             text = no_copies_in(state.ring.topology, state.ring.region)
             return self._end(state, FailedCode.UNAVAILABLE, text)
-        if ahead is not None:  # Try the owners in the order of the earlier puts.
-            followed = filter(self.untried.__contains__, chain(*ahead.values()))
+        if earlier_routes is not None:
+            # Move the owners that the earlier puts try to the front, in their order.
+            followed = filter(self.untried.__contains__, chain(*earlier_routes.values()))
             self.untried = [*dict.fromkeys(chain(followed, self.untried))]
-            if self.untried[0] != usual:
+            if self.untried[0] != usual_owner:
                 requests.rerouted_until = max(requests.rerouted_until, self.deadline)
-        if hedge_after:
+        if hedge_after:  # 0 for a request that is never hedged
             self.turn = now + hedge_after
             state.load.hedging.budget.earn()
         self.asked = []
@@ -243,6 +235,7 @@ class ForwardOp(PendingOperation[ProcessState]):
         """Until when to wait for a link to one of these owners; 0 if there is one."""
         if not state.peers.up.isdisjoint(owners):
             return 0
+        # A new link is awaited until the time in ``connecting``.
         until = max((state.peers.connecting.get(owner, 0) for owner in owners), default=0)
         return min(until, self.deadline)
 
@@ -259,7 +252,7 @@ class ForwardOp(PendingOperation[ProcessState]):
             if message.code not in _NOT_DONE:
                 return self._end(state, FailedCode(message.code), "", message)
             self.refusal = message
-            if not self._may_try_another(state, message):
+            if not self._grant_retry(state, message):
                 self.untried.clear()
             return self._try_another(state, peer, message.detail)
         if kind not in CALL_ANSWERS:
@@ -268,7 +261,8 @@ class ForwardOp(PendingOperation[ProcessState]):
         state.after_forward(self.began, self.request, message)
         return [answer(self.origin, message._replace(id=self.origin.id))]
 
-    def _may_try_another(self, state: ProcessState, refusal: Failed) -> bool:
+    def _grant_retry(self, state: ProcessState, refusal: Failed) -> bool:
+        """Whether to try another owner after this refusal. That may spend from the retry budget."""
         # If one owner's memory or disk is full (``no_room``), the others may still have room.
         if refusal.code != FailedCode.OVERLOADED or refusal.no_room:
             return refusal.code != FailedCode.RATE_LIMITED
@@ -283,20 +277,21 @@ class ForwardOp(PendingOperation[ProcessState]):
         ``untouched``)."""
         if peer not in self.asked:
             return []
-        self.has_lost_attempt |= not untouched
-        if not untouched and type(self.request) is m.PutRequest:
-            # Applied twice, a put could undo a write that was made in between.
-            self.failures.append((peer, reason))
-            if reason is NotAsked.STOPPED:
-                self.cause |= m.Cause.STOPPED
-                return self._end(state, FailedCode.INDETERMINATE, reason.value)
-            return self._end(state, FailedCode.INDETERMINATE, _LOST)
-        if not untouched and type(self.request) is m.AtomicBatch:
-            # Its sender repeats the calls of the batch.
-            return self._end(state, FailedCode.REPEAT, _LOST)
-        if not untouched and type(self.request) is m.AtomicRequest:
-            # The request has a unique token, by which the next coordinator sees if it was applied.
-            self.request = self.request._replace(again=True)
+        if not untouched:
+            self.has_lost_attempt = True
+            if type(self.request) is m.PutRequest:
+                # Applied twice, a put could undo a write that was made in between.
+                self.failures.append((peer, reason))
+                if reason is NotAsked.STOPPED:
+                    self.cause |= m.Cause.STOPPED
+                    return self._end(state, FailedCode.INDETERMINATE, reason.value)
+                return self._end(state, FailedCode.INDETERMINATE, _LOST)
+            if type(self.request) is m.AtomicBatch:
+                # Its sender repeats the calls of the batch.
+                return self._end(state, FailedCode.REPEAT, _LOST)
+            if type(self.request) is m.AtomicRequest:
+                # By its unique token, the next coordinator sees whether it was applied.
+                self.request = self.request._replace(again=True)
         return self._try_another(state, peer, reason)
 
     def on_timer(self, state: ProcessState, now: float) -> list[Effect]:
@@ -334,11 +329,11 @@ class ForwardOp(PendingOperation[ProcessState]):
         if type(self.request) is m.PutRequest and self.asked:
             state.requests.cancelled_puts.append((self.id, self.asked[0], self.request.names))
 
-    def _routes_ahead(
+    def _routes_of_earlier_puts(
         self, state: ProcessState, put: m.PutRequest, now: float
     ) -> dict[NodeId | None, list[NodeId]]:
-        """Who has the earlier puts of these keys, each with the order in which its put tries the
-        owners. ``None`` stands for a put to wait for: it is not sent yet, or could replace this."""
+        """The coordinators of this process's unanswered puts of these keys, each with the order in
+        which its put tries the owners. Cancelled puts that were answered since are forgotten."""
         names = set(put.names)
         credit = state.load.credit
         cancelled = state.requests.cancelled_puts
@@ -353,16 +348,19 @@ class ForwardOp(PendingOperation[ProcessState]):
             if is_put and id < self.id and not names.isdisjoint(other.request.names):
                 if other.asked:
                     routes[other.asked[0]] = other.asked + other.untried
-                # Wait for a put that is not sent yet, and for one that could replace this put.
+                may_replace_this = other.asked and put.contexts and _may_replace(other.request, put)
+                # Wait if it is not sent yet, or may replace this put and its answer is not overdue.
                 if not other.asked or (
-                    put.contexts
-                    and _may_replace(other.request, put)
-                    and not credit.is_silent(other.asked[0], now)
+                    may_replace_this and not credit.is_silent(other.asked[0], now)
                 ):
-                    routes[None] = []
+                    routes[_MUST_END_FIRST] = []
                     break  # Many puts of a hot key may wait, and each asks again and again.
         # A coordinator whose answers are overdue is not followed.
-        return {it: way for it, way in routes.items() if not (it and credit.is_silent(it, now))}
+        return {
+            coordinator: order
+            for coordinator, order in routes.items()
+            if coordinator is _MUST_END_FIRST or not credit.is_silent(coordinator, now)
+        }
 
     def _candidates(self, state: ProcessState) -> tuple[NodeId, ...]:
         """The owners of the keys, or all members if any of them can coordinate the request."""
@@ -382,15 +380,13 @@ class ForwardOp(PendingOperation[ProcessState]):
         credit = state.load.credit
         left = self.deadline - now
         if self.untried and (state.peers.slow or credit.is_silent(self.untried[0], now)):
-            # Owners that are slow, or whose answers are long overdue, are tried last. A client has
-            # no failure detector, so only this steers it around a stalled member.
-            # A request that needs one owner may go to a member that has answered a later request:
-            # the overdue one only waits there for other owners.
-            at_one = getattr(self.request, "level", None) in SINGLES
+            # Owners that are slow, or *silent* (their answers are overdue), are tried last. A
+            # client has no failure detector, so only this steers it around a stalled member.
+            at_one = getattr(self.request, "level", None) in SINGLES  # ONE or ANY
             silent = [it for it in self.untried if credit.is_silent(it, now, at_one=at_one)]
             self.untried.sort(key=lambda it: (it in silent, it in state.peers.slow))
         # Only a batch with several contexts can write a key twice.
-        has_contexts = type(self.request) is m.PutRequest and self.request.contexts[1:]
+        may_repeat_a_key = type(self.request) is m.PutRequest and self.request.contexts[1:]
         while self.untried and left > 0:
             owner = self.untried.pop(0)
             if owner == state.node_id or owner not in state.peers.up:
@@ -402,21 +398,22 @@ class ForwardOp(PendingOperation[ProcessState]):
             elif credit.short and (why_not := state.why_not(owner)):
                 self.failures.append((owner, why_not.value))
                 if why_not is NotAsked.NO_CREDIT:  # An owner with a stalled disk counts as down.
-                    self.short.append(owner)
-            elif has_contexts and is_too_new(state, self.request, owner):
+                    self.out_of_credit.append(owner)
+            elif may_repeat_a_key and is_too_new(state, self.request, owner):
                 return self._end(state, FailedCode.REGROUP, ONE_BY_ONE)
             else:
                 self.asked.append(owner)
                 budget_ms = max(1, round(left * 1000))
                 request = self.request
-                if state.features.earlier:
-                    # Members of earlier releases do not know the regional levels. Replace those for
-                    # this attempt only: the next one may be in a ring with regions.
+                if state.features.may_lack_regions:
+                    # Replace a regional level for this attempt only: the next one may be in a ring
+                    # with regions.
                     request = state.for_any_release(request)
                 request = request._replace(id=self.id, version=self.version, budget_ms=budget_ms)
                 return [Send(owner, request)]
         if self.asked:
             return []
+        # No owner is left.
         if left > MILLISECOND and (effects := self._fall_back(state, now)):
             return effects
         if self.refusal is not None:
@@ -425,8 +422,10 @@ class ForwardOp(PendingOperation[ProcessState]):
             # The owner refused because the budget was spent. That is a timeout. A write keeps the
             # more specific errors below.
             return self._end(state, FailedCode.READ_FAILED, "")
-        if self.short:
-            return self._end(state, *state.overloaded(state.load.credit.refusal(self.short)))
+        if self.out_of_credit:
+            return self._end(
+                state, *state.overloaded(state.load.credit.refusal(self.out_of_credit))
+            )
         text = "no owner of this key accepted the request"
         level = getattr(self.request, "level", None)
         return self._end(state, FailedCode.UNAVAILABLE, within_region(state.ring, level, text))
@@ -435,23 +434,25 @@ class ForwardOp(PendingOperation[ProcessState]):
         """Go on without the owners; no effects if that is not possible."""
         request: Any = self.request
         # Owners that are overloaded or full are not replaced: they would get the writes later.
-        is_busy = self.short or (self.refusal and self.refusal.code not in _AWAY)
+        is_busy = self.out_of_credit or (self.refusal and self.refusal.code not in _NO_QUORUM)
         if is_busy or not needs_no_owner(request):
             return []
         owners = state.ring.locate(request.names[0])[1]
         # A client has no node id, and never stands in. A member with a full disk does for reads.
         may_stand_in = state.can_store() or (state.node_id and not is_write(request))
-        # A peer has chosen this member as the fallback member, after trying the earlier ones.
         if self.stage is ASK and not self.origin.peer:
-            # Try the fallback members that come before this one in the preference list.
+            # Try the fallback members that come before this one in the preference list. A peer
+            # that sends its request here has tried those already.
             listed = state.preference_list(request.level, owners)
             ahead = takewhile(state.node_id.__ne__, listed) if may_stand_in else listed
-            self.stage, self.untried = FALL_BACK, [it for it in ahead if it not in owners]
+            self.stage = FALL_BACK
+            self.untried = [it for it in ahead if it not in owners]
             return self._next(state, now)
         if not may_stand_in:
             return []
         # It is this member's turn. The event ``StandIn`` makes it coordinate the request itself.
-        self.done, budget_ms = True, round((self.deadline - now) * 1000)
+        self.done = True
+        budget_ms = round((self.deadline - now) * 1000)
         return [Requeue(StandIn(self.origin, request._replace(budget_ms=budget_ms)))]
 
     def _end(
@@ -459,9 +460,10 @@ class ForwardOp(PendingOperation[ProcessState]):
     ) -> list[Effect]:
         self.done = self.has_failed = True
         request = self.request
-        is_certain = refusal is not None and m.Cause.INDEXED in refusal.cause
+        # A refusal because of a bucket's indexes proves that no attempt was applied.
+        is_unapplied = refusal is not None and m.Cause.INDEXED in refusal.cause
         is_repeat = is_repeated_write(request) or (self.has_lost_attempt and is_write(request))
-        if is_repeat and not is_certain:
+        if is_repeat and not is_unapplied:
             # An earlier attempt may have been applied, so this must not say "not applied".
             code = code_if_applied(request, code)
         lines = [f"{state.ring.address_of(owner)} ({why})" for owner, why in self.failures]

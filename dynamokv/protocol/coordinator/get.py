@@ -84,8 +84,10 @@ class GetOp(QuorumOperation[NodeState]):
         owner_sets = state.ring.owner_sets(keys) if owners is None else (owners,)
         self.quorum = quorum = quorum_of(state, self.request.level, *owner_sets, is_read=True)
         self.reads = self._new_reads(keys, quorum, is_split=owners is None)
-        self.stage, self.waiting, now = COLLECT, [], state.clock.monotonic()
-        if quorum.needed == 1 and own_copy.is_unconfirmed(state, quorum):
+        self.stage = COLLECT
+        self.waiting = []
+        now = state.clock.monotonic()
+        if quorum.needed == 1 and own_copy.fail_if_just_started(state, quorum):
             return self._postpone(now)
         peers: list[NodeId] = []
         for owner in quorum.owners:

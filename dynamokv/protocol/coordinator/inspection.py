@@ -56,7 +56,7 @@ class InspectForward(ForwardOp):
             self.turn = now + TOPOLOGY_SECONDS
             question = state.features.topology_request
             return [Send(peer, question) for peer in sorted(state.peers.up - {state.node_id})[:2]]
-        feature = LATER_REQUESTS[type(self.request)][0]
+        feature = LATER_REQUESTS[type(self.request)].feature
         # Until the member has announced its features, neither ``lacks`` nor ``supports`` is true.
         if state.features.lacks(member, feature):
             return self._fail("runs an earlier release", FailedCode.UNSUPPORTED)

@@ -106,32 +106,29 @@ class LostPutLookup:
         level."""
         self.found: dict[int, bytes] = {}
         self._level = level
-        self._is_barrier_due = self._has_barrier = False
+        self._is_barrier_due = False  # the next question is a barrier, and not a read
+        self._has_barrier = False  # one has been acknowledged
         self._repaired: set[bytes] = set()  # replicas that must acknowledge the next barrier
         self._read_names = 0  # how many names are read so far; large records take several reads
 
     def question(self, left_ms: int) -> m.GetRequest | m.PutRequest:
         """The next read or barrier. It gets half of the time left, so that another attempt is
         possible if an owner hangs. Its first two fields, id and ring version, are set later."""
-        level = self._level
         budget_ms = (left_ms + 1) // 2
         if not self._is_barrier_due:
-            # ``True`` is the field ``sealed``: the answer includes the seals.
             return m.GetRequest(
                 id=0,
                 version=0,
                 budget_ms=budget_ms,
-                level=level,
+                level=self._level,
                 sealed=True,
                 names=self._names[self._read_names :],
             )
-        # After the level come sloppy=False, delete=True, ttl_ms=0, one name, its empty value, and
-        # no contexts.
         return m.PutRequest(
             id=0,
             version=0,
             budget_ms=budget_ms,
-            level=level,
+            level=self._level,
             sloppy=False,
             delete=True,
             ttl_ms=0,
@@ -221,15 +218,15 @@ class LostPutLookup:
         """Whether the record knows a write that may be later than the beginning of the put."""
         token = self._token(at)
         # A dot is earlier than the put if the put's context covers it, or a context that this
-        # worker had received before. If the put has no context, an old timestamp shows that too.
+        # worker had received before. An old timestamp shows that only if the put has no context.
         earlier = join_contexts(self._earlier, _covered_by([token]))
         # The entry ``FLOOR`` is no write, but a time up to which the context knows all writes. It
         # replaces the entries below it. If it hides the put's dot, then the write that raised it is
         # later still, and is found here instead.
-        dots = [Dot(*it) for it in records.context_of(record).items() if it[0] != FLOOR]
-        # ``token`` is a flag here: if the put has a context, each uncovered dot counts, however
-        # old.
-        return any(token or self._is_recent(it.time) for it in dots if not covers(earlier, it))
+        entries = records.context_of(record).items()
+        dots = [Dot(actor, time) for actor, time in entries if actor != FLOOR]
+        uncovered = [it for it in dots if not covers(earlier, it)]
+        return any(token or self._is_recent(it.time) for it in uncovered)
 
     def _token(self, at: int) -> bytes:
         return self._put.contexts[at] if self._put.contexts else b""

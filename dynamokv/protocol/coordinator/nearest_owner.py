@@ -34,19 +34,20 @@ def atomic_route(state: ProcessState, name: bytes) -> list[NodeId]:
     order = [*state.ring.owners[partition_of(key)]]
     if state.node_id in replicas_of(owners):
         return order
-    seconds = state.round_trips.seconds
+    round_trips = state.round_trips.seconds
     supports = state.features.supports
     up = [owner for owner in order if owner in state.peers.up]
-    # ``seconds`` has this process's round-trip times, and ``up[0]`` is the coordinator. An owner
-    # passes a request on only if it finds the coordinator far from itself. Otherwise it proposes,
-    # and preempts the coordinator. So an owner counts as near only if it is clearly less than half
-    # as far from here as the coordinator: then the two must be far from each other.
-    near = seconds.get(up[0], 0.0) / 2 - NEAR_SECONDS if up else 0.0
+    to_coordinator = round_trips.get(up[0], 0.0) if up else 0.0
+    # An owner passes a request on only if it finds the coordinator far from itself. Otherwise it
+    # proposes, and preempts the coordinator. So an owner counts as near only if it is clearly less
+    # than half as far from here as the coordinator: then the two must be far from each other.
+    limit = to_coordinator / 2 - NEAR_SECONDS
     # A member of an earlier release coordinates all that it gets.
-    able = [it for it in up if seconds.get(it, inf) < near and supports(it, Feature.REGIONS)]
-    if able:
-        # Move the nearest to the front. A tie goes to the first in the key's order of owners, so
-        # that each serves its share of the keys.
-        ranks = state.round_trips.ranks(able, {})
-        order.sort(key=min(able, key=ranks.__getitem__).__ne__)
+    near = [it for it in up if round_trips.get(it, inf) < limit and supports(it, Feature.REGIONS)]
+    if near:
+        # A tie goes to the first in the key's order of owners, so that each serves its share.
+        ranks = state.round_trips.ranks(near, lags={})
+        nearest = min(near, key=ranks.__getitem__)
+        order.remove(nearest)
+        order.insert(0, nearest)
     return order

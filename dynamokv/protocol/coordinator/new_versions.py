@@ -15,12 +15,6 @@ The write of a counter is a put whose token begins with the kind of change (``co
 ``INCREMENT`` is a whole token, and the put's value is the amount. ``ASSIGN`` and ``DELETE`` are
 followed by the token of a read, and their value has the new count and the totals that were read.
 ``CounterWrite`` applies the change to the counter's versions.
-
-The time of a new dot comes from ``hybrid.tick(wall_ms, above)``, where ``above`` is the actor's
-latest known time. ``dots.mint`` is the same call, but looks ``above`` up in decoded contexts.
-
-Stored records come from ``store.read_for_write``, which includes staged writes. If a record is
-damaged, it gives the record up, and takes a new actor id. So ``dots.actor`` is read afterwards.
 """
 
 from __future__ import annotations
@@ -103,10 +97,11 @@ def unless_too_large(
     for at, (key, it) in enumerate(zip(keys, made, strict=True)):
         if type(it) is NewVersion:
             if key in latest:
-                before, (record, token) = latest[key]
-                taken[before], room = NewVersion(b"", token), room + len(record)
+                position, superseded = latest[key]
+                taken[position] = NewVersion(record=b"", token=superseded.token)
+                room += len(superseded.record)
             latest[key] = at, it
-            room = room - len(it.record)
+            room -= len(it.record)
             largest = max(largest, len(it.record))
             if room + largest < 0:
                 return []
@@ -132,9 +127,10 @@ def make(
     """The record of one key, whose writer has seen ``token``, or the reason why it is refused.
     ``earlier`` collects the records of this request, on which later writes of a key build."""
     is_counter = token[:1] in counters.CHANGES
+    # This read includes staged writes. At a damaged record, the member takes a new actor id.
     held = earlier.get(key) or state.store.read_for_write(key, head=not is_counter)
     if is_counter:
-        made = _make_counter(state, request, key, value, token, held, None)
+        made = _make_counter(state, request, key, value, token, held, fallback=None)
     elif not token or token == _token_for(state, key, held or records.ABSENT):
         # The usual case: the writer has seen just what is here, so it replaces all of that.
         [made] = make_plain(state, request, [key], [value], [held])
@@ -142,7 +138,7 @@ def make(
         # A head of exactly this length may have been cut off.
         if held and len(held) == limits.ROW_HEAD_BYTES and key not in earlier:
             held = state.store.read_for_write(key)  # Some of its values may stay.
-        made = _make_over(state, request, key, value, token, held, None)
+        made = _make_over(state, request, key, value, token, held, actor=None)
         if type(made) is NewVersion and made.record[ENTRY_COUNT] > SHORT:
             # The version vector has many entries.
             record = with_floor(state, key, made.record)
@@ -185,12 +181,12 @@ def _make_counter(
     read = value[counters.AMOUNT_BYTES :]
     if held and token == counters.INCREMENT and not counters.is_long(held):
         # The usual increment raises this actor's total in the encoded record, without decoding it.
-        time = state.hybrid.tick(wall_ms, records.time_of(held, actor))
+        time = state.hybrid.tick(wall_ms, records.time_of(held, actor))  # above its last one
         if record := counters.with_raised_share(held, actor, time, amount, wall_ms):
             return NewVersion(record, token=b"")
     versions, known = records.decode(held) if held else EMPTY
     try:
-        seen = open_token(token[1:] or NOTHING_SEEN, key, _context_key(state))
+        seen = open_token(token[1:] or NOTHING_SEEN, key, state.ring.record.context_key)
     except ValueError:
         return PutError.CONTEXT
     # Old shares are summed up into one version only below the horizon, so 0 prevents that.
@@ -227,7 +223,7 @@ def _make_over(
     actor: Actor | None,
 ) -> NewVersion | PutError:
     """Add a version to the record ``held``, under this actor id, or else the member's own."""
-    context_key = _context_key(state)
+    context_key = state.ring.record.context_key
     try:
         seen = open_token(token, key, context_key)
     except ValueError:
@@ -243,8 +239,8 @@ def _make_over(
         _check_amnesia(state, key, claimed, key_state.context)
         actor = state.dots.actor
     wall_ms = state.clock.wall_ms()
-    above = max(known_until(key_state.context, actor), known_until(claimed, actor))
-    dot = Dot(actor, state.hybrid.tick(wall_ms, above))
+    latest_known = max(known_until(key_state.context, actor), known_until(claimed, actor))
+    dot = Dot(actor, state.hybrid.tick(wall_ms, latest_known))
     expires_ms = _expires_ms(request, wall_ms)
     version = Version(dot, b"" if request.delete else value, request.delete, expires_ms)
     updated = update(key_state, seen, version, own)
@@ -258,7 +254,7 @@ def _make_over(
         # The write has replaced all that the context covers. Unlike a dot apart, a context adds no
         # entry if the next coordinator lacks the write.
         return NewVersion(record, _token_for(state, key, record))
-    return NewVersion(record, token_after(token, version.dot, key, context_key))
+    return NewVersion(record, token_after(token, dot, key, context_key))
 
 
 def make_plain(
@@ -271,7 +267,7 @@ def make_plain(
     """The records of writes without a context: each replaces all versions that this node holds.
     ``heads`` are those of its records, if the caller has read them."""
     wall_ms = state.clock.wall_ms()
-    context_key = _context_key(state)
+    context_key = state.ring.record.context_key
     expires_ms = _expires_ms(request, wall_ms)
     tombstone = request.delete
     heads = heads or map(partial(state.store.read_for_write, head=True), keys)
@@ -314,7 +310,8 @@ def with_floor(state: NodeState, key: bytes, record: bytes) -> bytes:
     # A member of an earlier release would keep the versions that only a floor covers.
     if not (state.ring.may_use(Feature.FLOORS) and horizon and is_current):
         return record
-    return min(record, records.encode(raise_floor(made, horizon - 1)), key=len)
+    floored = records.encode(raise_floor(made, horizon - 1))
+    return min(record, floored, key=len)
 
 
 def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -> NewVersion:
@@ -339,7 +336,8 @@ def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -
     context = join_contexts(known, shown)
     # The new dot must be later than all versions that it replaces, whichever clocks made them.
     state.hybrid.observe(max(context.values()), state.clock.wall_ms())
-    version = version._replace(dot=Dot(state.dots.actor, state.dots.mint(context)))
+    dot = Dot(state.dots.actor, state.dots.mint(context))  # later than this actor's entry there
+    version = version._replace(dot=dot)
     if not replaced:
         record = records.encode(update(KeyState(versions=(), context=context), None, version))
         return NewVersion(record, _token_for(state, key, record))
@@ -349,7 +347,7 @@ def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -
     # The writer gets ``seen`` and the new dot, so its next put also keeps the concurrent write. The
     # zeros are a placeholder for the checksum, which ``token_after`` computes.
     token = token_of(records.encode(KeyState(versions=(), context=seen)), bytes(SEAL_BYTES))
-    return NewVersion(after, token_after(token, version.dot, key, _context_key(state)))
+    return NewVersion(after, token_after(token, dot, key, state.ring.record.context_key))
 
 
 def sent_increment(state: NodeState, request: PutRequest, at: int, record: bytes) -> SentIncrement:
@@ -393,9 +391,4 @@ def _check_amnesia(state: NodeState, key: bytes, claimed: Context, known: Contex
 
 def _token_for(state: NodeState, key: bytes, record: bytes) -> bytes:
     """The token with which a later put replaces all versions of this record."""
-    return sealed_context(records.context_bytes(record), key, _context_key(state))
-
-
-def _context_key(state: NodeState) -> bytes:
-    assert state.ring.topology is not None
-    return state.ring.topology.context_key
+    return sealed_context(records.context_bytes(record), key, state.ring.record.context_key)

@@ -45,7 +45,7 @@ LEVELS_MAX: Final = 4096
 PROMPT_SECONDS: Final = 0.05
 """Pause between two prompts. The client may have ignored one, after that of another member."""
 
-DEAF_SECONDS: Final = 3 * limits.UPKEEP_SECONDS
+IGNORING_SECONDS: Final = 3 * limits.UPKEEP_SECONDS
 """How long a client may ignore a ``Refresh`` after a prompt, with a margin for a late upkeep."""
 
 _TOO_OLD: Final = (
@@ -91,8 +91,8 @@ class OlderClients(Mechanism):
         self._state = state
         self._levels: dict[bytes, int] = {}  # by client, once it has named its level
         self._held: list[_HeldPage] = []
-        self._deaf_until: dict[bytes, float] = {}  # by client, how long it may ignore a Refresh
-        self._behind: list[bytes] = []  # those of them that have yet to hear of a new topology
+        self._ignores_until: dict[bytes, float] = {}  # by client, how long it ignores a Refresh
+        self._to_prompt: list[bytes] = []  # those of them that have yet to hear of a new topology
 
     def __len__(self) -> int:
         return len(self._held)
@@ -121,23 +121,26 @@ class OlderClients(Mechanism):
         return [Send(peer, page_for(level, it.request, it.reply, wall_ms)) for it in own]
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
-        if self._deaf_until:
-            self._behind, self.due = [*self._deaf_until], self._state.clock.monotonic()
+        """Prompt the clients again that would ignore the ordinary ``Refresh`` for this topology."""
+        if self._ignores_until:
+            self._to_prompt = [*self._ignores_until]
+            self.due = self._state.clock.monotonic()
 
     def tick(self, now: float) -> list[Effect]:
         if now < self.due:
             return []
         self._held = [it for it in self._held if now < it.until]
-        clients = dict.fromkeys([*self._behind, *(it.client for it in self._held)])
-        self._behind, self.due = [], now + PROMPT_SECONDS if self._held else inf
+        clients = dict.fromkeys([*self._to_prompt, *(it.client for it in self._held)])
+        self._to_prompt = []
+        self.due = now + PROMPT_SECONDS if self._held else inf
         return [self._prompt(client, now) for client in clients]
 
     def upkeep(self, now: float) -> list[Effect]:
-        self._deaf_until = {it: until for it, until in self._deaf_until.items() if now < until}
+        self._ignores_until = {it: end for it, end in self._ignores_until.items() if now < end}
         return []
 
     def _prompt(self, client: bytes, now: float) -> Send:
-        self._deaf_until[client] = now + DEAF_SECONDS
+        self._ignores_until[client] = now + IGNORING_SECONDS
         # A made-up epoch, above the real one and those of earlier prompts. The id ``ASKS_FEATURES``
         # belongs to no request, and tells a later release that only its level is wanted.
         epoch = self._state.ring.epoch + 1 + self._state.clock.wall_ms()

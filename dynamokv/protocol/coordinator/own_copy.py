@@ -2,10 +2,6 @@
 
 Both pass within moments. So the get (``get.py``) is postponed, and starts again shortly. Each
 function also notes its reason in ``quorum``, for the error at the get's deadline.
-
-``working_set.attempt`` lets a read raise ``WouldBlock`` at a cold row, whichever step it is in. But
-the runtime can repeat only a step that has changed nothing yet, which ``may_retry`` says. A get
-that starts again in a later step, as at a timer, has to wait for the row by itself.
 """
 
 from __future__ import annotations
@@ -18,9 +14,10 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.eligibility import JUST_STARTED, READ_ALONE
 
 
-def is_unconfirmed(state: NodeState, quorum: Quorum) -> bool:
-    """Whether this node is an owner that has only just started, and so must not answer alone. It
-    may run on an old copy of its disk, and no peer has had the time to say so."""
+def fail_if_just_started(state: NodeState, quorum: Quorum) -> bool:
+    """Count this node as failed if it is an owner that has only just started, and return whether
+    it is. It must not answer alone: it may run on an old copy of its disk, and no peer has had the
+    time to say so."""
     if state.node_id not in quorum.owners or state.health.why_not(READ_ALONE) is not JUST_STARTED:
         return False
     quorum.fail(state.node_id, JUST_STARTED)
@@ -30,10 +27,11 @@ def is_unconfirmed(state: NodeState, quorum: Quorum) -> bool:
 def try_read(state: NodeState, quorum: Quorum, read: Callable[[NodeState], object]) -> bool:
     """Call ``read``. False if its rows are not in memory, and are being fetched from the disk."""
     try:
-        state.reader.working_set.attempt(read, state)
+        state.reader.working_set.attempt(read, state)  # raises at a cold row, and fetches it
     except WouldBlock:
         if state.reader.working_set.may_retry:
             raise  # This is the first step of the get, which the runtime repeats by itself.
+        # A later step, as at a timer, has changed things already, and cannot be repeated.
         quorum.fail(state.node_id, "waits for its disk")
         return False
     return True

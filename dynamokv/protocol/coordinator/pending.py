@@ -5,34 +5,17 @@ another coordinator. It decides for itself, and returns effects. The table admit
 its request id, restarts it when the ring has changed, and drops it when it is done. Members and
 clients use the same table.
 
-A ``ForwardOp`` tries the key's owners in turn as coordinators. Its ``asked`` lists those that have
-the request and have not answered: at most one for a put.
-
 A ``FastOperation`` is a cheaper form for a healthy ring, whose expected answers do not come here.
 Before any other event reaches it, the table converts it into the general, *full* operation.
-
-A request's ``origin`` is who waits for its reply: a peer, or, if ``origin.peer`` is empty, the
-application in this process, which names its requests by *tickets*. An operation's ``turn`` is the
-time of its next timer. Each message to a peer takes flow-control *credit*, which its answer gives
-back. The ring's *epoch* rises with each change of its topology.
 
 A request enters by ``start``, or by ``enter`` if it is a fast one. ``reply``, ``fail`` and ``tick``
 pass it its events, and ``_account`` follows each step. An operation that is ``done`` leaves by
 ``end``. If it ``has_failed``, ``retries`` may hold its reply back, and later submit the call anew.
 
-``state.load`` has the limits of this process:
-
-- ``admission`` bounds the number and the bytes of pending requests. A read that has ``replied`` and
-  only waits to repair is *trailing*. ``can_give_way`` says that dropping such reads could make room
-  for a refused request.
-- ``large_records`` bounds the memory of the stored records that requests hold. While it
-  ``is_busy``, writes avoid the fast path, and may have to wait (``waiting.py``). ``start`` holds
-  the bytes that an operation keeps, its ``stored_bytes``, until it ends.
-- ``credit.short`` has the peers that may have no credit left. The fast path cannot leave an owner
-  out, so it is closed while there are any.
-- ``queue_delay.is_behind`` says that all incoming messages have waited long, for some time now.
-- ``background_rate`` is told how long requests take, and slows background work down if they are
-  slow.
+On the way, the table keeps the accounts of the overload protection. A request holds its place and
+its bytes from its start to its end, and each of its messages holds flow-control *credit* until it
+is answered. A read that has replied, and only waits to repair, is *trailing*: it leaves its place
+to other requests, and is dropped first if memory is short.
 """
 
 from __future__ import annotations
@@ -99,9 +82,10 @@ class PendingRequests(Generic[State]):
         # no request. The number also serves as ``life``, the id of this run, by which peers notice
         # a restart.
         first_id = int.from_bytes(state.rng.randbytes(6)) + 1
-        state.requests.last_id = state.load.queue_delay.life = first_id
+        state.requests.last_id = first_id
+        state.load.queue_delay.life = first_id
         # Reads rotate over the owners from there too, so that members do not rotate in step.
-        state.requests.read_turn = state.requests.last_id
+        state.requests.read_turn = first_id
 
     # --- Admission --------------------------------------------------------------------------------
 
@@ -134,10 +118,11 @@ class PendingRequests(Generic[State]):
         refusal = admission.refusal(size, reads=reads)
         while refusal and admission.can_give_way:
             # Reads that only wait to repair give way to new requests.
-            self._shed(now)
+            self._drop_trailing_read(now)
             refusal = admission.refusal(size, reads=reads)
         if refusal and admission.fits_reserve(request, size):
             refusal = None  # Requests at the level ``ONE`` may exceed the limits a little.
+        # Only a peer's request is refused for a long queue, and none that has waited for memory.
         may_shed = operation.origin.peer and not operation.is_paced
         is_behind = may_shed and state.load.queue_delay.is_behind(now)
         if is_behind and admission.requests >= LIGHT_LOAD_REQUESTS:
@@ -163,13 +148,15 @@ class PendingRequests(Generic[State]):
         if not operation.origin.peer:
             self.by_ticket[operation.origin.id] = id
         # ``_set_timer``, inlined: every request of a client comes here.
-        heapq.heappush(self.timers, (at := min(operation.turn, operation.deadline), id))
+        at = min(operation.turn, operation.deadline)
+        heapq.heappush(self.timers, (at, id))
         if at < self.state.deadlines.idle_until:
             self.state.deadlines.idle_until = at
 
     def admits(self, size: int, *, reads: bool = False) -> bool:
         """Whether the load allows a fast operation."""
         load = self.state.load
+        # The fast path cannot leave out a peer without credit, or let a write wait for memory.
         is_short = load.credit.short or (load.large_records.is_busy and not reads)
         return not (is_short or load.admission.refusal(size, reads=reads))
 
@@ -199,25 +186,26 @@ class PendingRequests(Generic[State]):
 
     def reply(self, id: int, peer: bytes, message: m.Message) -> list[Effect]:
         """Pass the answer of a peer to its request."""
-        load = self.state.load
-        now = self.state.clock.monotonic()
-        if self.state.ring.abroad and type(message) is not m.Failed:
+        state = self.state
+        load = state.load
+        now = state.clock.monotonic()
+        if state.ring.abroad and type(message) is not m.Failed:
             # With other regions, unacknowledged writes are the measure of the replication lag.
-            self.state.unacknowledged.on_acknowledged(peer, id)
-        asked = load.credit.give_back(peer, id, now)
-        if asked is not None:
-            load.answer_times.answered(peer, type(message), now - asked, now)
+            state.unacknowledged.on_acknowledged(peer, id)
+        asked_at = load.credit.give_back(peer, id, now)
+        if asked_at is not None:
+            load.answer_times.answered(peer, type(message), now - asked_at, now)
         if isinstance(operation := self.operations.get(id), FastOperation):
             operation = self.full_operation(id)
         if operation is None:
             # The request has ended, or has taken a new id for a further attempt.
-            self.state.counters["late_replies"] += 1
+            state.counters["late_replies"] += 1
             return []
         # The operation may keep the data in such an answer, so admission counts it.
         if type(message) in HEAVY_ANSWERS:
             load.admission.grow(id, message_bytes(message))
         turn = operation.turn
-        effects = operation.on_reply(self.state, peer, message)
+        effects = operation.on_reply(state, peer, message)
         if operation.turn < turn and operation.id == id:
             self._set_timer(operation.turn, id)
         return self._account(id, operation, effects, now)
@@ -226,23 +214,24 @@ class PendingRequests(Generic[State]):
         self, id: int, peer: bytes, reason: str, *, untouched: bool, cause: m.Cause = m.NO_CAUSE
     ) -> list[Effect]:
         """Tell a request that this peer will not answer; ``untouched`` if it did nothing."""
-        now = self.state.clock.monotonic()
-        self.state.load.credit.give_back(peer, id, now)
-        self.state.unacknowledged.on_refused(peer, id)
-        if m.Cause.CLOSING in cause and self.state.ring.is_member(peer):
+        state = self.state
+        now = state.clock.monotonic()
+        state.load.credit.give_back(peer, id, now)
+        state.unacknowledged.on_refused(peer, id)
+        if m.Cause.CLOSING in cause and state.ring.is_member(peer):
             # The peer is shutting down, perhaps to restart. Forwarded requests avoid it meanwhile.
-            self.state.peers.stopping[NodeId(peer)] = now + limits.CLOSE_SECONDS_MAX
-            self.state.peers.changed_at[NodeId(peer)] = now
+            state.peers.stopping[NodeId(peer)] = now + limits.CLOSE_SECONDS_MAX
+            state.peers.changed_at[NodeId(peer)] = now
         operation = self.full_operation(id)
         if operation is None:
             return []
         if isinstance(operation, ForwardOp) and operation.asked == [peer]:
-            # ``on_failure`` may send it to the next owner. Cancel any restart that is planned,
-            # which would send it a second time, and so could apply a write twice.
+            # Its only coordinator has failed, so it may go to the next owner now. Cancel any
+            # planned restart, which would send it a second time, and could apply a write twice.
             self.outdated.pop(id, None)
         operation.cause |= cause & m.NO_ROOM  # Other causes concern only that peer.
         turn = operation.turn
-        effects = operation.on_failure(self.state, peer, reason, untouched=untouched)
+        effects = operation.on_failure(state, peer, reason, untouched=untouched)
         if operation.turn < turn:
             self._set_timer(operation.turn, id)
         return self._account(id, operation, effects, now)
@@ -424,21 +413,22 @@ class PendingRequests(Generic[State]):
     ) -> list[Effect]:
         """Account for one step of a request: take credit for what it sent, and free its slot once
         it is answered."""
+        state = self.state
         if Send in map(type, effects):
-            if self.state.ring.abroad:
+            if state.ring.abroad:
                 # Writes to other regions count as replication lag. Note them before ``charge``
                 # drops those without credit, because their receivers lack the write too.
-                note_writes(self.state, effects, now)
-            effects = charge(self.state, operation, effects, now)
+                note_writes(state, effects, now)
+            effects = charge(state, operation, effects, now)
             operation.sent = [*operation.sent, *effects] if operation.id == id else effects
-            if self.state.ring.abroad:
+            if state.ring.abroad:
                 # A write crosses to each region once, and one owner there passes it on.
-                effects = through_relays(self.state, effects, now)
+                effects = through_relays(state, effects, now)
         if operation.id != id:
             # The operation has taken a new id for a new round. Answers to the old id count as late.
             self.operations[operation.id] = self.operations.pop(id)
-            self.state.load.admission.rename(id, operation.id)
-            if id in (held := self.state.load.large_records.held):
+            state.load.admission.rename(id, operation.id)
+            if id in (held := state.load.large_records.held):
                 held[operation.id] = held.pop(id)
             if not operation.origin.peer:
                 self.by_ticket[operation.origin.id] = operation.id
@@ -448,13 +438,13 @@ class PendingRequests(Generic[State]):
             self.end(operation.id, now)
             if operation.has_failed:
                 return self.retries.intercept(operation, effects)
-        elif operation.replied and operation.id not in self.state.load.admission.trailing:
-            # A read that only waits to repair *trails*: it gives its slot to other requests.
-            admission = self.state.load.admission
-            background_rate = self.state.load.background_rate
-            background_rate.answered(now - admission.trail(operation.id))
+        elif operation.replied and operation.id not in state.load.admission.trailing:
+            # The read begins to trail. Background work slows down if replies take long.
+            admission = state.load.admission
+            began = admission.trail(operation.id)
+            state.load.background_rate.answered(now - began)
             if admission.too_many_trail:
-                self._shed(now)
+                self._drop_trailing_read(now)
         return effects
 
     def full_operation(self, id: int) -> PendingOperation[State] | None:
@@ -469,7 +459,7 @@ class PendingRequests(Generic[State]):
                 self._set_timer(fast.turn, id)
         return operation
 
-    def _shed(self, now: float) -> None:
+    def _drop_trailing_read(self, now: float) -> None:
         """Drop the oldest read that is answered and only waits to repair."""
         self.state.counters["repairs_shed"] += 1
         self.end(next(iter(self.state.load.admission.trailing)), now)

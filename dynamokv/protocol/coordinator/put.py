@@ -1,9 +1,7 @@
-"""The special cases of a put: what ``PutOp`` adds to the quorum write of ``quorum_put.py``.
+"""A put as members run it: the quorum write of ``quorum_put.py``, and its special cases.
 
-That write creates the new records (``writes``), sends them to the key's owners (``_replicate``),
-and counts their acknowledgements in ``quorum``: ``yes`` lists who has stored them. ``stored`` says
-that the local write is durable. At W acknowledgements it calls ``_reply``. If W is out of reach it
-calls ``_lose``, which fails.
+The quorum write creates the new records, sends them to the key's owners, and replies at W
+acknowledgements. ``PutOp`` overrides its steps for what the Dynamo paper leaves out:
 
 ==========================================  ==========================================
 what happens                                what the put does
@@ -21,18 +19,9 @@ earlier ones do not count.
 
 An example of a reissue: ``x = 1`` is acknowledged by the owners B and C while A is down. A returns,
 and coordinates ``x = 2`` without a context. Its new version does not cover the one that it has
-missed, so B stores both, and answers ``Siblings``. ``writes`` notes that in ``missed``. At W
-acknowledgements, ``writes.reissue`` makes a later version of ``x = 2`` that covers both, and a
-second round stores it. The reports about an increment are collected in ``writes.counters`` instead,
-and count as ``missed`` only if they call for another expiry.
-
-A further round counts its quorum anew, so this node has to acknowledge again too. If the records
-are unchanged, ``writes.merge_locally`` returns the rows for that. If the keys of a batch have moved
-apart, ``writes.split`` notes in ``writes.parts`` which records each owner gets.
-
-``fallbacks`` has the ``unreachable`` owners, and for each fallback member the owner that it stands
-in for (``owner_of``). ``quorum.leave_out`` counts a member as failed without asking it.
-``health.writable`` says that the own disk takes writes.
+missed, so B stores both, and answers ``Siblings``. At W acknowledgements, A makes a later version
+of ``x = 2`` that covers both, and a second round stores it. An increment of a counter is reissued
+only if the owners' reports call for another expiry.
 """
 
 from __future__ import annotations
@@ -69,9 +58,13 @@ CREATE, REPLICATE, PAUSE, INVALIDATE = PutStage
 
 
 class PutOp(QuorumPut):
-    """A put as members run it.
+    """One ``PutRequest``.
 
     Attributes:
+        writes: the keys and their new records, and the writes that they have ``missed``.
+        quorum: the count of this round. Its ``yes`` are those that have stored the records.
+        fallbacks: the unreachable owners, and the members that stand in for them.
+        stored: the local write is durable, or none is needed.
         abstains: this node stores the records, but does not count towards W.
         must_invalidate: the stage ``INVALIDATE`` is still to come.
         has_waited: the put has paused before, so it keeps trying until its deadline.
@@ -86,7 +79,8 @@ class PutOp(QuorumPut):
         """Begin the put. It is called again after a pause, and when the owners have changed."""
         if self.stage is CREATE:
             return super().start(state)
-        # Send the same records again. A new version could become a sibling of the first one.
+        # Send the same records again. A new version could become a sibling of the first one. Each
+        # round counts anew, so this node merges them again too, and acknowledges that.
         return self._restart(state, self.writes.merge_locally(state, abstained=self.abstains))
 
     def _replicate(self, state: NodeState, rows: list[Row], peers: list[NodeId]) -> list[Effect]:
@@ -94,7 +88,7 @@ class PutOp(QuorumPut):
         unfit = state.health.why_not(eligibility.COUNT, map(partition_of, self.writes.keys))
         self.stage = REPLICATE
         self.abstains = False
-        self.stored = state.node_id not in self.quorum.owners
+        self.stored = state.node_id not in self.quorum.owners  # A former owner stores nothing.
         if unfit is eligibility.UNPREPARED:
             # This node is a new owner that has not begun to copy the partition, so stores nothing.
             self.stored = True
@@ -169,12 +163,14 @@ class PutOp(QuorumPut):
         ``parts``: owners that lack only the records at these positions."""
         writes = self.writes
         level = self.request.level
-        self.id, self.owner_sets = state.new_id(), state.ring.owner_sets(writes.keys)
+        self.id = state.new_id()
+        self.owner_sets = state.ring.owner_sets(writes.keys)
         # Only owners know who holds read leases. So if this node has ceased to be one, the owners
         # have to recall cached copies. If one's release cannot, the level becomes ``ALL``.
         self.must_invalidate = visibility.must_invalidate(state.ring, level, self.owner_sets)
         level = visibility.level_for(state, level, self.owner_sets)
         peers = self._choose_replicas(state, writes.keys[0], level)
+        # If the keys of a batch have moved apart, note in ``writes.parts`` which each owner gets.
         writes.split(state.ring, self.quorum.owners if len(self.owner_sets) > 1 else ())
         writes.parts.update(parts)
         # Owners that need only some of the keys get a message each. The others share one, which
@@ -195,8 +191,9 @@ class PutOp(QuorumPut):
         effects = list[Effect]()
         parts = dict[NodeId, list[int]]()
         is_unmoved = self.epoch == state.ring.epoch and not self.must_invalidate
-        if is_unmoved and not writes.parts and len(writes.missed) < len(writes.keys):
-            if is_shared(self.origin):
+        has_finished_keys = len(writes.missed) < len(writes.keys)
+        if is_unmoved and not writes.parts and has_finished_keys:
+            if is_shared(self.origin):  # by several calls
                 # The reply may wait for holders of read leases, who answer to this round's id.
                 this_round = Coordinated(self.id, self.origin, self.request, self.began)
                 effects = self._acknowledge(state, this_round, writes.take_finished())
@@ -214,7 +211,7 @@ class PutOp(QuorumPut):
         self.must_invalidate = False
         self.fallbacks.take_deferred()  # Drop the hints that were held back: W is reached.
         asked = self.quorum.count_again(state.node_id)
-        head = self._head(state)
+        head = self._head(state)  # request id, ring version and time left
         return [Send(owner, Invalidate(*head, *self.writes.part(owner))) for owner in asked]
 
     def _lose(self, state: NodeState) -> list[Effect]:
@@ -234,12 +231,11 @@ class PutOp(QuorumPut):
         """Whether another attempt could reach W, with owners or with fallback members."""
         if self.epoch != state.ring.epoch:
             return True  # The ring has changed, so the owners may be others.
-        request = self.request
         owner_sets = self.owner_sets
-        quorum = quorum_of(
-            state, visibility.level_for(state, request.level, owner_sets), *owner_sets
-        )
+        level = visibility.level_for(state, self.request.level, owner_sets)
+        quorum = quorum_of(state, level, *owner_sets)
         # A trial on a new quorum: it fails the owners that are down and have no fallback member.
         down = {it: NotAsked.DOWN for it in quorum.owners if it not in state.peers.up}
-        Fallbacks.find(state, request, owner_sets, self.writes.keys[0], down).stand_in(quorum)
+        fallbacks = Fallbacks.find(state, self.request, owner_sets, self.writes.keys[0], down)
+        fallbacks.replace_owners(quorum)
         return quorum.result is not LOST

@@ -51,7 +51,7 @@ class Quorum:
         yes: owners that acknowledged, or whose fallback member did.
         failed: by owner, why it will not answer.
         fallbacks: by owner, the fallback member that acknowledged in its place.
-        unreachable: owners that are not asked, because a fallback member is asked instead.
+        replaced: owners that are not asked, because a fallback member is asked instead.
         prefer_owners: do not count fallback members while the owners alone may still reach the
             level.
         short: owners that are not asked because they have too many unanswered requests of this
@@ -75,7 +75,7 @@ class Quorum:
         self.yes: list[NodeId] = []
         self.failed: dict[NodeId, str] = {}
         self.fallbacks: dict[NodeId, NodeId] = {}
-        self.unreachable: Collection[NodeId] = ()
+        self.replaced: Collection[NodeId] = ()
         self.prefer_owners = True
         self.short: list[NodeId] = []
 
@@ -139,6 +139,7 @@ class Quorum:
     @property
     def is_majority(self) -> bool:
         """Whether it needs more than half of the owners."""
+        # ``needed`` is that of the first group.
         return 2 * self.needed > len(self.groups[0][0] if self.groups else self.owners)
 
     def missing(self, asked: Sequence[NodeId], others: Sequence[NodeId]) -> int:
@@ -163,7 +164,7 @@ class Quorum:
 
     def _awaits_owners(self) -> bool:
         """Whether the quorum is only sloppy so far, and a strict one is still worth waiting for."""
-        absent = [*self.failed, *self.unreachable]
+        absent = [*self.failed, *self.replaced]
         return self.sloppy and self.prefer_owners and self.can_spare(absent)
 
     @property
@@ -215,12 +216,16 @@ class Quorum:
         abroad = state.ring.abroad.intersection(self.owners)  # the owners in other regions
         if abroad and state.peers.up.isdisjoint(abroad):
             # The other regions are cut off. The owners here may seem enough by their number, so the
-            # error says what the level needs elsewhere. ``shares`` has, for each group that lies
-            # wholly in other regions, the fraction of its owners that must answer.
-            if shares := [n / len(it) for it, n in self.groups if n and abroad.issuperset(it)]:
+            # error says what the level needs elsewhere.
+            fractions_needed_abroad = [
+                needed / len(owners)
+                for owners, needed in self.groups
+                if needed and abroad.issuperset(owners)
+            ]
+            if fractions_needed_abroad:
                 # More than half means ``EACH_QUORUM``. Otherwise the level is exactly half of all
                 # owners, and needs one in the ring's first region, which breaks such ties.
-                is_each = max(shares) > 0.5
+                is_each = max(fractions_needed_abroad) > 0.5
                 what = "a majority in each region" if is_each else "one in the first region"
                 text += f", but the level needs {what}"
             text += f". {CUT_OFF}"

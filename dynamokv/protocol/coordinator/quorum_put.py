@@ -71,7 +71,8 @@ class QuorumPut(QuorumOperation[NodeState]):
 
     def _choose_replicas(self, state: NodeState, key: bytes, level: int) -> list[NodeId]:
         """Return the other owners that can be reached, and find fallback members for the rest."""
-        self.epoch, self.quorum = state.ring.epoch, quorum_of(state, level, *self.owner_sets)
+        self.epoch = state.ring.epoch
+        self.quorum = quorum_of(state, level, *self.owner_sets)
         peers = []
         unreachable = {}
         for owner in self.quorum.owners:
@@ -84,7 +85,7 @@ class QuorumPut(QuorumOperation[NodeState]):
         self.fallbacks = NO_FALLBACKS
         if unreachable:
             self.fallbacks = Fallbacks.find(state, self.request, self.owner_sets, key, unreachable)
-            if self.fallbacks.stand_in(self.quorum):
+            if self.fallbacks.replace_owners(self.quorum):
                 # A sloppy quorum is possible. Until this timer fires, a strict one is preferred.
                 self.turn = min(self.deadline, prefer_owners_until(state, level, peers))
         return peers
@@ -92,7 +93,8 @@ class QuorumPut(QuorumOperation[NodeState]):
     def _create_versions(self, state: NodeState, keys: list[bytes]) -> WriteSet:
         """Give each key a new version, whose vector clock covers the versions that it replaces."""
         if state.reader.working_set.may_retry:
-            # Read the hints' rows now: once versions exist, it is too late for ``WouldBlock``.
+            # The runtime can still repeat this step for a cold row, but not once versions exist.
+            # So load the rows now that hints for unreachable owners will need.
             others = [it for it in self.owner_sets[0] if it != state.node_id]
             state.hints.require(filter(state.why_not, others), keys)
         writes = WriteSet(keys, make_all(state, self.request, keys), self.request.contexts)

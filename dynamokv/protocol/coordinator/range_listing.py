@@ -8,11 +8,6 @@ union. An owner that has missed a delete adds a key too many. So the caller then
 Each answer has ``sort_keys``, a ``cursor`` after which the range goes on (empty at its end), and
 the ``doubtful`` keys, whose existence only a read can tell.
 
-The classes extend those of a get. ``GetOp`` makes its ``ReadSet`` with ``_new_reads``. It calls
-that object's ``read_local``, sends its ``question`` to other owners, and passes each answer to
-``add``, which returns the reason if it cannot be used. At R answers it calls ``_reply``, and if R
-is out of reach, ``_lose``.
-
 Rules:
     - Owners are chosen, hedged and counted as for a get, whose classes these extend. But no
       fallback member stands in, because it cannot know which keys it lacks.
@@ -52,6 +47,7 @@ class RangeAnswers(ReadSet):
         self._pages: list[RangeFetched] = []
 
     def read_local(self, state: NodeState) -> bool:
+        """Count this node's own answer; False if its store cannot be read."""
         try:
             self.add(state, state.node_id, read_range(state, self.keys[0], self._request))
         except StorageError as error:
@@ -60,6 +56,7 @@ class RangeAnswers(ReadSet):
         return True
 
     def question(self, id: int, version: int, budget_ms: int) -> Message:
+        """The message that asks another owner for its keys."""
         it = self._request
         return FetchRange(
             id=id,
@@ -74,6 +71,7 @@ class RangeAnswers(ReadSet):
         )
 
     def add(self, state: NodeState, owner: NodeId, message: Message) -> str | None:
+        """Count an owner's answer, or return why it cannot be used."""
         if type(message) is not RangeFetched:
             return "sent an unexpected reply"
         self._pages.append(message)
@@ -93,8 +91,10 @@ class RangeAnswers(ReadSet):
             listed |= {it[:-DIGEST_BYTES] for it in set.union(*deletes) - chosen}
         keys = sorted(listed, reverse=reverse)
         # The page ends at the nearest cursor, or at its ``limit``-th key if that comes first.
-        ends = [page.cursor for page in self._pages if page.cursor] + keys[limit - 1 : limit]
-        if end := max(ends, default=b"") if reverse else min(ends, default=b""):
+        cursors = [page.cursor for page in self._pages if page.cursor]
+        ends = cursors + keys[limit - 1 : limit]
+        end = max(ends, default=b"") if reverse else min(ends, default=b"")
+        if end:
             keys = [it for it in keys if (it >= end if reverse else it <= end)]
         # A key certainly exists if every owner has listed it without a doubt.
         certain = set.intersection(*[{*it.sort_keys} - {*it.doubtful} for it in self._pages])
@@ -121,7 +121,8 @@ class RangeOp(GetOp):
         return super()._lose(state, code, detail)
 
     def _reply(self, state: NodeState) -> list[Effect]:
-        # ``REPAIR`` is the stage of a get that has replied. With ``done``, none follows.
+        """R owners have answered."""
+        # ``REPAIR`` is the stage of a get that has replied. With ``done``, no repair follows.
         self.stage = REPAIR
         self.replied = True
         self.done = True
@@ -135,11 +136,5 @@ def list_alone(state: NodeState, origin: Origin, request: ListRange) -> list[Eff
         page = read_range(state, state.ring.locate(request.names[0])[0], request)
     except StorageError:
         return []
-    return [
-        answer(
-            origin,
-            RangeListed(
-                id=origin.id, sort_keys=page.sort_keys, cursor=page.cursor, doubtful=page.doubtful
-            ),
-        )
-    ]
+    listed = RangeListed(origin.id, page.sort_keys, page.cursor, page.doubtful)
+    return [answer(origin, listed)]

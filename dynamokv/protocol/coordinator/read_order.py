@@ -35,6 +35,6 @@ def rank(
 
 def promote_returned(state: NodeState, spare: list[NodeId], now: float) -> int:
     """Move the owners that were down lately to the front, and return how many they are."""
-    returned = state.peers.recently_returned(now)
+    returned = state.peers.prune_returned(now)
     spare.sort(key=lambda owner: owner not in returned)
     return sum(owner in returned for owner in spare)

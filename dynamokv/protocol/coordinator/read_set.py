@@ -6,9 +6,6 @@ versions that neither has replaced (the Dynamo paper's syntactic reconciliation)
 A merge must not bring back a deleted value whose tombstone has been collected. Each partition has a
 *horizon*, a time below which this node has seen every write. If another owner answers with a
 version from below the horizon that the local copy lacks, that version was deleted, and is dropped.
-``horizons.believe`` does that. ``horizons.adopted`` is empty while this node has no horizon, and
-``horizons.raised`` counts how often any horizon has risen.
-
 The get calls ``read_local``, sends ``question`` to other owners, passes their answers to ``add``,
 and replies with ``merged``. The question has digests of the local records. An owner whose records
 all match answers ``DigestMatch``, and the very list ``local`` is noted as its answer. So ``is``
@@ -77,7 +74,7 @@ class ReadSet:
         return True
 
     def add_local(self, node_id: NodeId, local: list[bytes], raised: int) -> None:
-        """Count the local copy, which was read when horizons had been ``raised`` so many times."""
+        """Count the local copy, and note how often a horizon had been ``raised`` at its read."""
         self.local = self.answers[node_id] = local
         self._raised = raised
         self._merged = None
@@ -117,7 +114,7 @@ class ReadSet:
             found = self._only_owned(state, owner, found)
         if found is not self.local:
             self.may_differ = True
-            if self.local is not None and state.horizons.adopted:
+            if self.local is not None and state.horizons.adopted:  # if there is any horizon
                 found = self._without_deleted(state, found, self.local)
         self.answers[owner] = found
         self._merged = None

@@ -38,12 +38,13 @@ def through_relays(state: ProcessState, effects: list[Effect], now: float) -> li
             kept.append(effect)
         elif effect.peer in state.ring.abroad and _is_awaited(effect.message):
             # The sends of one write share their message object.
-            writes[id(effect.message)], peer = effect.message, NodeId(effect.peer)
+            writes[id(effect.message)] = effect.message
+            peer = NodeId(effect.peer)
             crossing[id(effect.message), region_of[peer]].append(peer)
         else:
             kept.append(directly(state, *effect))
-    for (at, _), owners in crossing.items():
-        write = writes[at]
+    for (identity, _), owners in crossing.items():
+        write = writes[identity]
         # The relay is the owner that a read would ask first, so a slow or silent one is avoided.
         owners = state.read_order(owners, write.id, now)
         owners.sort(key=lambda it: it in state.peers.slow or state.load.credit.is_silent(it, now))
@@ -65,7 +66,7 @@ def directly(state: ProcessState, peer: bytes, message: Any) -> Send:
     # On the wire, a ``Replicate`` cannot say that its level is ``LOCAL_QUORUM``. So such a write
     # travels as a relay message with nobody to pass it on to.
     is_regional = type(message) is Replicate and message.purpose is Purpose.REGIONAL
-    return Send(peer, relay_of(message, state.node_id, []) if is_regional else message)
+    return Send(peer, relay_of(message, state.node_id, onward=[]) if is_regional else message)
 
 
 def _is_awaited(message: Any) -> bool:

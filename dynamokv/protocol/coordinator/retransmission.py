@@ -80,6 +80,7 @@ class Retransmission(Mechanism):
         # Forget the questions that are repeated here, so that none is repeated twice.
         operation.sent = [it for it in unanswered if it.peer not in healthy]
         due = [it for it in unanswered if it.peer in healthy]
+        # They go past any relay in the peer's region.
         return [directly(state, peer, it._replace(budget_ms=budget_ms)) for peer, it in due]
 
 

@@ -4,12 +4,6 @@ A key's *owners* are the N members that store it. Reads go to the nearest owner 
 answered soonest. Writes go to the *first owner*, the head of the key's preference list, so that
 all senders choose the same coordinator. A batch goes to that of its first key, which spreads the
 batches of even one process over all owners. An owner *lags* if it answers later than the others do.
-``round_trips.distances`` is empty unless some members are far, as in another region.
-
-The levels in ``SINGLES`` are ``ONE`` and ``ANY``. ``LOCAL_MAJORITIES`` are ``LOCAL_QUORUM`` and
-``SLOPPY_QUORUM``, which count only the caller's region. ``OVERLAPPING`` are ``ALL`` and the levels
-that need a majority. ``answer_times.lags`` has the members that lag, and ``laggards`` picks those
-that lag far more than the others.
 """
 
 from __future__ import annotations
@@ -32,7 +26,7 @@ PUT_LAG_SECONDS: Final = 0.002
 other, but at two they become siblings, so a small gain is not worth the change."""
 
 LOCAL_LEVELS: Final = SINGLES | LOCAL_MAJORITIES
-"""The levels that need no far owner."""
+"""The levels that need no far owner: ``ONE``, ``ANY``, ``LOCAL_QUORUM`` and ``SLOPPY_QUORUM``."""
 
 ATOMIC: Final = having(Trait.ATOMIC)
 _TO_FIRST_OWNER: Final = having(Trait.FOR_FIRST_OWNER)
@@ -67,20 +61,22 @@ def route(
     if kind not in _TO_FIRST_OWNER:
         # A read, or another request that any owner serves equally well.
         order = state.read_order(owners, id, now)
-        late = limits.FORWARD_LATE_SECONDS if kind in HEDGED else 0
+        hedge_after = limits.FORWARD_LATE_SECONDS if kind in HEDGED else 0
         # A get that asks a lagging owner is hedged sooner, if enough of the hedging budget is left:
         # after ``outlier`` seconds, a multiple of the time that gets usually take.
         if order[0] in answer_times.lags and kind is m.GetRequest:
-            late = state.load.hedging.early(answer_times.gets.outlier, late)
-        if late and state.round_trips.distances:
-            # Wait longer. ``patience`` adds round trips to the coordinator. ``forward_late`` allows
-            # for the farthest member twice, because the coordinator has to ask far owners too.
-            is_local = kind is m.GetRequest and request.level in LOCAL_LEVELS
-            late = state.patience(late, order[:1]) if is_local else state.round_trips.forward_late
+            hedge_after = state.load.hedging.early(answer_times.gets.outlier, hedge_after)
+        if hedge_after and state.round_trips.distances:
+            # Some members are far, so wait longer.
+            if kind is m.GetRequest and request.level in LOCAL_LEVELS:
+                hedge_after = state.patience(hedge_after, order[:1])  # for the way to the owner
+            else:
+                hedge_after = state.round_trips.forward_late  # also for its way to the others
         if kind is m.StatusRequest:
             # Ignore distances, zones and lags: the sender repeats this to reach each member.
-            order = [*owners[id % len(owners) :], *owners[: id % len(owners)]]
-        return order, late
+            turn = id % len(owners)
+            order = [*owners[turn:], *owners[:turn]]
+        return order, hedge_after
     if state.round_trips.distances and kind in ATOMIC:
         # A request for a Paxos key may save a round trip by going through a near owner.
         return atomic_route(state, request.names[0]), 0
@@ -93,14 +89,15 @@ def route(
         first = next(filter(owners.__contains__, ranked))
     turn = owners.index(first)
     order = [*owners[turn:], *owners[:turn]]
-    lags = None
-    # If write quorums overlap, a coordinator learns from its quorum of the writes that it missed.
+    laggards = None
+    # If write quorums overlap (a majority, or ``ALL``), a coordinator learns from its quorum of the
+    # writes that it has missed.
     any_owner_will_do = kind is m.PutRequest and request.level in OVERLAPPING
     if any_owner_will_do and answer_times.lags:
         # Lagging owners go last. The others keep their order, so that all senders choose alike.
         up = state.peers.up.intersection(order) - {state.node_id}
-        lags = answer_times.laggards(up, now, PUT_LAG_SECONDS)
-        order.sort(key=lags.__contains__)
+        laggards = answer_times.laggards(up, now, tolerance=PUT_LAG_SECONDS)
+        order.sort(key=laggards.__contains__)
     if any_owner_will_do and type(owners) is JointOwners:
         # The partition is moving, so prefer those that will own it afterwards. A coordinator that
         # ceased to be an owner during the put would need further round trips, and could not replace
@@ -108,5 +105,5 @@ def route(
         order.sort(key=lambda owner: owner not in owners.next_owners)
     if state.round_trips.distances and kind is m.PutRequest:
         # Near owners go first, and keep their order, so that senders in one place agree.
-        order = state.nearest_first(order, lags)
+        order = state.nearest_first(order, laggards)
     return order, 0

@@ -30,19 +30,6 @@ waits for tokens would count as a slow request, and lower the rate further.
 A page goes from ``begin`` to ``_ask``, which starts an attempt, to ``_on_outcome`` for each answer,
 and to ``_finish``. Whatever has to wait sets the page's ``due``, at which ``tick`` calls ``_ask``
 again.
-
-From its neighbours:
-
-- A ``Scan`` covers the ``partitions`` from that of its key ``start`` up to ``until``. In a reply,
-  ``following`` is the key at which the next page begins.
-- Of the background rate, ``take`` takes tokens if there are any, ``turn`` queues for them, and
-  ``spend`` takes them in any case. Its ``share`` is below 1 while it is slowed down. Listings
-  *rest* for a while after they have made the event loop wait for the disk.
-- ``health.stalled`` says that the own disk hangs. ``holds_off_writes`` is true then, and also while
-  too many writes are queued. The use ``LIST`` is ``COUNT`` with one more reason against it: the
-  partition is unreadable.
-- ``working_set.attempt`` calls a function, and lets it raise ``WouldBlock`` at a cold row. The
-  runtime does not repeat this step, so the page sets ``is_cold``, and tries again itself.
 """
 
 from __future__ import annotations
@@ -78,6 +65,7 @@ from dynamokv.protocol.replica.requests import (
 from dynamokv.records import record as records
 from dynamokv.records.keys import partition_of, partition_range
 from dynamokv.types import Consistency, NodeId
+from dynamokv.util.backoff import Backoff
 from dynamokv.wire.messages import FailedCode, Message, Page, ReadPage, Scan, Scanned, scan_of
 from dynamokv.wire.messages.pages import UNKNOWN, Content
 
@@ -106,7 +94,8 @@ class _Page:
 
     Attributes:
         origin: who waits for the reply: a peer, or the application in this process (``LOCAL``).
-        scan: the range of the page, as the request that asks an owner for its own rows.
+        scan: the range of the page, as the request that asks an owner for its own rows. Its
+            ``partitions`` go from that of the key ``start`` up to ``until``.
         content: what a ``ReadPage`` asks for; None for a ``Scan``.
         is_unanimous: all owners have to answer.
         may_compare: no attempt has been made yet, and the page may come from one copy.
@@ -116,11 +105,11 @@ class _Page:
         id: the request id in the messages of this attempt; 0 before the first attempt.
         version: the version of the ring under which this attempt chose its owners.
         due: when the next attempt begins, in the clock's monotonic seconds.
-        timeout: for how many seconds the next attempt waits for its answers.
+        timeouts: for how many seconds each further attempt waits for its answers.
         quorum: the owners of this attempt.
         waiting: the chosen owners that have not answered. If this node is one of them, it stays
             in the list, because it reads its own rows last.
-        answers: by owner, the rows that it has sent.
+        answers: by owner, the rows that it has sent, and the key ``following`` them.
         failed: owners that did not answer an earlier attempt; they are asked last.
     """
 
@@ -136,7 +125,7 @@ class _Page:
         self.deadline = deadline
         self.id = self.version = 0
         self.due = 0.0
-        self.timeout = ATTEMPT_SECONDS
+        self.timeouts = Backoff(ATTEMPT_SECONDS, longest=math.inf)
         self.quorum = Quorum(NO_OWNERS, 0)
         self.waiting: list[NodeId] = []
         self.answers: dict[NodeId, Scanned] = {}
@@ -176,7 +165,7 @@ class Scans(Mechanism):
     def begin(self, origin: Origin, request: PageRequest) -> list[Effect]:
         """Begin to coordinate a page, or refuse it if too many are in progress."""
         state = self._state
-        now = self._state.clock.monotonic()
+        now = state.clock.monotonic()
         scan = scan_of(request)
         first = partition_of(scan.start)
         until = min(scan.until, len(state.ring.owners), first + PARTITIONS_MAX)
@@ -186,13 +175,8 @@ class Scans(Mechanism):
             until = first + max(1, len(agreed_pages.roots_of(state, range(first, until))))
         scan = scan._replace(own=True, until=until)
         if not scan.partitions:
-            # The range is empty: no keys and no records.
-            return [
-                answer(
-                    origin,
-                    Scanned(id=origin.id, following=partition_range(until)[0], keys=[], records=[]),
-                )
-            ]
+            empty = Scanned(id=origin.id, following=partition_range(until)[0], keys=[], records=[])
+            return [answer(origin, empty)]
         page = _Page(origin, request, scan, now + scan.budget_ms / 1000)
         if len(self._pages) + len(self._clients) >= PAGES_MAX:
             text = f"this member already serves {PAGES_MAX} pages of key listings, its limit"
@@ -231,11 +215,11 @@ class Scans(Mechanism):
             pause = min(state.load.background_rate.pause(now), PAUSE_SECONDS_MAX)
             page.due = min(now + pause, page.deadline)
             return []
-        firsts = [partition_range(partition)[0] for partition in scan.partitions]
+        first_keys = [partition_range(partition)[0] for partition in scan.partitions]
         page.id = state.new_id()
         page.version = state.ring.version
         level = Consistency.ALL if page.is_unanimous else Consistency.QUORUM
-        page.quorum = quorum = quorum_of(state, level, *state.ring.owner_sets(firsts))
+        page.quorum = quorum = quorum_of(state, level, *state.ring.owner_sets(first_keys))
         reachable = self._reachable(page)
         if quorum.result is QuorumResult.LOST:
             return self._pause(page)
@@ -243,9 +227,8 @@ class Scans(Mechanism):
         asked = reachable[: quorum.missing((), reachable)]
         page.waiting = asked
         page.answers = {}
-        seconds = min(state.patience(page.timeout, asked), page.deadline - now)
+        seconds = min(state.patience(page.timeouts.take(), asked), page.deadline - now)
         page.due = math.inf
-        page.timeout = page.timeout * 2
         effects: list[Effect] = []
         for peer, question in self._questions(page, now).items():
             effects += self._calls.send((page, peer), peer, question, seconds)
@@ -268,11 +251,11 @@ class Scans(Mechanism):
             # still return them from a copy that some process has cached.
             return False
         rate = self._state.load.background_rate
-        if rate.is_resting(now, LISTINGS):
+        if rate.is_resting(now, LISTINGS):  # Listings have lately made the loop wait for the disk.
             return False
-        # Pages with values queue for the rate, and pages of keys have a share beside them.
-        # Otherwise an application's listing would time out behind the large pages of a backup.
-        # Nothing in the queue gets a turn while the disk is stalled.
+        # Pages with values queue for their ``turn``. Pages of keys ``take`` tokens beside that
+        # queue, or an application's listing would time out behind the large pages of a backup. So
+        # do all pages while the disk hangs or has a backlog: then the queue stands still.
         if page.content != Content.RECORDS or self._state.health.holds_off_writes:
             return rate.take(now, PAGE_BYTES)
         if not rate.turn(now, "pages with values"):
@@ -305,6 +288,7 @@ class Scans(Mechanism):
         state = self._state
         quorum = page.quorum
         found = list[NodeId]()
+        # The own copy is left out if it counts in no quorum, or a partition is unreadable.
         cannot_read = state.health.why_not(eligibility.LIST, page.scan.partitions)
         for owner in quorum.owners:
             why_not = state.why_not(owner)
@@ -359,7 +343,9 @@ class Scans(Mechanism):
         try:
             return self._read_local(page, page.comparison) if page.comparison else self._merge(page)
         except WouldBlock:
-            page.is_cold, page.due = True, state.clock.monotonic() + limits.COLD_PAUSE_SECONDS
+            # The runtime fetches the cold row, but cannot repeat this step. So ``tick`` does.
+            page.is_cold = True
+            page.due = state.clock.monotonic() + limits.COLD_PAUSE_SECONDS
             return []
 
     def _read_local(self, page: _Page, comparison: Comparison) -> list[Effect]:
@@ -370,9 +356,8 @@ class Scans(Mechanism):
         if not scan.partitions:
             # The owners differ in the very first partition, so the next attempt merges their rows.
             self._correct_charge(0)
-            page.timeout = ATTEMPT_SECONDS
+            page.timeouts.reset()
             return self._ask(page, state.clock.monotonic())
-        has_values = page.content == Content.RECORDS
         try:
             own, skipped = state.reader.working_set.attempt(
                 agreed_pages.read, state, scan, page.content
@@ -380,35 +365,45 @@ class Scans(Mechanism):
         except StorageError:
             self._retry(page, state.node_id)
             return []
-        found = agreed_pages.fingerprints_of(state, scan, own) if page.content else []
+        fingerprints = agreed_pages.fingerprints_of(state, scan, own) if page.content else []
+        steps = len(own.keys) + skipped // SKIPPED_PER_ROW + len(scan.partitions)
+        value_bytes = sum(map(len, own.records)) if page.content == Content.RECORDS else 0
         # It costs half as much as a merged page, for which two owners read the rows.
-        cost = _cost_of(len(own.keys) + skipped // SKIPPED_PER_ROW + len(scan.partitions)) // 2
-        return self._reply(page, own, found, cost + has_values * sum(map(len, own.records)))
+        return self._reply(page, own, fingerprints, cost=_cost_of(steps) // 2 + value_bytes)
 
-    def _reply(self, page: _Page, rows: Scanned, found: list[bytes], cost: int) -> list[Effect]:
-        """End a page with these rows, and with the fingerprints ``found`` if it asks for some."""
+    def _reply(
+        self, page: _Page, rows: Scanned, fingerprints: list[bytes], cost: int
+    ) -> list[Effect]:
+        """End a page with these rows, and with these fingerprints if it asks for some."""
         self._end(page)
         self._correct_charge(cost)
         origin = page.origin
-        busy = self._state.load.background_rate.share < 1
         if page.content is None:
             return self._clients.deliver(origin, page.request, rows._replace(id=origin.id))
-        reply = Page(origin.id, *rows[1:], page.content, found, busy)
+        reply = Page(
+            id=origin.id,
+            following=rows.following,
+            keys=rows.keys,
+            records=rows.records,
+            content=page.content,
+            fingerprints=fingerprints,
+            busy=self._state.load.background_rate.share < 1,  # The rate is slowed down.
+        )
         return self._clients.deliver(origin, page.request, reply)
 
     def _merge(self, page: _Page) -> list[Effect]:
         """Add this node's own rows to those of the others, and reply."""
         state = self._state
-        me = self._state.node_id
-        rows = dict[bytes, bytes]()
-        here = me in page.waiting
+        me = state.node_id
+        reads_here = me in page.waiting
         answers = dict(page.answers)
-        whole = dict[bytes, bytes]()
+        own_heads = dict[bytes, bytes]()  # this node's records by key, without their values
+        own_records = dict[bytes, bytes]()  # the same with values, only for a unanimous page
         # ``following`` is where the next page begins. This one ends where the shortest answer ends.
         following = min([it.following for it in page.answers.values()], default=b"\xff")
         # The local rows are read last, so that they are current for ``believe``. It drops from the
         # other answers the versions that were deleted here, and whose tombstones are collected.
-        if here:
+        if reads_here:
             try:
                 read = partial(read_rows, with_values=page.is_unanimous)
                 own = state.reader.working_set.attempt(read, state, page.scan)
@@ -416,19 +411,21 @@ class Scans(Mechanism):
                 self._retry(page, me)
                 return []
             if page.is_unanimous:
-                whole = dict(zip(own.keys, own.records, strict=True))
+                own_records = dict(zip(own.keys, own.records, strict=True))
                 own = own._replace(records=[*map(records.without_values, own.records)])
-            answers[me], rows = own, dict(zip(own.keys, own.records, strict=True))
+            answers[me] = own
+            own_heads = dict(zip(own.keys, own.records, strict=True))
             following = min(following, own.following)
-        merged = {key: record for key, record in rows.items() if key < following}
+        merged = {key: record for key, record in own_heads.items() if key < following}
         for owner, answered in page.answers.items():
             try:
                 for key, record in zip(answered.keys, answered.records, strict=True):
                     if key >= following or record == merged.get(key):
                         continue
                     records.check(record)
-                    if here and me in state.ring.replicas(partition_of(key)):
-                        record = state.horizons.believe(key, record, rows.get(key, records.ABSENT))
+                    if reads_here and me in state.ring.replicas(partition_of(key)):
+                        held = own_heads.get(key, records.ABSENT)
+                        record = state.horizons.believe(key, record, held)
                     if record:
                         merged[key] = records.join_records(merged.get(key), record)
             except ValueError:
@@ -438,12 +435,13 @@ class Scans(Mechanism):
         merged |= undecided_rows.marked(state, merged, answers, for_backup=page.content is not None)
         keys = sorted(merged)
         cost = min(PAGE_BYTES, _cost_of(len(keys) + len(page.scan.partitions)))
-        merged |= {key: it for key, it in whole.items() if merged.get(key) == rows[key]}
+        # Put the values back where the merge equals the own copy.
+        merged |= {key: it for key, it in own_records.items() if merged.get(key) == own_heads[key]}
         reply = Scanned(
             id=page.origin.id, following=following, keys=keys, records=[merged[key] for key in keys]
         )
         if page.is_unanimous:
-            return self._reply(page, reply, [], cost + sum(map(len, whole.values())))
+            return self._reply(page, reply, [], cost + sum(map(len, own_records.values())))
         self._end(page)
         self._correct_charge(cost)
         return self._clients.deliver(page.origin, page.request, reply)

@@ -8,21 +8,10 @@ fails or is silent is passed over, and the next one takes its place.
 A fallback member knows only the writes since the owners went away. So the get waits for all whom
 it has asked, and not only for R of them. And without an owner's answer, it calls no key missing.
 
-``SloppyGet`` extends the ordinary get, ``GetOp``. That get keeps the answers in ``reads``, and
-counts them in ``quorum``, whose ``owners`` are all members that are asked; ``waiting`` are those
-that have yet to answer. It calls ``_advance`` after each answer, ``_hedge`` when one is late, and
-``_lose`` if R is out of reach. Its stage is ``COLLECT`` until it has replied.
-
-An example, with the owners A, B and C, and R = 2. A and B are down, so the ordinary get calls
-``_lose``, and the get spreads to C, D and E. If C is silent for about a second (``silent_at``), the
-get replies with the hints of D and E, provided that they have each key. If they do not, it spreads
-again without C. If the key is still missing then, and C still counts as up, it asks C again, and
-waits for it (``needs_owner``).
-
-Each time, ``first_reachable`` makes a new quorum of the members that are asked. It is ``LOST`` from
-the start if they are too few. ``spare``, the owners that an ordinary get may still ask, is empty
-then. ``_reply`` answers the caller, and ``_repair`` does the read repair and ends the get.
-``peers.full`` are the members whose disks refuse writes.
+An example, with the owners A, B and C, and R = 2. A and B are down, so the get spreads to C, D and
+E. If C is silent for about a second, the get replies with the hints of D and E, provided that they
+have each key. If they do not, it spreads again without C. If the key is still missing then, and C
+still counts as up, it asks C again, and waits for it.
 """
 
 from __future__ import annotations
@@ -57,25 +46,27 @@ UNKNOWN_KEY: Final = (
 
 
 class SloppyGet(GetOp):
-    """One ``GetRequest`` that needs no owner.
+    """One ``GetRequest`` that needs no owner. Its stage is ``COLLECT`` until it has replied.
 
     Attributes:
-        owners: the key's owners, once the get spreads. While this is empty, it is an ordinary get.
+        quorum: counts the answers. Once the get spreads, its ``owners`` are all who are asked.
+        reads, waiting: the answers so far, and the members that have yet to answer.
+        key_owners: set once the get spreads. While this is empty, it is an ordinary get.
         passed_over: the members that have failed this get, and why.
-        impatient_at: when those that have not answered count as silent; 0 before the first timer.
+        silent_from: when those that have not answered count as silent; 0 before the first timer.
         needs_owner: the fallback members lack a key, so silent members are awaited.
     """
 
-    owners: tuple[NodeId, ...] = ()
+    key_owners: tuple[NodeId, ...] = ()
     passed_over: Mapping[NodeId, str] = MappingProxyType({})
-    impatient_at = 0.0
+    silent_from = 0.0
     needs_owner = False
 
     def start(self, state: NodeState) -> list[Effect]:
         """Begin with the owners. It is called again when they have changed."""
-        self.owners = ()
+        self.key_owners = ()
         self.passed_over = {}
-        self.impatient_at = 0.0
+        self.silent_from = 0.0
         if state.peers.full and self.stage is COLLECT and self._are_owners_full(state):
             # They still answer reads, but the latest writes have gone to fallback members.
             return self._spread(state, {})
@@ -105,23 +96,23 @@ class SloppyGet(GetOp):
         self.id = state.new_id()
         self.epoch = state.ring.epoch
         self.version = state.ring.version
-        self.owners = owners
+        self.key_owners = owners
         self.passed_over = {**self.passed_over, **failed}
         # Puts pass over members with full disks, and so reach further along the list.
         level = self.request.level
         extra = len(state.peers.full)
         self.quorum = quorum = first_reachable(state, level, owners, self.passed_over, extra)
-        if quorum.result is LOST:
+        if quorum.result is LOST:  # Too few can be asked.
             return self._end(FailedCode.UNAVAILABLE, too_few(state, quorum))
         self.reads = ReadSet(keys, quorum, is_split=False)
-        self.spare = []
+        self.spare = []  # All are asked at once.
         self.waiting = [it for it in quorum.owners if it != state.node_id]
-        self.turn = self.impatient_at = silent_at(state, self.deadline, self.waiting)
+        self.turn = self.silent_from = silent_at(state, self.deadline, self.waiting)
         if state.node_id in quorum.owners:
             try_read(state, quorum, self._read_here)  # If it cannot, the other members answer.
-        head = self._head(state)
+        head = self._head(state)  # request id, ring version and time left
         replicas = replicas_of(owners)
-        fetch = m.Fetch(*head, keys, [])
+        fetch = m.Fetch(*head, keys, digests=[])
         fetch_hints = m.FetchHints(*head, keys)
         asks = [Send(it, fetch if it in replicas else fetch_hints) for it in self.waiting]
         return [*asks, *self._advance(state)]
@@ -130,7 +121,7 @@ class SloppyGet(GetOp):
         """Count this node's own answer: its hints, or its copy if it is an owner."""
         reads = self.reads
         me = state.node_id
-        if me not in replicas_of(self.owners):
+        if me not in replicas_of(self.key_owners):
             try:
                 reads.add(state, me, m.Fetched(self.id, read_hints(state, reads.keys)))
             except StorageError as error:
@@ -141,27 +132,29 @@ class SloppyGet(GetOp):
             reads.read_local(state)
 
     def _hedge(self, state: NodeState, now: float) -> list[Effect]:
-        """Hedge as usual at first. Then pass over the silent members, if enough others are left."""
+        """An answer is late. Hedge as usual at first. Later, pass over the silent members, if
+        enough others are left."""
         if self.stage is not COLLECT:
             return super()._hedge(state, now)
-        self.impatient_at = self.impatient_at or silent_at(state, self.deadline, self.waiting)
-        if now >= self.impatient_at:
+        self.silent_from = self.silent_from or silent_at(state, self.deadline, self.waiting)
+        if now >= self.silent_from:
             # The get has spread, and can do without the silent members.
-            if self.owners and self.quorum.result is WON and self._knows_all():
+            if self.key_owners and self.quorum.result is WON and self._knows_all():
                 return self._reply(state) + self._repair(state)
             failed = {**self.quorum.failed, **dict.fromkeys(self.waiting, SILENT)}
             owners = state.ring.locate(self.request.names[0])[1]
             others = first_reachable(state, self.request.level, owners, failed)
             if others.result is not LOST and not self.needs_owner:
                 return self._spread(state, failed)
-            self.impatient_at = silent_at(state, self.deadline, ())
+            self.silent_from = silent_at(state, self.deadline, ())
         # A get that has spread has asked all at once, so only an ordinary one hedges.
-        effects = [] if self.owners else super()._hedge(state, now)
-        self.turn = self.impatient_at if self.owners else min(self.turn, self.impatient_at)
+        effects = [] if self.key_owners else super()._hedge(state, now)
+        self.turn = self.silent_from if self.key_owners else min(self.turn, self.silent_from)
         return effects
 
     def _advance(self, state: NodeState) -> list[Effect]:
-        if not self.owners:
+        """After each answer: once all who were asked have answered, reply, fail or spread again."""
+        if not self.key_owners:
             return super()._advance(state)
         if self.waiting:
             return []
@@ -170,7 +163,7 @@ class SloppyGet(GetOp):
         if self._knows_all():
             return self._reply(state) + self._repair(state)
         # No owner has answered, and the fallback members lack a key.
-        silent = {it for it in self.owners if self.passed_over.get(it) is SILENT}
+        silent = {it for it in self.key_owners if self.passed_over.get(it) is SILENT}
         if silent.isdisjoint(state.peers.up):
             why = within_region(state.ring, self.request.level, UNKNOWN_KEY)
             return self._end(FailedCode.NO_COPY, why)
@@ -181,10 +174,10 @@ class SloppyGet(GetOp):
 
     def _knows_all(self) -> bool:
         """Whether an owner has answered, or the fallback members have each of the keys."""
-        return any(it in self.owners for it in self.quorum.yes) or all(self.reads.merged())
+        return any(it in self.key_owners for it in self.quorum.yes) or all(self.reads.merged())
 
     def _reply(self, state: NodeState) -> list[Effect]:
-        if not self.owners:
+        if not self.key_owners:
             return super()._reply(state)
         self.stage = REPAIR
         self.replied = True
@@ -195,14 +188,13 @@ class SloppyGet(GetOp):
         state.counters["sloppy_reads"] += len(merged)
         seals = seals_of(state, self.reads.keys, merged) if self.request.sealed else []
         # The next owners of a moving key may lack it still, so they count as fallback members.
-        owners = [it for it in quorum.yes if it in self.owners]
-        # The reply lists who has answered: the owners, a separator, and then the others.
-        replicas = [*owners, m.FALLBACKS_FOLLOW, *(it for it in quorum.yes if it not in owners)]
+        from_owners = [it for it in quorum.yes if it in self.key_owners]
+        from_others = [it for it in quorum.yes if it not in self.key_owners]
         done = m.GetDone(
             id=self.origin.id,
             epoch=self.epoch,
             needed=quorum.needed,
-            replicas=replicas,
+            replicas=[*from_owners, m.FALLBACKS_FOLLOW, *from_others],
             records=merged,
             seals=seals,
         )

@@ -5,31 +5,21 @@ they cannot, it *spreads*: it writes to the first N reachable members of the key
 and counts them alike. Those that are no owners are *fallback members*, and store the record as a
 hint. A member that fails or is silent is passed over, and the next one takes its place.
 
-If no owner can coordinate, a fallback member does. Three rules keep causality exact. The first two
-are followed by ``make_as_fallback``, which this file calls, and by the store of hints:
+The put runs in *rounds*, each with its own request id and quorum. Its stage is ``CREATE`` until the
+first one, and ``REPLICATE`` during each. Later rounds send the same records.
+
+- ``_with_owners`` runs a round of the ordinary put, and ``_spread`` one among the first reachable
+  members. Owners that it leaves out get hints.
+- If a round is lost, or members are silent for about a second, the put spreads without them.
+- If too few others are left for that, it goes on waiting for silent members. After a lost round it
+  then ends as an ordinary put does: it fails, or pauses for owners that may be restarting.
+
+If no owner can coordinate, a fallback member does (``_stand_in``). Three rules keep causality
+exact:
 
 1. It builds the new version on the merge of all its hints for the key, and stores it as a hint.
 2. It writes under an *actor* id (its name in vector clocks) that it drops when it deletes a hint.
 3. The collector of tombstones raises no horizon past a hint that is still undelivered.
-
-``SloppyPut`` extends the ordinary put, ``PutOp``. That put keeps its new records in ``writes``, and
-counts acknowledgements in ``quorum``, whose ``owners`` are all members that are asked. ``stored``
-says that the local write is durable. After each answer, ``_advance`` calls ``_reply`` if W is
-reached, and ``_lose`` if it is out of reach. A *token* is a context as the application passes it.
-
-The put runs in *rounds*, each with its own request id and quorum. Its stage is ``CREATE`` until the
-first one, and ``REPLICATE`` during each. Later rounds send the records that exist.
-
-- ``_with_owners`` runs a round of the ordinary put, with that put's own ``fallbacks``.
-- ``_spread`` runs a round among the members that ``first_reachable`` chooses. That lists the owners
-  which it leaves out as ``failed``, and they get hints.
-- If a round is lost, or members are silent for about a second (``silent_at``), the put spreads
-  without them. If too few others are left, it goes on waiting for silent members. After a lost
-  round, ``PutOp._lose`` then fails, or pauses for owners that may be restarting. After a pause,
-  ``PutOp`` calls ``start`` again if ``_may_succeed`` says so.
-
-A member is ``stalled`` if its disk hangs, and ``withdrawn`` once it is not asked for that reason.
-``why_not_here`` says why the own copy does not count, as when it is in doubt.
 """
 
 from __future__ import annotations
@@ -89,14 +79,17 @@ class SloppyPut(PutOp):
     """One ``PutRequest`` that needs no owner.
 
     Attributes:
+        writes: the keys and their new records.
+        quorum: the count of this round. Its ``owners`` are all members that are asked.
+        stored: the local write is durable.
         spreads: the present round counts the first reachable members, and not the owners.
         hinted: the owners for which this node has stored a hint in such a round.
         passed_over: the members that have failed this put, and why.
-        impatient_at: when those that have not answered the present round count as silent.
+        silent_from: when those that have not answered the present round count as silent.
     """
 
     spreads = False
-    impatient_at = -inf
+    silent_from = -inf
     hinted: tuple[NodeId, ...] = ()
     passed_over: Mapping[NodeId, str] = MappingProxyType({})
 
@@ -122,7 +115,7 @@ class SloppyPut(PutOp):
     def _has_strict_quorum(
         self, state: NodeState, keys: list[bytes], owners: tuple[NodeId, ...]
     ) -> bool:
-        """Whether this node is an owner, and enough owners are up."""
+        """Whether this node is an owner whose copy counts, and enough owners can be asked."""
         up = state.peers.up - state.peers.withdrawn
         groups = state.needs(self.request.level, owners)
         is_able = state.node_id in owners and not why_not_here(state, keys)
@@ -133,8 +126,8 @@ class SloppyPut(PutOp):
         self.spreads = False
         self.turn = self.deadline
         effects = super().start(state)
-        self.impatient_at = silent_at(state, self.deadline, self.quorum.owners)
-        self.turn = min(self.turn, self.impatient_at)
+        self.silent_from = silent_at(state, self.deadline, self.quorum.owners)
+        self.turn = min(self.turn, self.silent_from)
         return effects
 
     def _stand_in(self, state: NodeState, keys: list[bytes]) -> list[Effect]:
@@ -147,12 +140,13 @@ class SloppyPut(PutOp):
             if why := self._why_owner_needed(state, key, token):
                 return self._end(FailedCode.NO_COPY, within_region(state.ring, request.level, why))
         made = map(partial(make_as_fallback, state, request), keys, request.values, tokens)
-        self.writes = WriteSet(keys, unless_too_large(state, keys, made), given=None)
+        self.writes = WriteSet(keys, unless_too_large(state, keys, made), given=None)  # no reissue
         count_refusals(state, self.writes.errors)
         return self._spread(state) if self.writes.keys else self._refuse(state)
 
     def _why_owner_needed(self, state: NodeState, key: bytes, token: bytes) -> str:
-        """Why a fallback member must not write this key; empty if it may."""
+        """Why a fallback member must not write this key; empty if it may. ``token`` is the context
+        that the application has passed."""
         try:
             seen = open_token(token or NOTHING_SEEN, key, state.ring.record.context_key)
         except ValueError:
@@ -186,9 +180,9 @@ class SloppyPut(PutOp):
         self.fallbacks = NO_FALLBACKS
         self.stored = False
         self.abstains = False
-        self.writes.split(state.ring, ())
-        others = [it for it in replicas_of(owner_sets[0]) if it != state.node_id]
-        away = [it for it in others if it in quorum.failed]
+        self.writes.split(state.ring, owners=())  # Each member gets all keys.
+        other_owners = [it for it in replicas_of(owner_sets[0]) if it != state.node_id]
+        away = [it for it in other_owners if it in quorum.failed]
         rows = self._local_rows(state, away)
         if rows is None:  # This fallback member takes no more hints: it is full, or is leaving.
             self.cause = m.NO_ROOM
@@ -200,12 +194,13 @@ class SloppyPut(PutOp):
             cure = "bring the owners back, or raise hint_bytes and hint_bytes_per_target"
             return self._end(code, f"{HINTS_FULL}: {cure}")
         self.stage = REPLICATE
-        self.turn = self.impatient_at = silent_at(state, self.deadline, quorum.owners)
+        self.turn = self.silent_from = silent_at(state, self.deadline, quorum.owners)
         write = self._message(state, self.writes.keys, self.writes.records)
-        effects = replicate(state, self.id, rows, write, [it for it in others if it not in away])
+        present = [it for it in other_owners if it not in away]
+        effects = replicate(state, self.id, rows, write, present)
         # Each fallback member keeps its copy for another owner, those of this region first.
         away.sort(key=state.ring.abroad.__contains__)
-        fallbacks = [it for it in quorum.owners if it not in (state.node_id, *others)]
+        fallbacks = [it for it in quorum.owners if it not in (state.node_id, *other_owners)]
         return effects + [
             self._send_hint(state, fallback, hint_of(write, owner))
             for fallback, owner in zip(fallbacks, away, strict=False)
@@ -240,28 +235,27 @@ class SloppyPut(PutOp):
 
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
         """Pass over the members that are silent, if others can take their places."""
-        is_due = self.stage is REPLICATE and self.impatient_at <= now < self.deadline
+        is_due = self.stage is REPLICATE and self.silent_from <= now < self.deadline
         # Members are passed over only once the own write is durable.
         if is_due and self.stored:
             silent = dict.fromkeys(filter(self.waits_for, self.quorum.owners), SILENT)
             if self._pass_over(state, silent):
                 return self._spread(state)
         if is_due:
-            self.impatient_at = silent_at(state, self.deadline, ())
+            self.silent_from = silent_at(state, self.deadline, ())
         effects = super().on_timer(state, now)
-        if self.stage is REPLICATE and now < self.impatient_at:
-            self.turn = min(self.turn, self.impatient_at)
+        if self.stage is REPLICATE and now < self.silent_from:
+            self.turn = min(self.turn, self.silent_from)
         return effects
 
     def _advance(self, state: NodeState) -> list[Effect]:
+        """After each answer: reply if W is reached, and give the round up if it is out of reach."""
         waits_for_stall = not self.stored and state.node_id in state.peers.stalled
         if waits_for_stall and self.quorum.result is WON:
-            # W other members will do, as in ``on_withdrawn``. The own copy may still be read, and
+            # The own disk hangs, so W other members will do. The own copy may still be read, and
             # lacks the write, so the put counts as sloppy.
             self.spreads = self.stored = True
             self.hinted = self.hinted or tuple(map(NodeId, self.fallbacks.hinted))
-        if not self.spreads:
-            return super()._advance(state)
         if (result := self.quorum.result) is LOST:
             return self._lose(state)
         return self._reply(state) if result is WON and self.stored else []
@@ -275,6 +269,7 @@ class SloppyPut(PutOp):
         return super()._lose(state)
 
     def _may_succeed(self, state: NodeState) -> bool:
+        """After a pause: whether it is worth starting again."""
         quorum = first_reachable(state, self.request.level, self.owner_sets[0], {})
         return (self.spreads and quorum.result is not LOST) or super()._may_succeed(state)
 
@@ -282,9 +277,9 @@ class SloppyPut(PutOp):
         """Give up on the failed members and on these, unless too few others would be left."""
         failed = {**self.passed_over, **self.quorum.failed, **silent}
         failed.pop(state.node_id, None)  # A copy that is in doubt still keeps this write.
-        owners, *further = state.ring.owner_sets(self.writes.keys)
-        # ``further``: the keys have moved apart, and have no common preference list.
-        if further or first_reachable(state, self.request.level, owners, failed).result is LOST:
+        owners, *moved_apart = state.ring.owner_sets(self.writes.keys)
+        # Keys with different owners have no common preference list.
+        if moved_apart or first_reachable(state, self.request.level, owners, failed).result is LOST:
             return False
         self.passed_over = failed
         return True

@@ -1,13 +1,17 @@
 """The sloppy quorum and hinted handoff at a coordinator, as in section 4.6 of the Dynamo paper.
 
-If one of a key's N owners is unreachable, the next healthy member of the ring stands in for it.
-This *fallback member* stores the record with a hint, and hands it to the owner when that returns.
-The coordinator keeps a hint of its own too. If the request allows a sloppy quorum, the fallback
-member's acknowledgement counts in place of the owner's.
+If one of a key's N owners is unreachable, the next healthy member of the key's preference list
+stands in for it. This *fallback member* stores the record with a hint, and hands it to the owner
+when that returns. There are two ways to use fallback members:
 
-At the strict levels, an owner coordinates each put, and reads ask owners alone. The levels
-``SLOPPY_QUORUM`` and ``ANY`` go further if the owners cannot reach them: ``sloppy_put`` and
-``sloppy_get`` then count the first N reachable members alike, owners or not (``first_reachable``).
+- ``Fallbacks`` serves a put that an owner coordinates. It pairs each unreachable owner with a
+  fallback member, and the coordinator keeps a hint of its own too. If the put allows a sloppy
+  quorum, the fallback member's acknowledgement counts in place of that owner's.
+- ``first_reachable`` serves gets and puts at the levels ``SLOPPY_QUORUM`` and ``ANY``, once the
+  owners cannot reach the level. It counts the first N reachable members alike, owners or not.
+
+For example, the preference list is A, B, C, D, E, the owners are A, B and C, and B is down. Then
+``Fallbacks`` lets D answer for B, and ``first_reachable`` makes a quorum among A, C and D.
 """
 
 from __future__ import annotations
@@ -36,22 +40,26 @@ SILENT: Final = "no answer in time"
 
 
 class Fallbacks:
-    """The fallback members of one attempt of a put. The put calls ``stand_in`` when it chooses its
-    replicas, and ``local_hints`` and ``send_hints`` when it writes.
+    """The fallback members of one attempt of a put. The put calls ``replace_owners`` when it
+    chooses its replicas, and ``local_hints`` and ``send_hints`` when it writes.
 
     Attributes:
         unreachable: the owners that are not asked, and why.
         owner_of: by fallback member, the owner that it stands in for. Some owners may have none.
-        count: whether the acknowledgements of fallback members count towards W.
+        counts_in_quorum: whether the acknowledgements of fallback members count towards W.
         hinted: the owners for which a hint is stored, here or at a fallback member.
     """
 
     def __init__(
-        self, unreachable: dict[NodeId, NotAsked], owner_of: dict[NodeId, NodeId], *, count: bool
+        self,
+        unreachable: dict[NodeId, NotAsked],
+        owner_of: dict[NodeId, NodeId],
+        *,
+        counts_in_quorum: bool,
     ) -> None:
         self.unreachable = unreachable
         self.owner_of = owner_of
-        self.count = count
+        self.counts_in_quorum = counts_in_quorum
         self.hinted: list[bytes] = []
         self._deferred: list[Effect] = []
 
@@ -71,27 +79,26 @@ class Fallbacks:
         # If the key has moved away from this node, those who acknowledge must also invalidate
         # cached copies of it. Fallback members cannot do that.
         needs_owners = must_invalidate(state.ring, put.level, owner_sets)
-        return cls(unreachable, owner_of, count=is_sloppy and not needs_owners)
+        return cls(unreachable, owner_of, counts_in_quorum=is_sloppy and not needs_owners)
 
-    def stand_in(self, quorum: Quorum) -> bool:
+    def replace_owners(self, quorum: Quorum) -> bool:
         """Tell the quorum which unreachable owners have a fallback member that counts, and that
         the others have failed. Returns whether any has one."""
-        quorum.unreachable = covered = self.owner_of.values() if self.count else ()
+        quorum.replaced = self.owner_of.values() if self.counts_in_quorum else ()
         for owner, why_not in self.unreachable.items():
-            if owner not in covered:
+            if owner not in quorum.replaced:
                 quorum.leave_out(owner, why_not)
-        return bool(covered)
+        return bool(quorum.replaced)
 
     def local_hints(self, state: NodeState, quorum: Quorum, writes: WriteSet) -> list[Row]:
         """The coordinator's own hints, which refer to its records and are written with them."""
         targets = [*filter(state.ring.is_member, self.unreachable)]
-        if state.ring.abroad and not writes.parts:
+        if state.ring.abroad and not writes.parts:  # Without ``parts``, each owner gets all keys.
             # Another region that is cut off as a whole gets one hint, not one for each owner.
             targets = hint_targets(state, quorum.owners, self.unreachable)
-        # ``writes.part`` has the keys and records for an owner: all, unless the keys have moved
-        # apart (``parts``). ``add_reference`` returns no rows if there is no room for hints.
         rows: list[Row] = []
         for owner in targets:
+            # No rows are added if there is no room for hints.
             if added := state.hints.add_reference(owner, *writes.part(owner)):
                 rows += added
                 self.hinted.append(owner)
@@ -104,7 +111,8 @@ class Fallbacks:
             # An owner that was removed from the ring never returns, so its hints would later be
             # sent to all owners again. That is worth it only if the quorum needs them.
             can_wait = not ring.is_member(owner) and quorum.can_spare(self.unreachable)
-            (self._deferred if can_wait else sends).append(Send(fallback, hint_of(write, owner)))
+            queue = self._deferred if can_wait else sends
+            queue.append(Send(fallback, hint_of(write, owner)))
         return sends
 
     def take_deferred(self) -> list[Effect]:
@@ -114,7 +122,7 @@ class Fallbacks:
         return hints
 
     def why_owner_failed(self, reason: str) -> str:
-        """The reason to note for an owner, if its fallback replica has failed for this one."""
+        """The reason to note for an owner, if its fallback member has failed for this one."""
         text = f"down, and its fallback member failed: {reason}"
         return NotAsked.FALLBACK_NO_CREDIT if reason is NotAsked.NO_CREDIT else text
 
@@ -122,11 +130,11 @@ class Fallbacks:
         """A fallback member has stored its hint."""
         if (owner := self.owner_of[fallback]) not in self.hinted:
             self.hinted.append(owner)
-        if self.count:
+        if self.counts_in_quorum:
             quorum.add_fallback(owner, fallback)
 
 
-NO_FALLBACKS: Final = Fallbacks({}, {}, count=False)
+NO_FALLBACKS: Final = Fallbacks({}, {}, counts_in_quorum=False)
 """Shared by all requests whose owners are all reachable. It stays empty."""
 
 
@@ -162,21 +170,22 @@ def first_reachable(
     ``extra`` is how many further members are asked."""
     listed = state.preference_list(level, owners)
     replicas = replicas_of(owners)
-    # A member that has yet to name its release might not know what a fallback member is asked.
-    # ``features.awaited`` are the members whose feature level is not known yet.
-    unfit = {*passed_over, *state.features.awaited.difference(replicas)}
-    # Nor is a member asked that has *withdrawn*, because its disk has stalled.
-    unfit |= (withdrawn := state.peers.withdrawn - {state.node_id})
+    # A member whose release is not known yet might not understand what a fallback member is asked.
+    of_unknown_release = state.features.awaited.difference(replicas)
+    stalled = state.peers.withdrawn - {state.node_id}
+    unfit = {*passed_over, *of_unknown_release, *stalled}
     able = [it for it in listed if it in state.peers.up and it not in unfit]
-    # N is the number of owners, which the ring's ``n`` is only the target of. During a move, more
-    # members take the writes. A region that owns nothing has no N.
-    n = sum([it in listed for it in owners])
-    if level == Consistency.ANY:  # It lists the owners of all regions.
+    # N is the number of owners in the list. It may be below the ring's ``n``, and is 0 in a region
+    # that owns nothing.
+    n = len({*owners}.intersection(listed))
+    if level == Consistency.ANY:  # Its list has the owners of all regions.
         n = min(n, state.ring.record.n)
-    count = n and max(n, sum([it in replicas for it in able])) + extra
-    quorum = Quorum(able[:count], replicas_needed(level, n), (), state.ring.address_of)
+    # During a move, the old and the next owners together are more than N, and all are asked.
+    able_replicas = len({*replicas}.intersection(able))
+    asked = able[: max(n, able_replicas) + extra] if n else []
+    quorum = Quorum(asked, needed=replicas_needed(level, n), address_of=state.ring.address_of)
     # The owners that are not asked count as failed: errors name them, and a put keeps hints.
-    quorum.failed |= {it: NotAsked.STALLED.value for it in replicas if it in withdrawn}
+    quorum.failed |= {it: NotAsked.STALLED.value for it in replicas if it in stalled}
     quorum.failed |= {it: NotAsked.DOWN.value for it in replicas if it not in state.peers.up}
     quorum.failed |= passed_over
     return quorum
@@ -196,5 +205,6 @@ def too_few(state: NodeState, quorum: Quorum) -> str:
 def silent_at(state: NodeState, deadline: float, asked: Iterable[NodeId]) -> float:
     """When members that are asked now count as silent. It leaves time to ask others twice."""
     now = state.clock.monotonic()
-    seconds = min(SILENT_SECONDS, max((deadline - now) / 3, state.settings.hedge_after))
+    third_of_time_left = (deadline - now) / 3
+    seconds = min(SILENT_SECONDS, max(third_of_time_left, state.settings.hedge_after))
     return min(deadline, now + state.patience(seconds, asked))

@@ -63,23 +63,21 @@ class TouchWrite(PutOp):
 
     def __init__(self, state: NodeState, touch: TouchOp, record: bytes) -> None:
         now = state.clock.monotonic()
-        key = state.ring.locate(touch.request.name)[0]
         request = touch.request
+        key, _ = state.ring.locate(request.name)
         budget_ms = max(1, round((touch.deadline - now) * 1000))
-        # After the level: sloppy=False, delete=False, ttl_ms=0. The value is a placeholder, since
-        # the record exists. The flag ``sloppy`` is off, so that at a strict level no hint counts
-        # towards W: the next read might find the old expiry. ``SloppyTouchWrite`` turns to fallback
-        # members without that flag.
         put = PutRequest(
             id=0,
             version=0,
             budget_ms=budget_ms,
             level=request.level,
+            # At a strict level no hint counts towards W: the next read might find the old expiry.
+            # ``SloppyTouchWrite`` turns to fallback members without this flag.
             sloppy=False,
             delete=False,
             ttl_ms=0,
             names=[request.name],
-            values=[b""],
+            values=[b""],  # a placeholder, since the record exists
             contexts=[],
         )
         super().__init__(touch.id, touch.origin, put, now)
@@ -190,5 +188,6 @@ class TouchOp(PendingOperation[NodeState]):
         return self._advance(state, self._part.start(state))
 
     def _end(self, message: GetDone | Failed) -> list[Effect]:
-        self.done, self.has_failed = True, type(message) is Failed
+        self.done = True
+        self.has_failed = type(message) is Failed
         return [answer(self.origin, message._replace(id=self.origin.id))]

@@ -51,7 +51,8 @@ def marked(
             if _differ(merged[key], copies.get(key, records.ABSENT))
             and member in state.ring.owners_of(partition_of(key))
         )
-    time, expires_ms = (state.clock.wall_ms(), 0) if for_backup else (1, records.LONG_AGO_MS)
+    time = state.clock.wall_ms() if for_backup else 1
+    expires_ms = 0 if for_backup else records.LONG_AGO_MS
     mark = Version(Dot(_NOBODY, time), b"", tombstone=False, expires_ms=expires_ms)
     return {key: _beside(mark, merged[key]) for key in undecided}
 

@@ -28,7 +28,7 @@ from dynamokv.wire.messages import PutRequest, RefusedReason, Replicate
 def start_in_turn(
     pending: PendingRequests[MemberState],
     operation: PendingOperation[MemberState],
-    on_turn: Callable[[], object] = tuple,
+    on_turn: Callable[[], object] = lambda: None,
 ) -> list[Effect]:
     """Start a put or a round of Paxos while the member is busy, or defer its request.
 
@@ -38,15 +38,14 @@ def start_in_turn(
     origin = operation.origin
     request = operation.request
     large = state.load.large_records
-    # It has waited already, or is one of the member's own background requests.
+    # It need not wait if it has waited already, or is the member's own background request.
     operation.is_paced = origin in large.turns or origin.id < BACKGROUND_TICKETS
     if not operation.is_paced:
         keys = state.ring.locate_all(request.names)[0]
         # A put without a context keeps no stored value. A round of Paxos keeps that of each key.
-        read = (
-            compress(keys, request.contexts) if type(request) is PutRequest else dict.fromkeys(keys)
-        )
-        size_bytes = sum([size_of(state.store.peek(key, head=True) or b"") for key in read])
+        is_put = type(request) is PutRequest
+        kept = compress(keys, request.contexts) if is_put else dict.fromkeys(keys)
+        size_bytes = sum([size_of(state.store.peek(key, head=True) or b"") for key in kept])
         if size_bytes > LARGE_RECORDS_BYTES or (large.merges and _is_barrier(keys)):
             return [Defer(origin, request, _ForMemory(large, origin, size_bytes, on_turn))]
     return pending.start(operation, operation.began)
@@ -64,7 +63,8 @@ def _is_barrier(keys: list[bytes]) -> bool:
 
 
 class _ForMemory(WaitCondition):
-    """The wait of a request whose stored records have ``size_bytes``. With few, it is a barrier."""
+    """The wait of a request whose stored records have ``size_bytes``. A request with small records
+    waits only if it is a barrier, and then until no merge is paused."""
 
     def __init__(
         self, large: LargeRecords, origin: Origin, size_bytes: int, on_turn: Callable[[], object]

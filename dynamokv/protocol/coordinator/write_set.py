@@ -83,10 +83,11 @@ class WriteSet:
         self.errors: list[int] = []
         if PutError in map(type, made):
             self.errors = [it if isinstance(it, PutError) else 0 for it in made]
-        if self.errors or not made or (given and given[1:]):
-            # Drop the keys without a record, and the repetitions of a key, which only a batch with
-            # several tokens can have. The last record of a key includes its earlier ones. It takes
-            # the place of the first, as in the fast path's message, to which the answers refer.
+        may_repeat_a_key = given and given[1:]  # only with several tokens
+        if self.errors or not made or may_repeat_a_key:
+            # Drop the keys without a record, and the repetitions of a key. Its last record includes
+            # the earlier ones. It takes the place of the first, as in the fast path's message, to
+            # which the answers refer.
             last = {keys[at]: at for at, it in enumerate(made) if type(it) is NewVersion}
             self._keep(last.values())
         self.missed: dict[int, Context] = {}

@@ -89,7 +89,8 @@ class RecentAnswers:
     def recompute(self) -> None:
         ordered = sorted(self.samples.copy())
         self.due = min(len(ordered), RECOMPUTE_SAMPLES)
-        self.usual, self.tail = ordered[len(ordered) // 4], ordered[len(ordered) * 99 // 100]
+        self.usual = ordered[len(ordered) // 4]
+        self.tail = ordered[len(ordered) * 99 // 100]
         self.late = LATE_FACTOR * self.usual + MARGIN_SECONDS
         self.outlier = OUTLIER_FACTOR * self.usual + MARGIN_SECONDS
         if self._listener is not None:
@@ -170,7 +171,7 @@ class AnswerTimes:
         for peer in peers:
             lag, expires = self.lags.get(peer, (0.0, inf))
             current[peer] = lag if now < expires else 0.0
-            queueing += current[peer] > QUEUEING_SECONDS
+            queueing += 1 if current[peer] > QUEUEING_SECONDS else 0
         if 2 * queueing > len(current):
             return {}  # the ring is overloaded
         similar = 2 * min(current.values(), default=0.0) + tolerance

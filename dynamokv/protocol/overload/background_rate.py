@@ -140,21 +140,20 @@ class BackgroundRate:
         self._decided_at: float | None = None
         self._spent = 0  # bytes since the last decision
         # Decisions since the rate was last lowered.
-        self._calm = math.inf
+        self._calm_decisions = math.inf
         self._is_serving = False  # requests were answered between the last two decisions
-        # The sum and the number of the latencies since the last decision.
-        self._total = 0.0
-        self._count = 0
-        # The latencies that distance explains, and the sum and number of those since the decision.
+        self._total = 0.0  # the sum of the latencies since the last decision
+        self._count = 0  # and their number
+        # The range of the latencies that distance explains.
         self._distant_from = self._distant_until = math.inf
-        self._distant_total = 0.0
-        self._distant_count = 0
+        self._distant_total = 0.0  # the part of ``_total`` in that range
+        self._distant_count = 0  # and of ``_count``
         self._before = (0, 0.0)  # ``answers()`` at the last decision
         self._usual_latency: float | None = None
         self._lag = 0.0  # of the event loop, at the last decision
         # The tasks that wait, oldest first, each with the time at which it loses its turn.
         self._queue: dict[Hashable, float] = {}
-        self._suspended_until = float("-inf")
+        self._suspended_until = -math.inf
         self._rests_until: dict[Hashable, float] = {}
 
     @property
@@ -193,8 +192,8 @@ class BackgroundRate:
         nothing. A node that serves no requests starts higher, and relies on its peers' notices."""
         start = limits.BACKGROUND_BYTES_PER_SECOND / self._base_rate
         self.share = max(self.floor, limits.BACKGROUND_FLOOR if self._is_serving else min(1, start))
-        # With this ``_calm``, the rate about doubles at the next decision.
-        self._calm = 1 / GROWTH if self._is_serving else math.inf
+        # With this many, the rate about doubles at the next decision.
+        self._calm_decisions = 1 / GROWTH if self._is_serving else math.inf
 
     # --- measurements of the foreground -----------------------------------------------------------
 
@@ -239,15 +238,15 @@ class BackgroundRate:
     def _next_share(self, used: float, *, is_hindered: bool) -> float:
         """The share after a decision, before floor and limit. ``used``: the share that was spent
         since the last decision."""
-        if is_hindered or (self.hinders_peer and self._calm > 0):
+        if is_hindered or (self.hinders_peer and self._calm_decisions > 0):
             self.hindered += 1
-            self._calm = 0
+            self._calm_decisions = 0
             return min(self.share, max(1.0, used)) / 2
-        self._calm += 1
+        self._calm_decisions += 1
         # A notice just after a decrease: neither lower the rate again, nor raise it.
         if self.hinders_peer:
             return self.share
-        grown = self.share * min(GROWTH_MAX, 1 + self._calm * GROWTH)
+        grown = self.share * min(GROWTH_MAX, 1 + self._calm_decisions * GROWTH)
         return min(grown, max(1.0, used * GROWTH_MAX)) if self._is_serving else grown
 
     def answers(self) -> tuple[int, float]:

@@ -27,6 +27,7 @@ from typing import TypeAlias
 from dynamokv import limits
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.overload.round_trips import RoundTrips
+from dynamokv.util.backoff import Backoff
 
 Question: TypeAlias = tuple[int, float, float]
 """A message that expects an answer: its size, when it was sent, and its deadline. A plain tuple,
@@ -44,17 +45,17 @@ class _PeerWindow:
         fetches: the reads among them, each with the time at which it was sent.
         answered: when the message was sent that the peer has answered last.
         next_probe: when one more message may be sent, although the credit is used up.
-        probe_after: the seconds from that probe to the next.
+        probe_pauses: the seconds between such probes.
     """
 
-    __slots__ = ("answered", "bytes", "fetches", "next_probe", "probe_after", "questions")
+    __slots__ = ("answered", "bytes", "fetches", "next_probe", "probe_pauses", "questions")
 
     def __init__(self) -> None:
         self.bytes = 0
         self.answered = -inf
         self.questions: OrderedDict[int, Question] = OrderedDict()
         self.fetches: OrderedDict[int, float] = OrderedDict()
-        self.probe_after = limits.CREDIT_PROBE_SECONDS
+        self.probe_pauses = Backoff(limits.CREDIT_PROBE_SECONDS, limits.CREDIT_PROBE_SECONDS_MAX)
         self.next_probe = 0.0
 
     def remove(self, id: int) -> None:
@@ -84,7 +85,7 @@ class Credit:
 
     def take(self, peer: bytes, id: int, question: Question, *, fetches: bool = False) -> bool:
         """Take credit for a message; False if there is none. ``fetches``: it is a read."""
-        if peer in self.short and not self.has_room(peer, question[1]):
+        if peer in self.short and not self.has_room(peer, now=question[1]):
             self.refused += 1
             return False
         if id in self._windows[peer].questions:
@@ -106,8 +107,7 @@ class Credit:
                 window.fetches[id] = now
             if held >= self._bytes_max or len(window.questions) >= self._messages_max:
                 self.short.add(peer)
-                window.next_probe = now + window.probe_after
-                window.probe_after = min(window.probe_after * 2, limits.CREDIT_PROBE_SECONDS_MAX)
+                window.next_probe = now + window.probe_pauses.take()
 
     def give_back(self, peer: bytes, id: int, now: float) -> float | None:
         """Return the credit of a message that was answered or never sent. Returns when it was sent,
@@ -126,7 +126,7 @@ class Credit:
                 break
             window.remove(first)
         if peer in self.short:
-            window.probe_after = limits.CREDIT_PROBE_SECONDS
+            window.probe_pauses.reset()
             if window.bytes < self._bytes_max and len(window.questions) < self._messages_max:
                 self.short.discard(peer)
         if window.fetches:
@@ -161,7 +161,8 @@ class Credit:
             id, asked = next(iter(window.fetches.items()))
             if asked >= since or self._round_trips.patience(asked, (peer,)) >= since:
                 break  # and so were those after it
-            if now < window.questions[id][2] + limits.ANSWER_LOST_SECONDS:
+            _, _, deadline = window.questions[id]
+            if now < deadline + limits.ANSWER_LOST_SECONDS:
                 return True
             del window.fetches[id]
         return False

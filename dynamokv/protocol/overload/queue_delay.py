@@ -69,8 +69,9 @@ class _Sender:
         self.age_ms = 0.0
         self.steady: tuple[float, float, float] | None = None
 
-    def is_queued(self, difference_ms: float, now: float) -> bool:
-        """Whether a late frame has waited. Otherwise the clock offset has changed."""
+    def note_late_frame(self, difference_ms: float, now: float) -> bool:
+        """Return whether it has waited in a queue. If instead the delay has been steady, add that
+        to the clock offset."""
         least_ms, most_ms, since = self.steady or (difference_ms, difference_ms, now)
         least_ms = min(least_ms, difference_ms)
         most_ms = max(most_ms, difference_ms)
@@ -125,7 +126,7 @@ class QueueDelay:
             sender.least_ms = difference_ms
             sender.offset_ms = min(sender.offset_ms, difference_ms)
         sender.age_ms = difference_ms - sender.offset_ms
-        if sender.age_ms < _LATE_MS or not sender.is_queued(difference_ms, now):
+        if sender.age_ms < _LATE_MS or not sender.note_late_frame(difference_ms, now):
             self.late_since = sender.steady = None
         elif self.late_since is None or not self.more_waits():
             self.late_since = now

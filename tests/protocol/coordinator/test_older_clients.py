@@ -3,7 +3,7 @@
 import pytest
 
 from dynamokv.protocol.coordinator import older_clients
-from dynamokv.protocol.coordinator.older_clients import DEAF_SECONDS, PROMPT_SECONDS
+from dynamokv.protocol.coordinator.older_clients import IGNORING_SECONDS, PROMPT_SECONDS
 from dynamokv.protocol.coordinator.scan import PAGES_MAX
 from dynamokv.records.key_kinds import COUNTERS, item_key
 from dynamokv.records.keys import name_of
@@ -74,13 +74,13 @@ def test_prompts_have_rising_epochs_and_end_with_the_request(lone):
     assert not sent(m.Scanned, name_level(lone))
 
 
-@pytest.mark.parametrize("seconds", [PROMPT_SECONDS, DEAF_SECONDS])
+@pytest.mark.parametrize("seconds", [PROMPT_SECONDS, IGNORING_SECONDS])
 def test_a_client_that_was_just_prompted_is_told_of_a_new_topology(lone, seconds):
     lone.receive(CLIENT, LISTING)
     name_level(lone)
     lone.after(seconds)
     lone.state.adopt(renewed(lone.state.ring.record))
-    assert bool(sent(m.Refresh, lone.after(0))) == (seconds < DEAF_SECONDS)
+    assert bool(sent(m.Refresh, lone.after(0))) == (seconds < IGNORING_SECONDS)
 
 
 def test_a_client_whose_level_was_dropped_is_asked_again(lone, monkeypatch):

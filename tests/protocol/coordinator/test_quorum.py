@@ -86,7 +86,7 @@ def test_a_stand_in_that_was_not_needed_is_not_named() -> None:
 
 def test_stand_ins_count_at_once_where_owners_cannot_be_enough() -> None:
     quorum = Quorum(OWNERS, 2)
-    quorum.unreachable = OWNERS[1:]
+    quorum.replaced = OWNERS[1:]
     quorum.add(OWNERS[0])
     quorum.add_fallback(OWNERS[1], STRANGER)
     assert (quorum.result, quorum.sloppy) == (QuorumResult.WON, True)
@@ -176,7 +176,7 @@ def test_in_a_joint_move_a_stand_in_makes_the_quorum_sloppy_if_one_group_depends
         "owner 4 may still answer"
     )
     quorum.fail(node_id(4), "down")
-    quorum.unreachable = ids(3)
+    quorum.replaced = ids(3)
     assert (quorum.sloppy, quorum.result) == (True, QuorumResult.WON)
     assert STRANGER in quorum.replicas()
     quorum.add(node_id(4))

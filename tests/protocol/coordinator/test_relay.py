@@ -164,7 +164,7 @@ def test_a_client_that_has_missed_its_new_region_is_served_by_no_other(knows_all
         state.set_topology(before)
         client.session.process.core._adopted = []
         if not knows_all_releases:
-            state.features.earlier.add(state_of(eu).node_id)
+            state.features.may_lack_regions.add(state_of(eu).node_id)
         assert client.get("key", consistency="LOCAL_QUORUM") == "new"
 
 
