@@ -9,10 +9,7 @@ Every member runs on an ``ExtendedState``. The Dynamo's code sees only the base 
   store has lost it.
 
 A request without leases must not pay for a call. So the methods first test a collection of
-``leases``, which is empty if there is nothing to do:
-    - ``granted``: other owners hold leases from this member. ``leased``: it holds some itself.
-    - ``recalls``: borrowers have yet to drop copies. ``loans.unsent``: recalls wait to be sent.
-    - ``untold``: holders have yet to get the *notice* that a write was answered.
+``leases``, which is empty if there is nothing to do.
 """
 
 from __future__ import annotations
@@ -53,8 +50,10 @@ class ExtendedState(NodeState):
 
     def sent_with_write(self, peers: Iterable[bytes]) -> list[Effect]:
         """The recalls that the write has caused, and the notices of earlier writes' ends."""
-        recalls = self.leases.loans.flush() if self.leases.loans.unsent else []
-        return recalls + self.leases.grants.notices(peers) if self.leases.untold else recalls
+        leases = self.leases
+        recalls = leases.loans.flush() if leases.loans.unsent else []
+        # ``untold``: some holders have yet to be told that a write was answered.
+        return recalls + leases.grants.notices(peers) if leases.untold else recalls
 
     def acknowledge(
         self, operation: Coordinated, done: Message, records: AcknowledgedRecords
@@ -94,7 +93,7 @@ class ExtendedState(NodeState):
         """Whether a process may still read what it has cached under an earlier topology. Until this
         is false, a move or a ``clear()`` must not count on this member."""
         # A lease of an earlier topology still runs, or what was lent under one is being recalled.
-        return bool(self.leases.grants.outdated or self.leases.loans.total())
+        return bool(self.leases.grants.outdated or self.leases.loans.recalls_of_earlier_leases())
 
     def owes_answers(self) -> bool:
         """Whether a peer may still wait for an answer that is held back. A clean shutdown waits for

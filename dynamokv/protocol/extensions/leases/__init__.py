@@ -20,7 +20,7 @@ Rules:
     - A record is a copy once it has equalled those of the grantors (``holder/comparison.py``), or
       the result of a quorum read, under the present generations. An ordinary key then stays a
       copy through its writes, until the holder misses one. An atomic key is none from each
-      proposal until its write is answered (``holder/copies.py``, ``holder/settled.py``).
+      proposal until its write is answered (``holder/leased_records.py``).
     - A member that starts assumes that all other owners hold a lease from it, until they have
       heard of its new run. Its runtime has closed the table of its earlier run by then.
     - A member that closes first closes its table, and then returns its leases.

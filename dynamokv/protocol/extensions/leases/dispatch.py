@@ -6,18 +6,6 @@ A member plays up to four roles at once, each in a folder of its own:
 - as a *grantor*, it has given them leases, and waits for them before it answers a write;
 - as a *lender*, it lets processes that are no owners cache some of its records;
 - as a *borrower*, it caches records that it does not own.
-
-The roles act on state that is kept in ``state.leases``: the lease time (``term``), the granted
-leases (``grants``), the answers that wait for holders (``answers``), what may be read locally
-(``copies``), and what is lent (``loans``). The ``TableGate`` closes the read table when the first
-lease or loan ends.
-
-After most messages, the router *reviews* the member's state, and chooses the handlers that fit it.
-That is costly, so the frequent messages skip it, by ``fast_handlers``. A fast handler that returns
-``None`` leaves its message to the ordinary one.
-
-``Mark`` is the message by which a member that has just started asks its peers whether its disk is
-current. It also names the sender's new run, so the node shows it to ``on_mark`` first.
 """
 
 from __future__ import annotations
@@ -27,6 +15,7 @@ from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.extensions.leases.borrower.borrower import Borrower
 from dynamokv.protocol.extensions.leases.gate import TableGate
 from dynamokv.protocol.extensions.leases.grantor.grantor import Grantor
+from dynamokv.protocol.extensions.leases.holder.comparison import Comparisons
 from dynamokv.protocol.extensions.leases.holder.holder import LeaseHolder
 from dynamokv.protocol.extensions.leases.holder.reads import LocalReads
 from dynamokv.protocol.extensions.leases.lender.lender import Lender
@@ -45,23 +34,36 @@ class ReadLeases(Mechanism):
         holder: ``None`` if leases are switched off, or there is no memory for a read table.
         borrower: ``None`` also if loans are switched off.
         local: answers reads for the holder and the borrower.
-        fast_handlers: the handlers after which the router need not review the member's state.
+        fast_handlers: the handlers after which the router skips its costly review of the member's
+            state. One that returns ``None`` leaves its message to the ordinary handler.
     """
 
     def __init__(self, state: ExtendedState) -> None:
         self._state = state
-        table = state.leases.table
+        self._leases = leases = state.leases
+        copies = leases.copies
+        table = leases.table
+        run = state.load.queue_delay.life  # the id of this start of the member
+        # The gate closes the read table when the first lease or loan ends.
         gate = TableGate(table) if table is not None and state.settings.read_lease else None
         self.grantor = Grantor(state)
-        self.holder = LeaseHolder(state, gate) if gate else None
+        comparisons = Comparisons(
+            state, copies, self.grantor.summarize, self.grantor.on_take_ballots
+        )
+        self.holder = (
+            LeaseHolder(state, gate, copies, leases.term, comparisons, run) if gate else None
+        )
         self.borrower = Borrower(state, gate) if gate and state.settings.read_loans else None
-        self.lender = Lender(state, self.holder)
-        self.local = LocalReads(state, gate, self.holder, self.borrower)
+        self.lender = Lender(state, self.holder, copies, leases.term)
+        self.local = LocalReads(
+            state, gate, self.holder, self.borrower, copies, leases.answers.excuse, run
+        )
         self._traffic = TrafficWindow()
         parts = self.grantor, self.lender, self.local, self.holder, self.borrower
         self.handlers = {kind: it for part in parts if part for kind, it in part.handlers.items()}
-        self.gated, self.events = self.grantor.gated, self.grantor.events
-        # Three messages need that review. After a new loan, or a lease whose holder goes without an
+        self.gated = self.grantor.gated
+        self.events = self.grantor.events
+        # Three messages need the review. After a new loan, or a lease whose holder goes without an
         # absent owner (``PartialLeaseRequest``), the router has to delay this replica's
         # confirmations. So ``on_renewal`` takes only running loans. A refused loan changes ``due``.
         self.fast_handlers = self.handlers | {LoanRequest: self.lender.on_renewal}
@@ -70,7 +72,7 @@ class ReadLeases(Mechanism):
 
     def start(self) -> None:
         """Honour the leases and loans that this member may have granted before its restart."""
-        self._state.leases.term.start(is_damaged=self._state.health.store_damaged)
+        self._leases.term.start(is_damaged=self._state.health.store_damaged)
         self.lender.start()
         self.grantor.start()
 
@@ -80,34 +82,33 @@ class ReadLeases(Mechanism):
         return min([it.due for it in (self.grantor, self.holder, self.borrower) if it])
 
     def tick(self, now: float) -> list[Effect]:
-        parts = self._state.leases.loans, self.grantor, self.borrower, self.holder
+        parts = self._leases.loans, self.grantor, self.borrower, self.holder
         return [effect for part in parts if part for effect in part.tick(now)]
 
     def upkeep(self, now: float) -> list[Effect]:
         self._traffic.note(self._totals(), now)
         is_used = bool(self.holder and self.holder.is_read) or self.grantor.has_holders(now)
-        return self.lender.upkeep(now) + self._state.leases.term.adapt(now, is_used=is_used)
+        return self.lender.upkeep(now) + self._leases.term.adapt(now, is_used=is_used)
 
     def recent_traffic(self) -> Traffic:
         """This member's latest reads and writes."""
         return self._traffic.recent(self._totals(), self._state.clock.monotonic())
 
     def _totals(self) -> Traffic:
-        state = self._state
         misses = self.local.misses
         return Traffic(
             reads=self.local.hits + sum(misses.values()),
             not_owned=misses["not_borrowed"],
-            writes=state.leases.own_writes,
-            stored=state.trees.rows_changed,
+            writes=self._leases.own_writes,
+            stored=self._state.trees.rows_changed,
         )
 
     def forget(self, ticket: int) -> list[Effect]:
-        return self._state.leases.answers.forget(ticket)
+        return self._leases.answers.forget(ticket)
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
-        self._state.leases.copies.settled.forget(changed)
-        self._state.leases.grants.on_topology_changed()
+        self._leases.copies.settled.forget(changed)
+        self._leases.grants.on_topology_changed()
         if self.borrower is not None:
             self.borrower.on_topology_changed()
         if self.holder is not None:
@@ -120,16 +121,15 @@ class ReadLeases(Mechanism):
         return self.grantor.on_heard_from(peer)
 
     def on_mark(self, peer: NodeId, message: Mark) -> list[Effect] | None:
-        """A peer names its *run*, an id that is new at each start. Returns ``None`` if the node may
-        answer now; otherwise the message is handled again later."""
+        """A peer that has just started names its new *run*, in the message by which it checks its
+        disk. Returns ``None`` if the node may answer now; otherwise it is handled again later."""
         if self.holder is not None:
             self.holder.on_run(peer, message.run)
         # A restarted peer takes the answer as proof that no copy of its earlier leases is left. So
-        # the borrowers have to drop theirs first. ``total`` has the open recalls of such copies,
-        # and ``after`` calls the function when they have ended.
-        loans = self._state.leases.loans
-        if recalls := loans.total():
-            return loans.after(recalls, lambda: [Requeue(Received(peer, message))])
+        # the borrowers have to drop theirs first.
+        loans = self._leases.loans
+        if recalls := loans.recalls_of_earlier_leases():
+            return loans.after(recalls, then=lambda: [Requeue(Received(peer, message))])
         return None
 
     def on_peer_down(self, peer: NodeId) -> None:

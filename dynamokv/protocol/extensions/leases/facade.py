@@ -6,14 +6,7 @@ them. So a change of the rules for leases stays within these.
 The *holder* of a read lease may show a *copy*, a record known to be the latest, without a quorum.
 The *grantor* therefore holds back the answer to a write until each holder has confirmed it. This
 class builds the objects that keep the state of these roles, and passes on what the core reports.
-
-Most of that ends copies, in one of four ways:
-
-- ``copies.drop_others`` drops the copy of a key, unless the own record has the given digest.
-- ``copies.distrust_borrowed`` drops the borrowed copy of a key that this member does not own.
-- ``copies.clear`` drops all copies, also from the read table and from borrowers.
-- ``copies.settled.forget`` discards what comparisons with the other owners have shown of some
-  partitions, even what outlasts a lease. ``settled.knows`` says whether there is any such thing.
+Most of that ends some copies, because the own store may no longer have the latest record.
 """
 
 from __future__ import annotations
@@ -59,12 +52,12 @@ class Leases:
         self.term = LeaseTerm(state, reader)
         self.grants = grants = Grants(state, self.term)
         self.copies = copies = LeasedCopies(state, reader, table)
-        self.loans = loans = copies.loans
+        self.loans = copies.loans
         self.answers = answers = HeldAnswers(state, grants, copies)
 
         self.granted: Sized = grants.leases
         self.leased: Sized = copies.partitions
-        self.recalls: Sized = loans.recalls
+        self.recalls: Sized = self.loans.recalls
         self.held: Collection[int] = answers.held
         self.untold: Sized = grants.untold
         self.on_reply = answers.on_reply
@@ -89,18 +82,20 @@ class Leases:
         if not self._state.ring.is_owner_of(partition_of(key)):
             self.copies.distrust_borrowed(key[ROW_PREFIX_BYTES:])
         elif self.leased:
-            self.copies.drop_others([key], [digest(record)])
+            self.copies.drop_others([key], [digest(record)])  # unless it is this record
 
     def on_loss(self) -> None:
         """The store has lost writes, so none of its records is a copy."""
         self.copies.clear()
+        # Also discard what comparisons with the other owners have shown. Some outlasts a lease.
         self.copies.settled.forget(range(len(self._state.ring.owners)))
 
     def on_damage(self, partitions: Collection[int], *, is_new: bool) -> None:
         """A read of these partitions has failed, so their records are no copies. ``is_new``:
         the damage was not known before."""
-        if is_new or any(map(self.copies.settled.knows, partitions)):
-            self.copies.settled.forget(partitions)
+        settled = self.copies.settled  # what comparisons with the other owners have shown
+        if is_new or any(map(settled.knows, partitions)):
+            settled.forget(partitions)
         if is_new:
             self.copies.clear()  # repair may restore an older record, which must be no copy
-        self.copies.settled.damaged.update(partitions)
+        settled.damaged.update(partitions)

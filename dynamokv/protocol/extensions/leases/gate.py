@@ -7,27 +7,39 @@ members. Readers check a single deadline, so that has to be the earliest end of 
 from __future__ import annotations
 
 from math import inf
+from typing import Final
 
 from dynamokv.ports import CopyTable
+from dynamokv.util.classes import NamedTuple
+
+
+class LeaseEnd(NamedTuple):
+    """When a lease or a loan ends, by two clocks. Readers check both, because the monotonic clock
+    stops in a suspended machine."""
+
+    monotonic: float
+    wall_ms: int
+
+
+ENDED: Final = LeaseEnd(-inf, 0)
 
 
 class TableGate:
     """Keeps a table open until the first lease or loan ends. Without any, it is closed.
 
     Attributes:
-        ends: by the node id of the source, in monotonic seconds and in milliseconds of the wall
-            clock. Readers check both, because the monotonic clock stops in a suspended machine.
+        ends: by the node id of the source.
     """
 
     def __init__(self, table: CopyTable) -> None:
         self.table = table
-        self.ends: dict[bytes, tuple[float, int]] = {}
+        self.ends: dict[bytes, LeaseEnd] = {}
 
-    def set(self, source: bytes, end: tuple[float, int] | None) -> None:
+    def set(self, source: bytes, end: LeaseEnd | None) -> None:
         """Say when the copies of a source end, before it adds any. ``None``: it has dropped all."""
         if end is None:
             self.ends.pop(source, None)
         else:
             self.ends[source] = end
-        times, times_ms = zip(*(self.ends.values() or [(-inf, 0)]), strict=True)
+        times, times_ms = zip(*(self.ends.values() or [ENDED]), strict=True)
         self.table.open_until(min(times), min(times_ms))

@@ -22,15 +22,17 @@ class StallBudget:
     """A leaky bucket of the time for which a holder or a borrower has delayed writes.
 
     Attributes:
-        stalled: by how many seconds its stalls exceeded their share of the time at ``judged``.
+        stalled_seconds: by how much its stalls have exceeded their share of the time.
+        stalls_counted_at: when that was last worked out.
     """
 
-    stalled = judged = 0.0
+    stalled_seconds = stalls_counted_at = 0.0
 
     def add_stall(self, seconds: float, share: float, now: float) -> None:
         """Count a stall, and forgive this share of the time since the last call."""
-        self.stalled = max(0, self.stalled - (now - self.judged) * share) + seconds
-        self.judged = now
+        forgiven = (now - self.stalls_counted_at) * share
+        self.stalled_seconds = max(0, self.stalled_seconds - forgiven) + seconds
+        self.stalls_counted_at = now
 
 
 class Pauses(dict[Key, tuple[float, float]]):

@@ -5,7 +5,7 @@ context (the *seal*), followed by its record. That of an atomic key is the encod
 A copy stands for a majority, so it serves only the levels that ask for no more.
 
 ``reply_from`` builds the reply. The other public functions tell the router whether a copy could
-serve a request. ``MAJORITIES`` are the consistency levels that ask a majority of the owners.
+serve a request.
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ MISS_CAUSES: Final = ("no_lease", "unsettled", "not_borrowed")
 """Why a read has asked other hosts: the first two for a key that its member owns. It had
 no lease, or did not know whether its record is the latest."""
 
-_MAJORITIES: Final = MAJORITIES | {int(Consistency.TWO)}
+_SERVED_LEVELS: Final = MAJORITIES | {int(Consistency.TWO)}
+"""The levels that ask for a majority of the owners. ``TWO`` does so with three owners."""
 
 
 def reply_from(table: CopyReader, state: ProcessState, id: int, request: Any) -> m.Message | None:
@@ -52,13 +53,14 @@ def only_reads(request: m.AtomicRequest | m.AtomicBatch) -> bool:
     lack the Paxos ballot or the value: only a round of the coordinator brings it those."""
     if isinstance(request, m.AtomicRequest):
         return request.action == Action.READ and not request.again
+    # The calls of a batch are encoded, and each begins with its action.
     return all(call[0] == Action.READ for call in request.calls)
 
 
 def may_be_local(state: ProcessState, request: Any) -> bool:
     """Whether a copy would save this request of ``READS`` its quorum."""
     if type(request) is m.GetRequest:
-        return request.level in _MAJORITIES and request.level not in state.ring.regional
+        return request.level in _SERVED_LEVELS and request.level not in state.ring.regional
     return only_reads(request) and not is_lease_name(request.names[0])
 
 

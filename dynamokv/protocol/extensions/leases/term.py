@@ -11,9 +11,7 @@ distance yet. One stored row tells it that they may have been long::
 
 The member calls ``start`` once, and ``adapt`` once a second. Stretching takes two calls: one writes
 the row, and a later one finds it durable and raises ``seconds``, by at most the factor
-``READ_LEASE_STRETCH_MAX``. ``round_trips.farthest`` is the longest round trip to a member in
-seconds, or 0 if all are near. ``ring.may_use`` says that the ring admits no release that lacks a
-feature.
+``READ_LEASE_STRETCH_MAX``.
 
 Rules:
     - The time is ``ROUND_TRIPS`` times the longest round trip, if that exceeds ``read_lease``.
@@ -76,11 +74,12 @@ class LeaseTerm:
         """Follow round trips and owners. ``is_used``: this member holds or grants leases."""
         state = self._state
         reader = self._reader
-        settings = self._state.settings
+        settings = state.settings
         longest = min(
             settings.read_lease * limits.READ_LEASE_STRETCH_MAX, settings.request_timeout / 2
         )
-        wanted = min(max(ROUND_TRIPS * state.round_trips.farthest, self._for_owners()), longest)
+        for_distance = ROUND_TRIPS * state.round_trips.farthest  # 0 if all members are near
+        wanted = min(max(for_distance, self._for_owners()), longest)
         # A long lease may just have been granted, so the row has to stay until that has ended.
         if self.seconds > settings.read_lease:
             self._needed_until = now + self._usual * limits.READ_LEASE_STRETCH_MAX
@@ -90,7 +89,8 @@ class LeaseTerm:
                 return []
             self._has_row = False
             return [Write(reader.stage([(LONG_LEASES_ROW, None)]))]
-        # An earlier release would ignore the row. Regions keep such releases out already.
+        # An earlier release would ignore the row, so the ring must admit none. One with regions
+        # never does.
         has_regions = state.ring.topology is not None and state.ring.topology.regions
         if not (has_regions or state.ring.may_use(Feature.LONG_LEASES)):
             return []
@@ -106,9 +106,9 @@ class LeaseTerm:
         """The time that the number of owners asks for. A ``read_lease`` above the default has few
         renewals already. Owners in other regions count by their distance instead."""
         ring = self._state.ring
-        seconds = self._state.settings.read_lease
+        seconds = min(self._state.settings.read_lease, limits.READ_LEASE_SECONDS)
         owners = min(ring.record.n, max(map(len, ring.owners))) if ring.owners else 0
-        return min(seconds, limits.READ_LEASE_SECONDS) * (owners - 1) / GRANTORS
+        return seconds * (owners - 1) / GRANTORS
 
     def _stored(self) -> bytes | None:
         """The row; empty if there is none, and ``None`` if it cannot be read."""

@@ -3,7 +3,6 @@
 from itertools import count
 
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.extensions.leases.grantor.summaries import summary_of
 from dynamokv.records import record as records
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import PrepareAll
@@ -126,7 +125,7 @@ class Leasing(Coordinator):
         for left, (peer, (id, _, partitions)) in enumerate(questions.items(), 1 - len(questions)):
             changes = {} if left else {name: [it] * len(partitions) for name, it in fields.items()}
             effects += self.receive(
-                peer, summary_of(self.state, id, partitions)._replace(**changes)
+                peer, self.node.read_leases.grantor.summarize(id, partitions)._replace(**changes)
             )
         return effects
 

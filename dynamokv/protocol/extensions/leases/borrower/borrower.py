@@ -10,18 +10,14 @@ counts those misses, and asks for the frequent keys with its next renewal.
 
 The process calls ``tick``, and each loan then goes through these steps:
 
-1. ``demand.frequent`` yields the keys that were missed ``READS_MIN`` times. ``_want`` chooses a
-   lender for each, and begins a loan once it would have saved the setting ``lease_reads_min``.
+1. ``_want`` chooses a lender for each key that is missed again and again. It begins a loan once
+   that would have saved as many reads as the setting ``lease_reads_min``.
 2. Once in each *period*, a quarter of the lender's lease time, ``_renew`` sends a numbered
-   ``LoanRequest``. It has the wanted keys, and the hits of some borrowed ones. The table counts
-   those: ``last_use`` has a key's count in the bits ``COUNT_MASK``, and resets it.
-3. ``_on_granted`` puts the copies into the table, and ``_gate.set`` tells it when they end.
+   ``LoanRequest``. It has the wanted keys, and the hits of some borrowed ones.
+3. ``_on_granted`` puts the copies into the table, and says when they end.
 4. ``_return`` drops the copies and ends the loan, when it is refused, late, or does not pay.
 
-Savings are counted in round trips of a local network, each ``UNIT_SECONDS`` long, and a renewal
-costs ``COST`` of one. ``round_trips.distances`` has the seconds to far members only. A ``Pauses``
-object keeps a backoff for each lender: ``begin`` starts a pause, and ``left_ms`` is what remains of
-it. The setting ``lease_time_scale`` is 1, except where tests shorten the waits.
+Savings and costs are counted in round trips of a local network.
 
 Rules:
     - A loan counts from when it was asked for. A grant of another generation voids all copies of
@@ -51,10 +47,11 @@ from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.extensions.leases.borrower.demand import READS_MIN, Demand
-from dynamokv.protocol.extensions.leases.gate import TableGate
-from dynamokv.protocol.extensions.leases.holder.balance import COST, UNIT_SECONDS
+from dynamokv.protocol.extensions.leases.gate import LeaseEnd, TableGate
+from dynamokv.protocol.extensions.leases.holder.balance import RENEWAL_COST, UNIT_SECONDS
 from dynamokv.protocol.extensions.leases.pauses import Pauses
 from dynamokv.records.keys import partition_of
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import loans as wire
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.loans import NoLoan
@@ -67,7 +64,7 @@ WANTED_MAX: Final = 4096
 
 ASKED_KEYS: Final = 256
 SAMPLE_KEYS: Final = 64
-"""Of one request: the keys that it asks for, and those whose hits it looks up."""
+"""The most keys that one request asks for, and the most whose hits it reports."""
 
 USE_SLOTS: Final = 1 << 16
 """The counters in which the table notes the hits of single keys."""
@@ -101,6 +98,14 @@ _REFUSALS: Final[dict[int, str]] = {
 }
 
 
+class _Request(NamedTuple):
+    """An unanswered ``LoanRequest``: when it was sent, by both clocks, and the keys it asks for."""
+
+    sent: float
+    sent_ms: int
+    wanted: set[bytes]
+
+
 class _Borrowed:
     """The loan from one lender. Times are the clock's monotonic seconds.
 
@@ -109,7 +114,7 @@ class _Borrowed:
         names: the borrowed keys with the time of their last known hit,
             in the order in which they are sampled.
         wanted: keys for the next requests, each with the time in which it was read several times.
-        asked: the unanswered requests, by number: when by both clocks, and for which keys.
+        asked: the unanswered requests, by number.
         savings: its hits, less its renewals and recalls.
     """
 
@@ -117,7 +122,7 @@ class _Borrowed:
         self.generation: int | None = None
         self.names: dict[bytes, float] = {}
         self.wanted: dict[bytes, int] = {}
-        self.asked: dict[int, tuple[float, int, set[bytes]]] = {}
+        self.asked: dict[int, _Request] = {}
         self.savings = ADVANCE
 
 
@@ -141,15 +146,14 @@ class Borrower:
         self._state = state
         self._gate = gate
         self._table = gate.table
-        # The id of this run, and the number of its last request.
-        self._run = state.load.queue_delay.life
-        self._number = 0
-        self._scale = state.settings.lease_time_scale
+        self._run = state.load.queue_delay.life  # the id of this start of the process
+        self._number = 0  # of the last request
+        self._scale = state.settings.lease_time_scale  # 1, unless a test shortens the waits
         now = state.clock.monotonic()
         self.demand = Demand(now)
         self._period = limits.READ_LEASE_SECONDS / 4
         self._not_before = now + AGE_SECONDS_MIN * self._scale
-        # The lenders whose loans have not paid, and those that have renewed late.
+        # A backoff for each lender whose loan has not paid, and for each that has renewed late.
         self._pauses = Pauses[bytes](PAUSE_SECONDS, self._scale)
         self._late = Pauses[bytes](LATE_SECONDS, self._scale)
         # By lender: until when it refuses, and the ``NoLoan``.
@@ -166,7 +170,7 @@ class Borrower:
         """Why a member lends nothing to this process; empty if it has the loans that it wants.
         Any thread may ask."""
         state = self._state
-        now = self._state.clock.monotonic()
+        now = state.clock.monotonic()
         for peer in state.ring.member_ids:
             until, reason = self._refusals.get(peer, (-inf, 0))
             if now < until + limits.UPKEEP_SECONDS:
@@ -210,13 +214,13 @@ class Borrower:
             # Begin a loan only once it would have saved ``lease_reads_min``: the reads so far, less
             # the renewals that it would have needed meanwhile.
             saved, at = self._estimates.pop(lender, (0.0, now))
-            saved = max(0, saved - (now - at) / self._period * COST)
+            saved = max(0, saved - (now - at) / self._period * RENEWAL_COST)
             saved += READS_MIN * self._worth(lender)
             if saved < state.settings.lease_reads_min:
                 self._estimates[lender] = saved, now
                 return
             self.loans[lender] = _Borrowed()
-            self._table.note_uses(USE_SLOTS)
+            self._table.note_uses(USE_SLOTS)  # have it count the hits of each key
         if len(wanted := self.loans[lender].wanted) < WANTED_MAX:
             wanted[name] = round(seconds * 1000)
 
@@ -232,15 +236,15 @@ class Borrower:
         state = self._state
         if peer not in state.peers.up or not state.features.supports(peer, Feature.LOANS):
             return False
-        is_paused = self._pauses.left_ms(peer, now) or now < self._refusals.get(peer, (now, 0))[0]
+        refuses_until, _ = self._refusals.get(peer, (now, 0))
+        is_paused = self._pauses.left_ms(peer, now) or now < refuses_until
         return not is_paused and (peer in self.loans or len(self.loans) < LENDERS_MAX)
 
     def _renew(self, lender: bytes, now: float) -> list[Effect]:
         """Ask for more time and the wanted keys, or return the loan."""
         loan = self.loans[lender]
-        state = self._state
         used, hits, unused = self._sample(loan, now)
-        cost = COST / self._worth(lender) if loan.names else 1
+        cost = RENEWAL_COST / self._worth(lender) if loan.names else 1
         loan.savings = min(loan.savings + hits - cost, SAVINGS_MAX)
         if loan.savings < 0:
             # The pause makes ``_may_ask`` false, so the loan is returned below.
@@ -255,18 +259,27 @@ class Borrower:
         if loan.generation is not None:
             # Before the first grant, the keys stay wanted, because a lender may ignore requests.
             loan.wanted = dict(islice(loan.wanted.items(), ASKED_KEYS, None))
-        loan.asked[self._number] = now, state.clock.wall_ms(), set(wanted)
-        asks = [*wanted], [*wanted.values()]
-        return [Send(lender, wire.LoanRequest(self._run, self._number, *asks, used, hits, unused))]
+        loan.asked[self._number] = _Request(now, self._state.clock.wall_ms(), set(wanted))
+        request = wire.LoanRequest(
+            run=self._run,
+            number=self._number,
+            wanted=[*wanted],
+            spans_ms=[*wanted.values()],
+            used=used,
+            hits=hits,
+            unused=unused,
+        )
+        return [Send(lender, request)]
 
     def _sample(self, loan: _Borrowed, now: float) -> tuple[list[bytes], int, list[bytes]]:
-        """Of the next keys: those that were read since, how often, and those that are dropped."""
-        used = list[bytes]()
+        """Check the next few borrowed keys, and drop the idle ones. Returns the keys that were read
+        since their last check, the sum of their hits, and the dropped keys."""
+        used = []
         hits = 0
-        unused = list[bytes]()
+        unused = []
         idle_since = now - limits.READ_LEASE_IDLE_SECONDS * self._scale
         for name in [*islice(loan.names, SAMPLE_KEYS)]:
-            count = self._table.last_use(name) & COUNT_MASK
+            count = self._table.last_use(name) & COUNT_MASK  # its hits; this resets them
             last = loan.names.pop(name)
             loan.names[name] = now if count else last
             hits += count
@@ -286,7 +299,7 @@ class Borrower:
             loan.generation = grant.generation
         sent, sent_ms, wanted = loan.asked[grant.number]
         loan.asked = {number: it for number, it in loan.asked.items() if number > grant.number}
-        self._gate.set(lender, (sent + grant.term_ms / 1000, sent_ms + grant.term_ms))
+        self._gate.set(lender, LeaseEnd(sent + grant.term_ms / 1000, sent_ms + grant.term_ms))
         self._period = grant.period_ms / 1000
         self._refusals.pop(lender, None)
         for name, copy in zip(grant.names, grant.copies, strict=True):
@@ -312,7 +325,7 @@ class Borrower:
     def _on_recall(self, lender: bytes, recall: wire.Recall) -> list[Effect]:
         if (loan := self.loans.get(lender)) is not None:
             loan.savings -= 1
-            under_way = (name for _, _, wanted in loan.asked.values() for name in wanted)
+            under_way = (name for request in loan.asked.values() for name in request.wanted)
             # A recall without names is for all keys.
             self._drop(loan, recall.names or [*loan.names, *under_way])
         return [Send(lender, wire.Recalled(recall.id))]
@@ -330,8 +343,8 @@ class Borrower:
     def _drop(self, loan: _Borrowed, names: list[bytes]) -> None:
         """Drop copies, also those that are on their way."""
         self._evict(loan, names)
-        for _, _, wanted in loan.asked.values():
-            wanted.difference_update(names)
+        for request in loan.asked.values():
+            request.wanted.difference_update(names)
 
     def _evict(self, loan: _Borrowed, names: Iterable[bytes]) -> None:
         for name in names:
@@ -353,8 +366,9 @@ class Borrower:
     def on_topology_changed(self) -> None:
         """Keys may have other owners, and this member may be one of them."""
         self._estimates.clear()
-        ring = self._state.ring
-        self._refusals = {at: it for at, it in self._refusals.items() if ring.is_member(at)}
+        self._refusals = {
+            peer: it for peer, it in self._refusals.items() if self._state.ring.is_member(peer)
+        }
         for loan in self.loans.values():
             loan.wanted.clear()
             loan.asked.clear()

@@ -47,16 +47,16 @@ class Demand:
         self._remember(name, until, 0)
 
     def frequent(self, now: float) -> Iterator[tuple[bytes, float]]:
-        """The keys that have just had ``READS_MIN`` misses, and within how many seconds."""
+        """Count the misses since the last call. Yields each key that reaches ``READS_MIN``, with
+        the seconds that this took, and begins its count again."""
         before = self._counted
         self._counted = now
         for _ in range(len(self._latest)):
             name = self._latest.popleft()
             since, reads = self._reads.pop(name, (before, 0))
             if reads + 1 < READS_MIN:
-                # ``since`` lies in the future while the key is ignored, and the miss does not
-                # count.
-                self._remember(name, since, reads + (since <= now))
+                is_ignored = now < since
+                self._remember(name, since, reads if is_ignored else reads + 1)
             elif not is_lease_name(name):  # locks are never lent
                 yield name, now - since
 

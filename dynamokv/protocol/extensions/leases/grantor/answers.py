@@ -7,16 +7,15 @@ which it stops reading the key locally. Otherwise the answer waits until its lea
 
 Three kinds of answer are held. Each comes with the records that it shows, as ``shown``:
 
-- ``answer``: a coordinator's answer to a write, or to a read of atomic keys. The operation sets
-  ``shown.is_new`` if it has written the records, and ``shown.is_read`` if the request is a read
-  whose result may be cached. Later replies of owners go to ``on_reply``.
+- ``answer``: a coordinator's answer to a write, or to a read of atomic keys. Later replies of
+  owners go to ``on_reply``.
 - ``confirm``: a replica's answer to a ``Replicate``, or to a Paxos Accept or Prepare. Say that A, B
   and C own a key, and C seems to be away. Then the holder A may *go without* the lease of C. If C
   coordinates a write after all, it does not wait for A. So B, which has granted A a lease, holds
   back its answer to C until A has confirmed.
 - ``invalidate``: an owner's answer to a coordinator that no longer owns the key.
 
-The last two set neither flag: this member does not end their request, so it settles nothing.
+Only the first kind ends its request. So only that lets holders read the keys locally again.
 
 A lease is *assumed* if this member may have granted it before its restart. To *pause* a holder is
 to refuse its renewals for a while. A *barrier* is a dummy write, by which a worker waits out any
@@ -26,7 +25,7 @@ Rules:
     - The leases that count are those at the moment of the quorum, not those at the start. A lease
       that begins later begins without trust in the holder's store.
     - A holder for which an answer has waited a tenth of the lease time gets no renewal, so the
-      wait ends. This time, like all here, is longer for a far holder (``ProcessState.patience``).
+      wait ends. This time, like all here, is longer for a far holder (``state.patience``).
       A holder that waits for its own borrowers is *excused* for one lease time.
     - A holder may take as long again as the quorum took, before that counts against it. So a ring
       whose members are all busy keeps its leases, and so do the peers of a busy coordinator.
@@ -50,8 +49,17 @@ from functools import partial
 from math import inf
 from typing import Any, Final
 
-from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, answer
+from dynamokv.protocol.base.effects import (
+    LOCAL,
+    NO_RECORDS,
+    AcknowledgedRecords,
+    Coordinated,
+    Effect,
+    Origin,
+    Send,
+    answer,
+    refuse,
+)
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.extensions.leases.grantor.grants import ASSUMED, GrantedLease, Grants
 from dynamokv.protocol.extensions.leases.holder.leased_records import LeasedCopies
@@ -82,9 +90,8 @@ TIME_IS_OVER: Final = (
 CONFIRMING: Final = frozenset({m.Replicated, m.Siblings, m.DigestMatch})
 
 
-class _Confirmation(e.Coordinated):
-    """A coordinator's request to this member as a replica. The base class is no effect: it holds
-    a request's id, origin and deadline."""
+class _Confirmation(Coordinated):
+    """A coordinator's request to this member as a replica."""
 
 
 class _Held(NamedTuple):
@@ -94,12 +101,13 @@ class _Held(NamedTuple):
         shown: its keys and records, the owners that have ``confirmed`` them, and those whose reply
             is still ``awaited``.
         leases: by holder, those that it waits for. This member stands for its own recalls.
+        since: when it had its quorum.
         asked: the holders that got ``DropCopies``.
     """
 
-    operation: e.Coordinated
+    operation: Coordinated
     message: m.Message
-    shown: e.AcknowledgedRecords
+    shown: AcknowledgedRecords
     leases: dict[NodeId, GrantedLease]
     since: float
     asked: list[NodeId]
@@ -126,20 +134,19 @@ class HeldAnswers:
         self._copies = copies
         self._loans = copies.loans
         # A ``read_lease`` of 0 switches leases off, and then no holder is ever late.
-        self._late = state.settings.read_lease * LATE_SHARE or inf
+        self._late_seconds = state.settings.read_lease * LATE_SHARE or inf
 
     def answer(
-        self, operation: e.Coordinated, message: m.Message, shown: e.AcknowledgedRecords
+        self, operation: Coordinated, message: m.Message, shown: AcknowledgedRecords
     ) -> list[Effect]:
         """Answer a request that has its quorum, now or when the holders have confirmed it."""
         state = self._state
-        # ``shared_owners`` is set if all partitions have the same owners.
         now = state.clock.monotonic()
         owners = state.ring.shared_owners or self._owners(shown.keys)
         if shown.keys and is_barrier_row(shown.keys[0]):
             # A barrier stands for any write of a crashed coordinator. So all copies are dropped.
             self._copies.clear()
-            shown = e.NO_RECORDS
+            shown = NO_RECORDS
         elif (
             shown.is_new
             and state.node_id not in shown.confirmed
@@ -150,7 +157,7 @@ class HeldAnswers:
             self._copies.drop_others(shown.keys, [*map(records.digest, shown.records)])
         leases = self._grants.unconfirmed(owners, shown.confirmed, now)
         effects: list[Effect] = []
-        if self._loans.recalls and (recalls := self._loans.awaited(shown.keys)):
+        if self._loans.recalls and (recalls := self._loans.recalls_of_keys(shown.keys)):
             # A stand-in lease for the own recalls. It never runs out, and as an assumed one it is
             # sent no ``DropCopies``.
             leases[state.node_id] = GrantedLease(ASSUMED, generation=0, until=inf)
@@ -163,7 +170,7 @@ class HeldAnswers:
             operation, message, shown, leases, since=now, asked=[]
         )
         for holder, lease in leases.items():
-            self.due = min(self.due, now + self._late, lease.until, operation.deadline)
+            self.due = min(self.due, now + self._late_seconds, lease.until, operation.deadline)
             if holder not in shown.awaited:
                 effects += self._ask(holder, held)
         # Have the node tick no later than that.
@@ -179,11 +186,11 @@ class HeldAnswers:
                 records.decode(record)
         except (IndexError, ValueError) as error:
             self._state.counters["poison_records"] += 1
-            return e.refuse(peer, request.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
-        now = self._state.clock.monotonic()
-        origin = Origin(peer, request.id)
-        operation = e.Coordinated(id, origin, request, now)
-        shown = e.AcknowledgedRecords(request.keys, request.records, confirmed=(), awaited=())
+            return refuse(peer, request.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
+        operation = Coordinated(
+            id, Origin(peer, request.id), request, self._state.clock.monotonic()
+        )
+        shown = AcknowledgedRecords(request.keys, request.records, confirmed=(), awaited=())
         return self.answer(operation, m.Replicated(request.id), shown)
 
     def confirm(self, request: Any, peer: bytes, message: m.Message) -> list[Effect]:
@@ -194,15 +201,18 @@ class HeldAnswers:
         # ``it.without`` are the owners whose leases that holder goes without. The coordinator,
         # ``peer``, itself waits for all other holders, so they count as confirmed here.
         known = [holder for holder, it in self._grants.leases.items() if peer not in it.without]
-        shown = e.AcknowledgedRecords(
+        shown = AcknowledgedRecords(
             request.keys, getattr(request, "records", ()), confirmed=known, awaited=()
         )
         return self.answer(operation, message, shown)
 
     def _on_recalled(self, id: int) -> list[Effect]:
-        state = self._state
         held = self.held.get(id)
-        return [] if held is None else self._without(state.node_id, held, state.clock.monotonic())
+        return (
+            []
+            if held is None
+            else self._stop_waiting_for(self._state.node_id, held, self._state.clock.monotonic())
+        )
 
     def excuse(self, peer: bytes, id: int) -> list[Effect]:
         """Tell a coordinator that its request waits for borrowers, and not for this member."""
@@ -243,7 +253,7 @@ class HeldAnswers:
         if holder not in held.leases or holder == self._state.node_id:
             return []
         if kind is CopiesDropped or (kind in CONFIRMING and holder in held.shown.awaited):
-            return self._without(holder, held, self._state.clock.monotonic())
+            return self._stop_waiting_for(holder, held, self._state.clock.monotonic())
         return self._ask(holder, held)
 
     def on_lease_ended(self, holder: NodeId, now: float) -> list[Effect]:
@@ -251,22 +261,23 @@ class HeldAnswers:
         self._grants.end(holder)
         effects: list[Effect] = []
         for held in [it for it in self.held.values() if holder in it.leases]:
-            effects += self._without(holder, held, now)
+            effects += self._stop_waiting_for(holder, held, now)
         return effects
 
-    def _without(self, holder: NodeId, held: _Held, now: float) -> list[Effect]:
+    def _stop_waiting_for(self, holder: NodeId, held: _Held, now: float) -> list[Effect]:
         """Stop waiting for a holder, and note how long it took. The last releases the answer."""
-        operation, message, shown, leases, since, _ = held
-        if operation.id not in (lease := leases.pop(holder)).excused:
-            # ``due``: as long after the quorum as the quorum took, or later for a far holder. Only
-            # the wait beyond it counts. At a renewal, ``Grants._judge`` takes the mean of these
-            # waits, and pauses a holder that was slow again and again.
+        operation = held.operation
+        since = held.since
+        lease = held.leases.pop(holder)
+        if operation.id not in lease.excused:
+            # The holder is ``due`` as long after the quorum as the quorum took, or later if it is
+            # far. Only the wait beyond that counts against it.
             trips = self._state.round_trips
             due = 2 * since - operation.began
             if trips.distances:
                 due = max(due, trips.patience(since, (holder,)))
             lease.waits.append(now - due if now > due else 0.0)
-        if leases:
+        if held.leases:
             return []
         del self.held[operation.id]
         if not self.held:
@@ -274,10 +285,10 @@ class HeldAnswers:
         counters = self._state.counters
         counters["held_answers"] += 1
         counters["held_answers_us"] += round((now - since) * 1_000_000)
-        return self._release(operation, message, shown)
+        return self._release(operation, held.message, held.shown)
 
     def _release(
-        self, operation: e.Coordinated, message: m.Message, shown: e.AcknowledgedRecords
+        self, operation: Coordinated, message: m.Message, shown: AcknowledgedRecords
     ) -> list[Effect]:
         """Send the answer, and let holders read its keys locally again."""
         copies = self._copies
@@ -292,9 +303,8 @@ class HeldAnswers:
             digests = [*map(records.digest, shown.records)]
             self._grants.answered.append(write := (shown.keys, digests))
             copies.ended.append(write)
-            # ``settled.was_cached`` has the keys that a write has taken out of the own read table.
-            # For such a key, ``settle_ended`` empties ``ended`` at once. It returns whether that
-            # has put a key back into the table, which needs the write to be stored here.
+            # If the write has taken a key out of the own read table, put it back at once. That
+            # succeeds only if the write is stored here.
             was_cached = not copies.settled.was_cached.isdisjoint(shown.keys)
             is_in_use = was_cached and copies.settle_ended()
             if is_in_use or len(digests) > 1:
@@ -331,7 +341,7 @@ class HeldAnswers:
             for holder, lease in [*held.leases.items()]:
                 if lease.until <= now:
                     self._outwaited(holder, lease, now)
-                    effects += self._without(holder, held, now)
+                    effects += self._stop_waiting_for(holder, held, now)
         self.due = inf
         for held in [*self.held.values()]:
             effects += self._remind_or_fail(held, now)
@@ -347,7 +357,7 @@ class HeldAnswers:
 
     def _remind_or_fail(self, held: _Held, now: float) -> list[Effect]:
         operation = held.operation
-        late = held.since + self._state.patience(self._late, held.leases)
+        late = held.since + self._state.patience(self._late_seconds, held.leases)
         if now >= operation.deadline:
             return self._fail(held, now)
         ends = [lease.until for lease in held.leases.values()]
@@ -359,7 +369,9 @@ class HeldAnswers:
         del self.held[held.operation.id]
         for holder, lease in held.leases.items():
             is_excused = lease.is_assumed or held.operation.id in lease.excused
-            if not is_excused and now - held.since >= self._state.patience(self._late, (holder,)):
+            if not is_excused and now - held.since >= self._state.patience(
+                self._late_seconds, (holder,)
+            ):
                 # Requests with short timeouts fail before the holder is overdue. Without this pause
                 # it would keep its lease, and they would fail forever.
                 self._grants.pause(holder, now)

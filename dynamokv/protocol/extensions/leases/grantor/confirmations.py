@@ -14,13 +14,9 @@ notes C in ``grants.left_out``. C coordinates a put, and does not wait for H. If
 confirmed at once, C would have its quorum while H still showed the old value. So this member first
 has H drop its copy.
 
-The router wraps its handlers with ``guarded`` while some owner is left out, or a loan is running
-(``is_needed``). ``leases.recalls`` has the recalls that borrowers have yet to answer.
-
-A replica's handler returns its confirmation as a ``Send``, or as the ``then`` of a ``Write``. For a
-Paxos promise, that is the event ``PromiseStored``, which contains the answer. ``delayed`` diverts
-these to ``on_confirm``, and ``answers.confirm`` holds them until the recalls have ended, and the
-holders have dropped their copies.
+While that may happen (``is_needed``), the router wraps its handlers with ``guarded``. A handler
+returns its confirmation as a ``Send``, or as the ``then`` of a ``Write``. ``delayed`` diverts both
+to ``on_confirm``, which holds them until borrowers and holders have dropped their copies.
 
 Rules:
     - The holder is asked when the record is durable here. So its next read finds that record.
@@ -86,7 +82,7 @@ def delayed(state: ExtendedState, peer: bytes, request: Any, effects: list[Effec
 def on_confirm(state: ExtendedState, event: Confirm) -> list[Effect]:
     """Send a replica's answer, now or when no copy can be older."""
     request, answer = event
-    if isinstance(answer, PromiseStored):
+    if isinstance(answer, PromiseStored):  # a Paxos promise is durable, and contains the answer
         state.acceptor.on_stored(answer.ballots)
         answer = Send(answer.peer, answer.answer)
     if type(answer.message) not in CONFIRMING:

@@ -1,41 +1,41 @@
-"""The grantor of read leases: handles the messages by which a holder's lease begins and ends.
+"""The grantor of read leases: handles the messages of their holders.
 
 A lease lets another owner, its *holder*, answer reads alone. In return, this member answers no
-write before that holder has confirmed it, or its lease has ended. ``Grants`` has the leases, and
-``HeldAnswers`` the answers that wait. So the end of a lease may release answers.
+write before that holder has confirmed it, or its lease has ended.
 
-A lease ends by ``answers.on_lease_ended``, which forgets it and returns the answers that waited
-only for it. This file calls that in four cases:
+    message               from the holder
+    LeaseRequest          grant or renew my lease; several times in each lease time
+    PartialLeaseRequest   the same, and I go without the leases of these absent owners
+    LeaseReturned         I have stopped reading locally
+    CopiesDropped         I confirm the write that you asked about
+    Recalling             I cannot confirm it yet, because I wait for my borrowers
+    AskSummary            describe your store, so that I can compare mine with it
+    TakeBallots           make all owners promise one Paxos ballot, by sending ``PromiseBallots``
 
-- The holder returns the lease.
-- The lease has run out, and another *run* (another start) of its holder asks for one.
-- The lease is only *assumed*, and its holder has heard of this member's restart. After a restart, a
+The end of a lease releases the answers that waited only for it. This file ends one in four cases:
+
+- The holder returns it.
+- It has run out, and another *run* (another start) of its holder asks for one.
+- It is only *assumed*, and its holder has heard of this member's restart. After a restart, a
   grantor does not know what it has granted, and assumes that every other owner has a lease.
-- The lease is *outdated*, and has run out. It was granted under an earlier topology, and a move or
-  the clear of a cache waits until it is renewed or ended. So ``deadlines.report`` then has the node
-  look again at what is due.
+- It is *outdated*, and has run out. It was granted under an earlier topology, and a move or the
+  clear of a cache waits until it is renewed or ended.
 
-Any other lease that runs out stays in ``grants.leases`` until an answer misses its holder.
-
-A holder sends ``LeaseRequest`` several times in each lease time, and ``LeaseReturned`` when it
-stops. ``PartialLeaseRequest`` also names absent owners whose leases it goes without. The handlers
-from ``summaries`` let a holder compare its store with this one.
-
-The other messages concern held answers. ``CopiesDropped`` is a holder's confirmation, and
-``Recalling`` says that it still waits for its borrowers. By ``Invalidate``, a former owner has this
-member wait for the holders in its place. Of the events, ``Confirm`` is a replica's answer that may
-have to wait, and ``GrantDue`` a grant that has waited for earlier writes.
+Any other lease that runs out is kept until an answer misses its holder.
 """
 
 from __future__ import annotations
 
 from functools import partial
+from itertools import chain
 from math import inf
 from typing import Any
 
-from dynamokv.protocol.base.effects import Confirm, Effect, GrantDue, PromisesStored
-from dynamokv.protocol.extensions.leases.grantor import confirmations, summaries
+from dynamokv.protocol.base.effects import Confirm, Effect, GrantDue, PromisesStored, Send
+from dynamokv.protocol.extensions.leases.grantor import confirmations
+from dynamokv.protocol.extensions.leases.grantor.summaries import Summaries
 from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.protocol.replica import eligibility
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import read_leases as wire
 from dynamokv.wire.messages.loans import Recalling
@@ -46,22 +46,28 @@ class Grantor:
 
     def __init__(self, state: ExtendedState) -> None:
         self._state = state
-        self._grants = state.leases.grants
-        self._answers = state.leases.answers
+        leases = state.leases
+        self._grants = leases.grants
+        self._answers = leases.answers
+        self._loans = leases.loans
+        self._summaries = Summaries(
+            state.ring, state.trees, state.acceptor, state.proposer, leases.copies.settled
+        )
         self.handlers: dict[type[Any], Any] = {
             wire.LeaseRequest: self._on_request,
             wire.PartialLeaseRequest: self._on_request,
             wire.LeaseReturned: self._on_returned,
             wire.CopiesDropped: self.on_reply,
             Recalling: self._answers.on_recalling,
-            wire.AskSummary: partial(summaries.serve_summary, state),
-            wire.TakeBallots: partial(summaries.take_ballots, state),
-            wire.PromiseBallots: partial(summaries.promise_ballots, state),
+            wire.AskSummary: self._on_ask_summary,
+            wire.TakeBallots: self.on_take_ballots,
+            wire.PromiseBallots: self._on_promise_ballots,
         }
+        # A former owner of a key has this member wait for the holders in its place.
         self.gated = {wire.Invalidate: lambda _, *received: self._answers.invalidate(*received)}
         self.events: dict[type[Any], Any] = {
-            Confirm: partial(confirmations.on_confirm, state),
-            GrantDue: self._grants.on_due,
+            Confirm: partial(confirmations.on_confirm, state),  # a replica's answer may wait
+            GrantDue: self._grants.on_due,  # a grant has waited for earlier writes
             PromisesStored: lambda event: state.acceptor.on_stored(event.ballots),
         }
 
@@ -95,7 +101,7 @@ class Grantor:
     ) -> list[Effect]:
         """Grant or refuse a lease. A request that is ignored comes again with the next renewal."""
         state = self._state
-        ring = self._state.ring
+        ring = state.ring
         holder = NodeId(peer)
         now = state.clock.monotonic()
         # Both need the same topology, and it has to be on the disk, so that this member knows after
@@ -117,13 +123,12 @@ class Grantor:
         return effects + self._grants.on_request(holder, request, now)
 
     def _on_returned(self, peer: bytes, message: wire.LeaseReturned) -> list[Effect]:
-        state = self._state
         holder = NodeId(peer)
         if not self._grants.is_returned(holder, message):
             return []
         if holder in self._grants.outdated:
-            state.deadlines.report()
-        return self._answers.on_lease_ended(holder, state.clock.monotonic())
+            self._state.deadlines.report()  # tick soon: a move may have waited for this end
+        return self._answers.on_lease_ended(holder, self._state.clock.monotonic())
 
     def on_reply(self, peer: bytes, message: Any) -> list[Effect]:
         """An owner's reply to a request that has its quorum. It may be a holder's confirmation."""
@@ -139,3 +144,47 @@ class Grantor:
         if lease and lease.is_assumed and is_heard:
             return self._answers.on_lease_ended(peer, state.clock.monotonic())
         return []
+
+    # --- comparisons of stores --------------------------------------------------------------------
+
+    def summarize(self, id: int, partitions: list[int]) -> wire.StoreSummary:
+        """The hashes and ballots of this member's partitions, for a holder to compare."""
+        health = self._state.health
+        # No copy proves anything after a start, until the peers have confirmed that the disk is
+        # current (``in_grace``), or while borrowers still drop the copies of earlier leases.
+        is_unsure = health.in_grace or self._loans.recalls_of_earlier_leases()
+        recalled = [] if is_unsure else [it.keys or () for it in self._loans.recalls.values()]
+        return self._summaries.summary_of(
+            id,
+            partitions,
+            changing_keys=chain(self._state.reader.staged, *recalled),
+            proves_nothing=lambda it: is_unsure or health.why_not(eligibility.PROMISE, (it,)),
+        )
+
+    def _on_ask_summary(self, peer: bytes, message: wire.AskSummary) -> list[Effect]:
+        if not self._may_serve(peer, message):
+            return []
+        return [Send(peer, self.summarize(message.id, message.partitions))]
+
+    def on_take_ballots(self, peer: bytes, message: wire.TakeBallots) -> list[Effect]:
+        if not (self._may_serve(peer, message) and self._state.health.writable):
+            return []
+        return self._summaries.take_ballots(message)
+
+    def _on_promise_ballots(self, peer: bytes, message: wire.PromiseBallots) -> list[Effect]:
+        if not (self._may_serve(peer, message) and self._state.health.writable):
+            return []
+        ballots = zip(message.partitions, message.ballots, strict=True)
+        return self._state.acceptor.promise_all(ballots)
+
+    def _may_serve(
+        self, peer: bytes, message: wire.AskSummary | wire.TakeBallots | wire.PromiseBallots
+    ) -> bool:
+        """Whether both are owners under one stored topology, and the peer knows of this run."""
+        ring = self._state.ring
+        both = {peer, ring.node_id}
+        return (
+            message.epoch == ring.epoch == ring.stored_epoch
+            and peer not in self._state.peers.unheard
+            and all(both.issubset(ring.owners_of(it)) for it in message.partitions)
+        )

@@ -6,21 +6,7 @@ holder, the next lease has a new one, at which the holder stops trusting its sto
 *without* the lease of an absent owner; this member then waits for it in that owner's writes too.
 
 The grantor calls ``on_request`` for each renewal, ``unconfirmed`` before each answer, and ``end``
-when a lease is returned or has run out. A holder numbers its requests, and names the lease time
-that it wants in ``term_ms``; ``term.seconds`` is the longest that this member grants.
-
-``HeldAnswers``, which keeps the answers that wait, writes to this state in two places:
-
-- It adds the delay of each answer to its lease's ``waits``, unless the holder has said that it
-  waits for its borrowers (``excused``). At each renewal, ``_judge`` sums these up. A lease is also
-  a leaky bucket of such delays: ``add_stall`` fills it, and ``stalled`` is its level in seconds, as
-  of the time ``judged``.
-- It adds each atomic write that has ended to ``answered``. A holder may not show the new value
-  before it knows that. ``make_notices`` sorts these writes by holder into ``untold``, and
-  ``notices`` sends them along with another message, at the latest with the next grant.
-
-``pauses`` is an exponential backoff: ``begin`` starts a holder's pause, and returns false if one is
-running; ``left_ms`` is what remains of it. ``ring.clears`` lists the caches being cleared.
+when a lease is returned or has run out.
 
 Rules:
     - A lease belongs to one *run* (one start) of its holder. Another run gets one when that has
@@ -31,7 +17,8 @@ Rules:
       disk. That owner's earlier writes will not wait for the holder, which has to find them here.
     - A holder for which answers wait long, or until its lease runs out, is *paused*: it is refused
       for a while. Its distance does not count, nor the time for which it waits for its borrowers.
-    - A *notice* tells a holder that atomic writes were answered, so that it may show them.
+    - A holder may not show a new atomic value before a *notice* has told it that the write was
+      answered. Notices travel with another message, at the latest with the next grant.
 """
 
 from __future__ import annotations
@@ -81,8 +68,9 @@ class GrantedLease(StallBudget):
         behind_writes: the number of the last request that has added to ``without``, while its grant
             waits for earlier writes; else 0.
         strikes: by how many its slow intervals between renewals outnumber its quick ones.
-        waits: the seconds that each answer has waited for the holder since ``judged``.
-        excused: by request id, until when the holder may wait for its borrowers.
+        waits: for each answer since the last renewal, the seconds that it waited for the holder.
+        excused: by request id, until when the holder may wait for its borrowers. Such a request
+            is not added to ``waits``.
     """
 
     def __init__(self, run: int, generation: int, until: float) -> None:
@@ -111,8 +99,9 @@ class Grants:
         former: holders that are no members any more. A forced recovery does not move their
             partitions, so they count as holders of every key.
         pauses: by holder, until when it is refused, and for how many seconds.
-        answered: the latest writes that need a notice: their keys, and their records' digests.
-        untold: by holder, those digests of which it is yet to be told.
+        answered: the latest atomic writes, as their keys and their records' digests. Whoever
+            answers one appends it, and ``make_notices`` moves it to ``untold``.
+        untold: by holder and key, the digest of which the holder is yet to be told.
     """
 
     def __init__(self, state: ProcessState, term: LeaseTerm) -> None:
@@ -137,11 +126,12 @@ class Grants:
         self.on_topology_changed()
 
     def on_topology_changed(self) -> None:
-        state = self._state
-        moves = state.ring.topology is not None and any(state.ring.topology.moves)
-        self.outdated = set(self.leases) if moves or state.ring.clears else set()
-        self.former = set(self.leases).difference(state.ring.member_ids)
-        for peer in self.pauses.keys() - state.ring.member_ids:
+        ring = self._state.ring
+        is_moving = ring.topology is not None and any(ring.topology.moves)
+        # Only a move, or the clear of a cache, waits for the leases of earlier topologies.
+        self.outdated = set(self.leases) if is_moving or ring.clears else set()
+        self.former = set(self.leases).difference(ring.member_ids)
+        for peer in self.pauses.keys() - ring.member_ids:
             del self.pauses[peer]
 
     def on_request(
@@ -168,16 +158,14 @@ class Grants:
         if self.answered:
             self.make_notices()
         self.outdated.discard(holder)
-        # The id of this member's own run.
-        run = self._state.load.queue_delay.life
         granted = wire.LeaseGranted(
             run=request.run,
             number=request.number,
             term_ms=term_ms,
-            grantor_run=run,
+            grantor_run=self._state.load.queue_delay.life,  # the id of this member's own run
             generation=lease.generation,
         )
-        without = frozenset(getattr(request, "without", ()))
+        without = frozenset(getattr(request, "without", ()))  # only a partial request has it
         if without != lease.without:
             if without - lease.without:
                 lease.behind_writes = request.number
@@ -185,7 +173,8 @@ class Grants:
             self._find_left_out()
         if lease.behind_writes:
             # An empty write ends after all earlier ones. Its completion goes to ``on_due``.
-            return [Write(NO_ROWS, GrantDue(holder, granted), GrantDue(holder, granted))]
+            due = GrantDue(holder, granted)
+            return [Write(NO_ROWS, then=due, otherwise=due)]
         return [Send(holder, granted), *self.notices((holder,))]
 
     def on_due(self, event: GrantDue) -> list[Effect]:
@@ -232,13 +221,15 @@ class Grants:
         lease_seconds = self._state.settings.read_lease
         is_slow = sum(lease.waits) > len(lease.waits) * lease_seconds * SLOW_SHARE
         # A slow interval adds a strike, and a quick one takes one back, if it had any answers.
-        lease.strikes = max(0, lease.strikes + (1 if is_slow else -bool(lease.waits)))
+        taken_back = 1 if lease.waits else 0
+        lease.strikes = max(0, lease.strikes + (1 if is_slow else -taken_back))
+        # The longest wait of a slow interval goes into the lease's leaky bucket of stalls.
         lease.add_stall(max(lease.waits) if is_slow else 0, STALLS_SHARE, now)
         lease.waits = []
         lease.excused = {id: until for id, until in lease.excused.items() if now < until}
-        if lease.strikes >= STRIKES_MAX or lease.stalled > lease_seconds:
+        if lease.strikes >= STRIKES_MAX or lease.stalled_seconds > lease_seconds:
             lease.strikes = 0
-            lease.stalled = 0.0
+            lease.stalled_seconds = 0.0
             self.pause(holder, now)
 
     def _refusal(self, holder: NodeId, now: float) -> wire.LeaseRefused | None:
@@ -253,8 +244,8 @@ class Grants:
         return wire.LeaseRefused(wire.RefusalReason.SLOW_HOLDER, left_ms) if left_ms else None
 
     def pause(self, holder: NodeId, now: float) -> None:
-        """Refuse a holder that has delayed answers."""
-        self._state.counters["lease_pauses"] += self.pauses.begin(holder, now)
+        """Refuse a holder that has delayed answers, for longer each time."""
+        self._state.counters["lease_pauses"] += int(self.pauses.begin(holder, now))
 
     def is_returned(self, holder: NodeId, message: wire.LeaseReturned) -> bool:
         """Whether the message is about the holder's present lease."""

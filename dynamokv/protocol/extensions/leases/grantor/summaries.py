@@ -1,136 +1,125 @@
 """Summaries of an owner's partitions, which the holder of a read lease compares with its own.
 
-The holder may read a branch of a Merkle tree from its own store if all owners have the same hash
-for it. A branch is *busy*, and equals no other, while a write or a recall of lent records is under
-way in it, or while this owner would answer no Paxos Prepare for its partition.
+A holder may read a branch of a Merkle tree from its own store once all owners have the same hash
+for it. For atomic keys, it also has to know that no Paxos proposal under way can replace them. So
+a summary has these fields, each a list with one entry for each partition:
 
-Equal records do not prove that an atomic value is chosen. Repair may have copied it, while the
-Accept of a proposer that has crashed is still on its way, under a higher ballot. That is ruled out
-if all owners have promised one ballot, and its proposer still uses it: that owner has all its
-proposals in its own store. A branch for which an owner knows this already is *decided*.
+    branches    the hash of each branch; empty if this owner's copy proves nothing now
+    busy        a bit for each branch whose hash proves nothing, because a key of it is changing
+    decided     a bit for each branch whose atomic values this owner knows to be chosen
+    ballots     the Paxos ballot that this owner has promised; empty for none
+    promised    how firmly: ``IN_MEMORY``, ``DURABLE``, or ``IN_USE`` (durable, and this owner
+                proposes under it)
 
-Without such a ballot, the holder sends ``TakeBallots`` to the partition's coordinator, which sends
-``PromiseBallots`` to the other owners. Only the coordinator takes a ballot, so a comparison
+If the owners have promised different ballots, the holder asks the partition's coordinator to make
+them all promise one (``take_ballots``). Only the coordinator takes a ballot, so a comparison
 preempts no proposer.
-
-The holder sends ``AskSummary`` to each other owner, and compares the answers with its own
-``summary_of``. A summary draws on three parts of the member:
-
-- An owner may be a holder too. Then its ``settled`` has the branches that it knows to be
-  ``decided``, and as exceptions the ``unsettled`` keys, such as those with a newer proposal.
-  ``branches_of`` returns, by partition, a bit for each branch that has one of some keys.
-- Its ``loans`` have the open ``recalls``, each with its ``keys``. ``total`` returns those by which
-  borrowers drop all their records.
-- Its ``acceptor`` has the ``promised`` ballot of each partition. A promise is ``IN_MEMORY`` until
-  it is on the disk, then ``DURABLE``, and ``IN_USE`` at the owner that proposes under it.
-
-After a start, a member is ``in_grace`` until its peers have confirmed that its disk is current.
-``peers.unheard`` are those that have yet to do so.
 """
 
 from __future__ import annotations
 
-from itertools import chain
+from collections.abc import Callable, Iterable
+from typing import Final
 
+from dynamokv.merkle.tree import branch_of
 from dynamokv.protocol.base.effects import Effect, Send
-from dynamokv.protocol.extensions.leases.holder.settled import ALL_BRANCHES
-from dynamokv.protocol.extensions.state import ExtendedState
-from dynamokv.protocol.replica import eligibility
+from dynamokv.protocol.base.ring_map import RingMap
+from dynamokv.protocol.extensions.leases.holder.settled import ALL_BRANCHES, SettledKeys
+from dynamokv.protocol.extensions.paxos.acceptor import Acceptor
+from dynamokv.protocol.extensions.paxos.proposer import Proposer
+from dynamokv.protocol.replica.trees import MerkleTrees
+from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import read_leases as wire
+from dynamokv.wire.messages.read_leases import PromiseBallots, Promised, StoreSummary, TakeBallots
+
+_NO_BALLOT: Final = b"", Promised.IN_USE
+"""Counts as ``IN_USE``, so that the comparison succeeds if no owner has a ballot. That is safe,
+because nothing can be proposed then."""
 
 
-def summary_of(state: ExtendedState, id: int, partitions: list[int]) -> wire.StoreSummary:
-    """This member's summary. Each list has an entry for each partition, with a bit mask of
-    branches for ``busy`` and ``decided``."""
-    settled = state.leases.copies.settled
-    summary = wire.StoreSummary(id=id, branches=[], busy=[], decided=[], ballots=[], promised=[])
-    settled.seed = state.trees.seed
-    # Just after a start, or while borrowers drop all their records, no branch proves anything.
-    is_unsure = state.health.in_grace or state.leases.loans.total()
-    recalled = [] if is_unsure else [it.keys or () for it in state.leases.loans.recalls.values()]
-    busy = settled.branches_of(chain(state.reader.staged, *recalled), partitions)
-    unsettled = settled.branches_of(settled.unsettled, partitions)
-    for partition in partitions:
-        tree = state.trees.tree(partition)
-        if is_unsure or state.health.why_not(eligibility.PROMISE, (partition,)):
-            tree = None
-        ballot, promised = _promise(state, partition)
-        summary.branches.append(b"" if tree is None else tree.branches())
-        summary.busy.append(ALL_BRANCHES if tree is None else busy[partition])
-        summary.decided.append(settled.decided.get(partition, 0) & ~unsettled[partition])
-        summary.ballots.append(ballot)
-        summary.promised.append(promised)
-    return summary
+class Summaries:
+    """Makes the summaries of one owner.
 
+    Args:
+        settled: what this owner has found out by its own comparisons, if it is a holder too.
+    """
 
-def _promise(state: ExtendedState, partition: int) -> tuple[bytes, int]:
-    """The promised ballot, and how it is promised. A ballot begins with the version of its
-    partition. One of an earlier version counts as none, because its requests are refused anyway."""
-    ballot = state.acceptor.promised(partition)
-    if ballot[:8] < state.ring.record.versions[partition].to_bytes(8):
-        # If no owner has a ballot, nothing can be proposed. ``IN_USE`` lets that case pass.
-        return b"", wire.Promised.IN_USE
-    if ballot != state.acceptor.durable.get(partition):
-        return ballot, wire.Promised.IN_MEMORY
-    is_in_use = state.proposer.is_using(partition, ballot)
-    return ballot, wire.Promised.IN_USE if is_in_use else wire.Promised.DURABLE
+    def __init__(
+        self,
+        ring: RingMap,
+        trees: MerkleTrees,
+        acceptor: Acceptor,
+        proposer: Proposer,
+        settled: SettledKeys,
+    ) -> None:
+        self._ring = ring
+        self._trees = trees
+        self._acceptor = acceptor
+        self._proposer = proposer
+        self._settled = settled
 
+    def summary_of(
+        self,
+        id: int,
+        partitions: list[int],
+        *,
+        changing_keys: Iterable[bytes],
+        proves_nothing: Callable[[int], object],
+    ) -> StoreSummary:
+        """The answer to the question with this id.
 
-def have_one_ballot(summaries: list[wire.StoreSummary], at: int) -> bool:
-    """Whether the summaries of all owners rule out a proposal that none of them has, in the
-    partition at this position."""
-    ballots = {it.ballots[at] for it in summaries}
-    promised = {it.promised[at] for it in summaries}
-    return (
-        len(ballots) == 1
-        and wire.Promised.IN_USE in promised
-        and wire.Promised.IN_MEMORY not in promised
-    )
+        Args:
+            changing_keys: the rows that are being written, or recalled from borrowers.
+            proves_nothing: true for a partition of which this owner's copy cannot be trusted now.
+        """
+        summary = StoreSummary(id=id, branches=[], busy=[], decided=[], ballots=[], promised=[])
+        busy = self._branches_with(changing_keys, partitions)
+        # An unsettled key may have a newer proposal, so its branch is not reported as decided.
+        unsettled = self._branches_with(self._settled.unsettled, partitions)
+        for partition in partitions:
+            tree = self._trees.tree(partition)
+            if proves_nothing(partition):
+                tree = None
+            ballot, promised = self._promise(partition)
+            summary.branches.append(b"" if tree is None else tree.branches())
+            summary.busy.append(ALL_BRANCHES if tree is None else busy[partition])
+            summary.decided.append(self._settled.decided.get(partition, 0) & ~unsettled[partition])
+            summary.ballots.append(ballot)
+            summary.promised.append(promised)
+        return summary
 
+    def _branches_with(self, keys: Iterable[bytes], partitions: Iterable[int]) -> dict[int, int]:
+        """For each of these partitions, a bit for each branch that has one of the keys."""
+        found = dict.fromkeys(partitions, 0)
+        for key in keys:
+            if (partition := partition_of(key)) in found:
+                found[partition] |= 1 << branch_of(key, self._trees.seed)
+        return found
 
-def _may_serve(
-    state: ExtendedState,
-    peer: bytes,
-    message: wire.AskSummary | wire.TakeBallots | wire.PromiseBallots,
-) -> bool:
-    """Whether both are owners under one stored topology, and the peer knows of this start."""
-    is_current = (
-        message.epoch == state.ring.epoch == state.ring.stored_epoch
-        and peer not in state.peers.unheard
-    )
-    both = {peer, state.node_id}
-    return is_current and all(both.issubset(state.ring.owners_of(it)) for it in message.partitions)
+    def _promise(self, partition: int) -> tuple[bytes, int]:
+        """The promised ballot, and how firmly it is promised."""
+        ballot = self._acceptor.promised(partition)
+        # A ballot begins with the version of its partition, in 8 bytes. One of an earlier version
+        # counts as none, because its requests are refused anyway.
+        if ballot[:8] < self._ring.record.versions[partition].to_bytes(8):
+            return _NO_BALLOT
+        if ballot != self._acceptor.durable.get(partition):
+            return ballot, Promised.IN_MEMORY
+        is_in_use = self._proposer.is_using(partition, ballot)
+        return ballot, Promised.IN_USE if is_in_use else Promised.DURABLE
 
-
-def serve_summary(state: ExtendedState, peer: bytes, message: wire.AskSummary) -> list[Effect]:
-    if not _may_serve(state, peer, message):
-        return []
-    return [Send(peer, summary_of(state, message.id, message.partitions))]
-
-
-def take_ballots(state: ExtendedState, peer: bytes, message: wire.TakeBallots) -> list[Effect]:
-    """Have all owners promise an own ballot that is not below the given one."""
-    if not (_may_serve(state, peer, message) and state.health.writable):
-        return []
-    own = dict[int, bytes]()
-    shared = dict[NodeId, dict[int, bytes]]()
-    for partition, highest in zip(message.partitions, message.ballots, strict=True):
-        # After this, ``ballot`` returns an own ballot that is not below ``highest``.
-        state.proposer.on_rival(partition, highest)
-        own[partition] = state.proposer.ballot(partition)
-        for owner in state.ring.other_owners(partition):
-            shared.setdefault(owner, {})[partition] = own[partition]
-    asked = [
-        Send(it, wire.PromiseBallots(state.ring.epoch, [*of], [*of.values()]))
-        for it, of in shared.items()
-    ]
-    return [*state.acceptor.promise_all(own.items()), *asked]
-
-
-def promise_ballots(
-    state: ExtendedState, peer: bytes, message: wire.PromiseBallots
-) -> list[Effect]:
-    if not (_may_serve(state, peer, message) and state.health.writable):
-        return []
-    return state.acceptor.promise_all(zip(message.partitions, message.ballots, strict=True))
+    def take_ballots(self, message: TakeBallots) -> list[Effect]:
+        """As the coordinator of the message's partitions, have all their owners promise a ballot
+        of this member. The holder sees the result in later summaries."""
+        own = dict[int, bytes]()
+        by_owner = dict[NodeId, dict[int, bytes]]()
+        for partition, highest in zip(message.partitions, message.ballots, strict=True):
+            self._proposer.on_rival(partition, highest)  # so the own ballot is not below it
+            own[partition] = self._proposer.ballot(partition)
+            for owner in self._ring.other_owners(partition):
+                by_owner.setdefault(owner, {})[partition] = own[partition]
+        requests = [
+            Send(owner, PromiseBallots(self._ring.epoch, [*ballots], [*ballots.values()]))
+            for owner, ballots in by_owner.items()
+        ]
+        return self._acceptor.promise_all(own.items()) + requests

@@ -1,9 +1,12 @@
 """Whether a holder's read leases pay: the reads that they save, against what they cost.
 
 The holder reports its reads and writes at each renewal, and asks for leases while ``pays`` is true.
-The unit is a quorum read in a local network that was not made. A write costs a part of that,
-because it waits for the slowest holder, and so does a renewal. Between far members, a read is worth
-the time that it would take, and a write costs a part of the time by which this holder may delay it.
+The account is kept in *units*: one is what a quorum read takes in a local network.
+
+- A read that a lease has saved earns one unit, plus the time to a majority if that is far.
+- A write costs a part of a unit, because it waits for the slowest holder. If this holder is far,
+  it also costs a part of the time by which the holder may delay it.
+- A renewal costs a part of a unit.
 
 Without leases, the holder calls ``estimate``, which sums what they would have saved. Once that
 reaches ``least``, they begin with the credit ``ADVANCE``. With leases it calls ``count``, and they
@@ -15,15 +18,19 @@ from __future__ import annotations
 from collections.abc import Mapping, Sized
 from typing import Final
 
-from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.base.ring_map import RingMap
+from dynamokv.protocol.overload.round_trips import RoundTrips
 from dynamokv.types import NodeId
+from dynamokv.util.backoff import Backoff
 from dynamokv.util.classes import NamedTuple
 
 UNIT_SECONDS: Final = 0.001
 """About what a quorum read takes in a local network."""
 
-COST: Final = 0.25
-"""Of a renewal, and of each unit of time by which a far holder delays a write."""
+RENEWAL_COST: Final = 0.25
+
+DELAY_COST: Final = 0.25
+"""The cost of each unit of time by which a far holder delays a write."""
 
 WRITE_COST: Final = 1 / 8
 TRIAL_COST: Final = 1 / 5
@@ -57,25 +64,26 @@ class Stakes(NamedTuple):
     write: float = 0.0
 
 
-def stakes_of(state: ProcessState, shares: Mapping[frozenset[NodeId], Sized]) -> Stakes:
-    """The average over a holder's partitions. ``shares`` has these by their other owners.
-    ``trips.distances`` has the round trips to the far members only, in seconds."""
-    trips = state.round_trips
-    partitions = sum(map(len, shares.values()))
-    if not (trips.distances and partitions and state.ring.topology):
+def stakes_of(
+    trips: RoundTrips, ring: RingMap, partitions_by_others: Mapping[frozenset[NodeId], Sized]
+) -> Stakes:
+    """The average over a holder's partitions, which are given by their other owners."""
+    partitions = sum(map(len, partitions_by_others.values()))
+    if not (trips.distances and partitions and ring.topology):  # only far members have a distance
         return Stakes()
-    places = {it.node_id: (it.region, it.zone) for it in state.ring.topology.members}
+    places = {it.node_id: (it.region, it.zone) for it in ring.topology.members}
     read = write = 0.0
-    for others, shared in shares.items():
-        saved = trips.to_majority([state.node_id, *others])
+    for others, shared in partitions_by_others.items():
+        saved = trips.to_majority([ring.node_id, *others])
         far = [places[it] for it in others if it in trips.distances]
         # A write waits for its majority anyway, so this holder adds only the rest of the longest
         # round trip. But if a majority is in one far place, writes there would not wait at all.
-        is_gathered = 2 * max(map(far.count, far), default=0) > len(others) + 1
+        most_in_one_place = max(map(far.count, far), default=0)
+        has_far_majority = 2 * most_in_one_place > len(others) + 1
         delay = max([trips.distances.get(it, 0.0) for it in others], default=0.0)
         read += len(shared) * saved
-        write += len(shared) * (delay if is_gathered else delay - saved)
-    return Stakes(read / partitions / UNIT_SECONDS, COST * write / partitions / UNIT_SECONDS)
+        write += len(shared) * (delay if has_far_majority else delay - saved)
+    return Stakes(read / partitions / UNIT_SECONDS, DELAY_COST * write / partitions / UNIT_SECONDS)
 
 
 class Balance:
@@ -94,34 +102,35 @@ class Balance:
         self.pays = False
         self.stakes = Stakes()
         self._least = least
-        self.deficit = self._amount = self._paused_until = 0.0
-        self._pause = PAUSE_SECONDS[0]
+        self.deficit = self._credit = self._paused_until = 0.0
+        self._backoff = Backoff(*PAUSE_SECONDS)
 
     def estimate(self, reads: int, writes: int, now: float) -> None:
         """Account for a time without leases, as if each read could have been saved."""
         gain = reads - writes * TRIAL_COST + self._by_distance(reads, writes)
         self._add(gain)
-        if self._amount <= 0:
+        if self._credit <= 0:
             self.pays = False
-            self._amount = 0.0
-        elif not self.pays and self._amount >= self._least and now >= self._paused_until:
+            self._credit = 0.0
+        elif not self.pays and self._credit >= self._least and now >= self._paused_until:
             self.pays = True
-            self._amount = ADVANCE
+            self._credit = ADVANCE
         self.deficit = 0.0 if self.pays else self.deficit * DEFICIT_DECAY - gain
 
     def count(self, hits: int, writes: int, renewals: int, now: float) -> None:
         """Account for a time with leases."""
-        self._add(hits - writes * WRITE_COST - renewals * COST + self._by_distance(hits, writes))
-        if self._amount >= 2 * ADVANCE:
-            self._pause = PAUSE_SECONDS[0]
-        elif self._amount < 0:
+        self._add(
+            hits - writes * WRITE_COST - renewals * RENEWAL_COST + self._by_distance(hits, writes)
+        )
+        if self._credit >= 2 * ADVANCE:
+            self._backoff.reset()
+        elif self._credit < 0:
             self.pays = False
-            self._amount = 0.0
-            self._paused_until = now + self._pause
-            self._pause = min(2 * self._pause, PAUSE_SECONDS[1])
+            self._credit = 0.0
+            self._paused_until = now + self._backoff.take()
 
     def _by_distance(self, reads: int, writes: int) -> float:
         return reads * self.stakes.read - writes * self.stakes.write
 
     def _add(self, amount: float) -> None:
-        self._amount = min(self._amount + amount, SAVINGS_MAX)
+        self._credit = min(self._credit + amount, SAVINGS_MAX)

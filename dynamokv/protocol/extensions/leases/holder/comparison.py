@@ -3,56 +3,45 @@
 A lease only says that the holder misses no write from now on. So with each new lease, it asks its
 grantors for a *summary* of their Merkle trees, with a hash for each *branch* (a 32nd of a
 partition). One round trip compares many partitions, and reads no row. A *pass* compares all that
-are in doubt. It ends under any load, because a branch that differs is left to a later pass. Until
-then, quorums read its keys.
-
-A summary has, for each partition asked, the hashes of its ``branches``, bit masks of the ``busy``
-ones (being written) and the ``decided`` ones, and the promised Paxos ballot. ``have_one_ballot``
-says that all owners have durably promised the same one, and that its proposer still uses it. No
-other proposal can then succeed. ``TakeBallots`` asks an owner to bring that about, with a ballot
-that is not below the given one; a later pass finds the result.
-
-The results go to ``settled``, the holder's knowledge of its store, by ``on_compared``. A partition
-``is_complete`` there if all its branches are current and decided; "in doubt" here only means that
-they are not. ``settled.unsettled`` has the single keys that cannot be read locally, each with the
-time since when, and ``prune`` keeps their number bounded. ``settled.losses`` rises whenever the
-holder loses knowledge, which voids the pass.
+are not proved yet. It ends under any load, because a branch that differs is left to a later pass.
+Until then, quorums read its keys.
 
 Rules:
     - A branch that equals that of each grantor is *current*: it has every acknowledged write. That
       holds only if the holder has lost no knowledge since it asked, such as by a gap in its leases.
-    - Atomic keys also need it to be *decided*: no Paxos proposal under way can replace its values.
-      That is so if a grantor knows it, or if all owners take part and have promised the same
-      ballot. Otherwise the partition's first owner is asked to make them promise one.
+    - Atomic keys also need the branch to be *decided*, because equal records do not prove that a
+      value is chosen. Repair may have copied it, while the Accept of a crashed proposer is still on
+      its way, under a higher ballot.
+    - A branch is decided if a grantor knows that already, or if all owners have durably promised
+      one ballot that its proposer still uses: that owner has all its proposals in its own store.
+      Otherwise the partition's coordinator is asked to make them promise one, for a later pass.
     - Passes also settle single keys: those of missed writes, and atomic ones of which the holder
-      was never told that their write has ended. If nothing is in doubt, they send nothing.
+      was never told that their write has ended. If nothing is left to prove, they send nothing.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final
 
 from dynamokv.merkle.tree import differing
 from dynamokv.protocol.base.effects import Effect, Send
-from dynamokv.protocol.extensions.leases.grantor.summaries import (
-    have_one_ballot,
-    summary_of,
-    take_ballots,
-)
-from dynamokv.protocol.extensions.leases.holder.settled import ALL_BRANCHES, UNSETTLED_MAX
-from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.protocol.extensions.leases.holder.leased_records import LeasedCopies
+from dynamokv.protocol.extensions.leases.holder.settled import ALL_BRANCHES, UNSETTLED_MAX, Compared
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
+from dynamokv.util.backoff import Backoff
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.messages.read_leases import AskSummary, StoreSummary, TakeBallots
+from dynamokv.wire.messages.read_leases import AskSummary, Promised, StoreSummary, TakeBallots
 
 PARTITIONS_AT_ONCE: Final = 64
-"""Of one question. Their summary takes about a millisecond."""
+"""The most partitions in one question. Their summary takes about a millisecond."""
 
 QUESTIONS_AT_ONCE: Final = 4
-"""Of one step, for an only owner, which waits for nobody."""
+"""The most questions in one step. Only partitions without other owners get beyond the first."""
 
 PAUSE_LEASES: Final = (1 / 8, 16)
 """The least and the most lease times between two passes. The pause doubles with each, until
@@ -70,15 +59,33 @@ class _OpenQuestion(NamedTuple):
 
 
 class Comparisons:
-    """The comparisons of one holder, one at a time."""
+    """The comparisons of one holder, one at a time.
 
-    def __init__(self, state: ExtendedState) -> None:
+    Args:
+        copies: says which partitions have leases, and takes the results.
+        summarize: returns this member's own summary, given an id and partitions.
+        take_ballots: handles a ``TakeBallots`` for which this member is the coordinator itself.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        copies: LeasedCopies,
+        summarize: Callable[[int, list[int]], StoreSummary],
+        take_ballots: Callable[[bytes, TakeBallots], list[Effect]],
+    ) -> None:
         self._state = state
-        self._settled = state.leases.copies.settled
+        self._copies = copies
+        self._settled = copies.settled
+        self._summarize = summarize
+        self._take_ballots = take_ballots
+        # The questions that the present pass has yet to ask: of whom, and about which partitions.
         self._queue: deque[tuple[frozenset[NodeId], list[int]]] = deque()
         self._question: _OpenQuestion | None = None
+        # How often the holder had lost knowledge when the pass began. Another loss voids the pass.
         self._losses = -1
-        self._pause = self._next_pass = 0.0
+        self._backoff = Backoff(*PAUSE_LEASES)
+        self._next_pass = 0.0
 
     def tick(self, now: float) -> list[Effect]:
         """Begin a pass, or go on with one. Call it with each renewal."""
@@ -89,29 +96,28 @@ class Comparisons:
         if self._losses != settled.losses:
             self._losses = settled.losses
             self._question = None
-            self._pause = PAUSE_LEASES[0]
+            self._backoff.reset()
             self._next_pass = now
             self._queue.clear()
         if self._question is not None and now < self._question.began + lease_seconds:
             return []
-        if not self._queue and now >= self._next_pass and self._state.leases.leased:
-            self._next_pass = now + self._pause * lease_seconds
-            self._pause = min(2 * self._pause, PAUSE_LEASES[1])
+        if not self._queue and now >= self._next_pass and self._copies.partitions:
+            self._next_pass = now + self._backoff.take() * lease_seconds
             self._plan(now - lease_seconds)
         return self._ask(now)
 
     def _plan(self, overdue: float) -> None:
-        """Queue the partitions with a branch in doubt, or a key in doubt since before that time."""
+        """Queue the partitions with an unproved branch, or a key unsettled since before then."""
         state = self._state
         settled = self._settled
         settled.prune()
         lingering = {partition_of(key) for key, it in settled.unsettled.items() if it < overdue}
-        # ``copies.partitions`` have their leases, though perhaps ``without`` some absent owners.
-        absent = {state.node_id, *state.leases.copies.without}
+        # The holder may go ``without`` the leases of absent owners, and does not ask those.
+        not_asked = {state.node_id, *self._copies.without}
         groups: dict[frozenset[NodeId], list[int]] = {}
-        for partition in sorted(state.leases.copies.partitions):
+        for partition in sorted(self._copies.partitions):
             if partition in lingering or not settled.is_complete(partition):
-                present = frozenset(state.ring.owners[partition]) - absent
+                present = frozenset(state.ring.owners[partition]) - not_asked
                 groups.setdefault(present, []).append(partition)
         for grantors, partitions in groups.items():
             if all(state.features.supports(it, Feature.SUMMARIES) for it in grantors):
@@ -123,9 +129,10 @@ class Comparisons:
         state = self._state
         self._question = None
         for _ in range(min(len(self._queue), QUESTIONS_AT_ONCE)):
-            (grantors, partitions) = self._queue.popleft()
+            grantors, partitions = self._queue.popleft()
             id = state.new_id()
-            own = summary_of(state, id, partitions)
+            self._settled.seed = state.trees.seed  # by which it finds a key's branch
+            own = self._summarize(id, partitions)
             question = _OpenQuestion(id, now, partitions, grantors, {state.node_id: own})
             if grantors:
                 self._question = question
@@ -149,35 +156,36 @@ class Comparisons:
         """Note the current and the decided branches, as bit masks, and ask for missing ballots."""
         state = self._state
         summaries = [*question.summaries.values()]
-        found = dict[int, tuple[int, int]]()
+        found = dict[int, Compared]()
+        # By coordinator and partition, the highest ballot that any owner has promised.
         wanted = dict[NodeId, dict[int, bytes]]()
         for at, partition in enumerate(question.partitions):
             owners = state.ring.owners[partition]
-            equal = _equal(summaries, at)
+            equal = _equal_branches(summaries, at)
             decided = 0
             for summary in summaries:
                 decided |= summary.decided[at]
             # All owners have answered, and some equal branch is not known to be decided.
             if len(summaries) == len(owners) and equal & ~decided:
-                if len(owners) == 1 or have_one_ballot(summaries, at):
+                if len(owners) == 1 or _have_one_ballot(summaries, at):
                     decided = ALL_BRANCHES
                 else:  # the first owner that is not full coordinates the atomic keys
                     first = min(owners, key=state.peers.full.__contains__)
-                    wanted.setdefault(first, {})[partition] = max(
-                        it.ballots[at] for it in summaries
-                    )
-            found[partition] = equal, equal & decided
+                    highest = max(it.ballots[at] for it in summaries)
+                    wanted.setdefault(first, {})[partition] = highest
+            found[partition] = Compared(equal, decided=equal & decided)
         self._settled.on_compared(question.began, found)
         effects: list[Effect] = []
         for first, ballots in wanted.items():
             message = TakeBallots(state.ring.epoch, [*ballots], [*ballots.values()])
             is_own = first == state.node_id
-            effects += take_ballots(state, first, message) if is_own else [Send(first, message)]
+            effects += self._take_ballots(first, message) if is_own else [Send(first, message)]
         return effects
 
 
-def _equal(summaries: list[StoreSummary], at: int) -> int:
-    """A bit for each branch that is the same in all summaries, and is being written in none."""
+def _equal_branches(summaries: list[StoreSummary], at: int) -> int:
+    """For the partition at this position of the question: a bit for each branch that is the same
+    in all summaries, and is being written (``busy``) in none."""
     equal = ALL_BRANCHES
     own = summaries[0].branches[at]
     for summary in summaries:
@@ -187,3 +195,11 @@ def _equal(summaries: list[StoreSummary], at: int) -> int:
         if summary.branches[at] != own:
             equal &= ~sum(1 << branch for branch in differing(own, summary.branches[at]))
     return equal
+
+
+def _have_one_ballot(summaries: list[StoreSummary], at: int) -> bool:
+    """For the partition at this position: whether all have durably promised the same ballot, and
+    one of them proposes under it."""
+    ballots = {it.ballots[at] for it in summaries}
+    promised = {it.promised[at] for it in summaries}
+    return len(ballots) == 1 and Promised.IN_USE in promised and Promised.IN_MEMORY not in promised

@@ -6,27 +6,15 @@ names a *generation*. A new one means that a write may have been answered withou
 then drops its *copies*, the records that it knew to be the latest. A *run* is one start of a
 member.
 
-The first read that no copy can answer (``on_miss``) starts the timer. Each ``tick`` then tells the
-``Balance`` of the reads and writes, whose ``pays`` says whether leases are worth having.
-``_choose`` picks the grantors, ``_ask`` sends the requests, and ``on_granted`` extends the time for
-which the table is open.
-
-The result is kept in ``state.leases.copies``: the ``partitions`` that have all their leases
-(``leases.leased`` is true if there are any), the owners that the holder goes ``without``, and
-``until`` when the leases run. Its ``reset`` drops all copies. ``Comparisons`` then finds out which
-records are copies again.
+The first read that no copy can answer (``on_miss``) starts the timer. Each ``tick`` then works out
+whether leases pay (``_account``), picks the grantors (``_choose``), and sends the requests
+(``_ask``). ``on_granted`` extends the time for which the table is open.
 
 Requests are numbered, and one number serves all grantors of a renewal. For example, A shares its
 partitions with B and C, and C goes down. A then asks B alone, by a ``PartialLeaseRequest`` that
-names C. B's earlier grants no longer count (``_forget``), because B did not promise in them to wait
-for A in the writes that C coordinates. With B's next grant, the partitions have their leases again.
-When C returns, it is asked too, but is left out until it has granted.
-
-``Balance`` keeps the account by ``count`` while there are leases, and by ``estimate`` while there
-are none. Its ``deficit`` is by how much writes then outweigh reads, and its ``stakes`` weigh both
-by the distance of the other owners. ``copies.follow_writes`` has the store report its writes, for
-that account and for the copies. ``peers.unheard`` are the members that have yet to acknowledge this
-member's start, and ``features.levels`` has those that have named their release.
+names C. B's earlier grants no longer count, because B did not promise in them to wait for A in the
+writes that C coordinates. With B's next grant, the partitions have their leases again. When C
+returns, it is asked too, but is left out until it has granted.
 
 Rules:
     - The table is open until the first lease ends, by the monotonic and by the wall clock, because
@@ -54,17 +42,19 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from math import ceil, inf
-from operator import attrgetter, sub
+from operator import sub
 from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Send
-from dynamokv.protocol.extensions.leases.gate import TableGate
+from dynamokv.protocol.extensions.leases.gate import LeaseEnd, TableGate
 from dynamokv.protocol.extensions.leases.holder import balance
 from dynamokv.protocol.extensions.leases.holder.comparison import Comparisons
-from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.protocol.extensions.leases.holder.leased_records import LeasedCopies
+from dynamokv.protocol.extensions.leases.term import LeaseTerm
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import read_leases as wire
@@ -86,9 +76,6 @@ back. The leases are returned at more than that many, and are asked for again at
 LAGS: Final = "this member's event loop is often blocked, so writes would wait for it"
 NOT_READ: Final = "this member's keys are not being read"
 
-_UNTIL = attrgetter("until")
-_UNTIL_MS = attrgetter("until_ms")
-
 _REFUSALS: Final[dict[int, str]] = {
     wire.RefusalReason.SWITCHED_OFF: "has read_lease=0",
     wire.RefusalReason.SHORT_TIMEOUT: "has a request_timeout of less than twice its read_lease",
@@ -109,8 +96,6 @@ class _HeldLease:
         late_until: it is asked, but left out until then.
     """
 
-    __slots__ = ("after", "generation", "late_until", "lease_seconds", "until", "until_ms")
-
     def __init__(self, after: int, late_until: float = -inf) -> None:
         self.after = after
         self.late_until = late_until
@@ -123,27 +108,43 @@ class _HeldLease:
 class LeaseHolder:
     """The leases that one member holds.
 
+    Args:
+        copies: the records that may be read locally. This class tells it which ``partitions`` have
+            all their leases, ``until`` when, and which owners it goes ``without``.
+        term: how long a lease lasts.
+        comparisons: finds out which records are copies, after all have been dropped.
+        run: the id of this member's run.
+
     Attributes:
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
         misses: reads of its own keys that no copy could answer.
         why_not: why some or all of its partitions have no leases; empty if all have.
     """
 
-    def __init__(self, state: ExtendedState, gate: TableGate) -> None:
+    def __init__(
+        self,
+        state: NodeState,
+        gate: TableGate,
+        copies: LeasedCopies,
+        term: LeaseTerm,
+        comparisons: Comparisons,
+        run: int,
+    ) -> None:
         self.due = inf
         self.misses = 0
         self.why_not = NOT_READ
-        self.comparisons = Comparisons(state)
+        self._comparisons = comparisons
         self.handlers: dict[type[Any], Any] = {
             wire.LeaseGranted: self.on_granted,
             wire.LeaseRefused: self.on_refused,
-            wire.StoreSummary: self.comparisons.on_summary,
+            wire.StoreSummary: comparisons.on_summary,
         }
         self._state = state
         self._gate = gate
         self._table = gate.table
-        # The id of this member's run.
-        self._run = state.load.queue_delay.life
+        self._copies = copies
+        self._term = term
+        self._run = run
         self._lease_seconds = state.settings.read_lease
         self._balance = balance.Balance(state.settings.lease_reads_min)
         self._copies_per_renewal = ceil(balance.COPIES_PER_SECOND * self._lease_seconds / RENEWALS)
@@ -153,20 +154,21 @@ class LeaseHolder:
         # By grantor: until when it refuses, and why.
         self._refusals: dict[NodeId, tuple[float, str]] = {}
         # By other owners: the partitions that this member shares with them, and that do not move.
-        self._shares: dict[frozenset[NodeId], list[int]] = {}
-        # The number of the last request, the reads of borrowers, and the strikes for a late timer.
-        self._number = self._borrowed = self._strikes = 0
-        # The number of the last request under an earlier topology, and what ends all leases.
-        self._outdated = 0
+        self._partitions_by_others: dict[frozenset[NodeId], list[int]] = {}
+        self._number = 0  # of the last request
+        self._last_outdated = 0  # the number of the last request under an earlier topology
+        self._borrowers_reads = 0
+        self._strikes = 0  # for a late timer
+        # The parts of the topology whose change ends all leases.
         self._basis: object = None
         # By the number of a request: when it was sent, by both clocks.
         self._sent: dict[int, tuple[float, int]] = {}
         # The five counters of ``_account``, as of the last renewal.
         self._counted = (0, 0, 0, 0, 0)
         self._last_read = 0.0
-        # What leases save and cost, and the distances for which that holds.
+        # What distance adds to the worth of reads and the cost of writes, and at which distances.
         self._stakes = self._balance.stakes
-        self._weighed: object = None
+        self._stakes_distances: object = None
         self._is_asking = self._is_closed = self._lags = False
 
     @property
@@ -185,12 +187,12 @@ class LeaseHolder:
         self.misses += count
         if self.due == inf and not self._is_closed:
             self._last_read = self.due = self._state.clock.monotonic()
-            self._state.leases.copies.follow_writes(follows=True)
+            self._copies.follow_writes(follows=True)  # for the copies, and for the account
             self._state.deadlines.report(self.due)
 
     def on_borrowed(self, count: int) -> None:
         """Count reads of its borrowers, which need its leases too."""
-        self._borrowed += count
+        self._borrowers_reads += count
         self.on_miss(0)
 
     def is_outweighed(self, reads: int) -> bool:
@@ -201,19 +203,19 @@ class LeaseHolder:
         """Renew the leases that pay, and return the others."""
         if now < self.due:
             return []
-        state = self._state
-        self._lease_seconds = state.leases.term.seconds
+        self._lease_seconds = self._term.seconds
         lease_seconds = min(
             [self._lease_seconds, *(grantor.lease_seconds for grantor in self._grantors.values())]
         )
         is_late = now > self.due + lease_seconds * LAG_SHARE
         self.due = now + lease_seconds / RENEWALS
-        self._judge_lag(has_delayed_writes=self._account(now) and is_late)
-        idle_seconds = limits.READ_LEASE_IDLE_SECONDS * state.settings.lease_time_scale
+        had_writes = self._account(now)
+        self._judge_lag(has_delayed_writes=had_writes and is_late)
+        idle_seconds = limits.READ_LEASE_IDLE_SECONDS * self._state.settings.lease_time_scale
         if now - self._last_read >= idle_seconds:
-            return self._rest()
-        state.leases.copies.settle_ended()
-        return self._renew(now) + self.comparisons.tick(now)
+            return self._go_idle()
+        self._copies.settle_ended()
+        return self._renew(now) + self._comparisons.tick(now)
 
     def _renew(self, now: float) -> list[Effect]:
         self.why_not = self._why_none()
@@ -221,56 +223,62 @@ class LeaseHolder:
 
     def _choose(self, now: float) -> list[Effect]:
         """Decide whose leases to ask for, and whom to go without."""
-        state = self._state
-        peers = sorted(frozenset[NodeId]().union(*self._shares))
+        peers = sorted(frozenset[NodeId]().union(*self._partitions_by_others))
         away = {peer: text for peer in peers if (text := self._why_away(peer))}
         refusing = {peer: text for peer, (until, text) in self._refusals.items() if now < until}
         late = {peer: "grants late" for peer in peers if self._is_late(peer, now)}
         without = frozenset(away | late)
         reasons = late | away | refusing
-        shares = []
+        asked = []  # sets of owners whose leases together cover some partitions
         # A late grantor is still asked, so that it can prove itself, but its lease does not count.
         # The second test only finds the reason for the status, if these partitions get no leases.
-        for owners in self._shares:
-            if owners.isdisjoint(refusing) and self._can_spare(owners, away):
-                shares.append(owners.difference(away))
-            if not (owners.isdisjoint(refusing) and self._can_spare(owners, without)):
+        for owners in self._partitions_by_others:
+            none_refuses = owners.isdisjoint(refusing)
+            if none_refuses and self._can_spare(owners, away):
+                asked.append(owners.difference(away))
+            if not (none_refuses and self._can_spare(owners, without)):
                 peer = min(owners.intersection(refusing) or owners & without)
-                self.why_not = f"{state.ring.address_of(peer)} {reasons[peer]}"
-        if not self._shares:
+                self.why_not = f"{self._state.ring.address_of(peer)} {reasons[peer]}"
+        if not self._partitions_by_others:
             self.why_not = "this member owns no partition that is not moving"
-        return self._ask(shares, now, without if shares else frozenset())
+        return self._ask(asked, now, without if asked else frozenset())
 
     def _judge_lag(self, *, has_delayed_writes: bool) -> None:
+        """Count the strikes of this renewal, and decide whether the event loop lags."""
         strikes = self._strikes + LAG_STRIKES if has_delayed_writes else self._strikes - 1
         self._strikes = min(max(strikes, 0), 2 * LAG_STRIKES)
         did_lag = self._lags
         self._lags = self._strikes > (0 if did_lag else LAG_STRIKES)
-        self._state.counters["lease_returns"] += self._lags and not did_lag
+        self._state.counters["lease_returns"] += int(self._lags and not did_lag)
 
     def _account(self, now: float) -> bool:
         """Tell the balance of the reads and writes since the last renewal. Returns whether there
         were writes."""
-        copies = self._state.leases.copies
-        reads = self.misses, self._table.hits, copies.store_reads + self._borrowed
-        counted = *reads, copies.writes, copies.unsettling
-        misses, hits, others, writes, unsettling = map(sub, counted, self._counted)
+        copies = self._copies
+        counted = (
+            self.misses,
+            self._table.hits,
+            copies.store_reads + self._borrowers_reads,
+            copies.writes,
+            copies.unsettling,  # the writes, mostly atomic ones, after which a key is no copy
+        )
+        misses, table_hits, other_hits, writes, unsettling = map(sub, counted, self._counted)
         self._counted = counted
-        if misses or hits or others:
+        if misses or table_hits or other_hits:
             self._last_read = now
-        if (distances := self._state.round_trips.distances) is not self._weighed:
-            self._stakes = balance.stakes_of(self._state, self._shares)
-            self._weighed = distances
+        trips = self._state.round_trips
+        if trips.distances is not self._stakes_distances:
+            self._stakes = balance.stakes_of(trips, self._state.ring, self._partitions_by_others)
+            self._stakes_distances = trips.distances
         self._balance.stakes = self._stakes
-        # ``unsettling`` are the writes, mostly atomic ones, after which a key is no copy. The
-        # ``allowance`` is a token bucket of new keys in the table, which each hit adds to.
         if copies.partitions:
-            self._balance.count(hits + others, writes, len(self._grantors), now)
-            earned = copies.allowance + hits
+            self._balance.count(table_hits + other_hits, writes, len(self._grantors), now)
+            earned = copies.allowance + table_hits
         else:
             # The first read after an atomic write would not have been local either.
-            self._balance.estimate(misses + others - unsettling, writes, now)
+            self._balance.estimate(misses + other_hits - unsettling, writes, now)
             earned = 0
+        # Refill the token bucket that limits new keys in the read table.
         copies.allowance = min(earned + self._copies_per_renewal, balance.COPIES_AT_ONCE)
         return bool(writes)
 
@@ -298,6 +306,7 @@ class LeaseHolder:
             return "is down"
         if peer in state.peers.withdrawn:
             return "has a stalled disk"
+        # It has yet to acknowledge this member's start, or to name its release.
         is_silent = peer in state.peers.unheard or peer not in state.features.levels
         return "has not answered yet" if is_silent else ""
 
@@ -305,44 +314,43 @@ class LeaseHolder:
         """Whether a grantor has left several requests unanswered, or is back and has not granted
         yet. Requests count, and not seconds, so a stall of the holder makes nobody late."""
         grantor = self._grantors.get(peer) or _HeldLease(self._number)
-        if self._number - max(grantor.after, self._outdated) >= RENEWALS:
+        if self._number - max(grantor.after, self._last_outdated) >= RENEWALS:
             grantor.late_until = now + PROBATION_LEASES * self._lease_seconds
-        is_returning = peer in self._state.leases.copies.without and not grantor.generation
+        is_returning = peer in self._copies.without and not grantor.generation
         return is_returning or now < grantor.late_until
 
     def _can_spare(self, owners: frozenset[NodeId], absent: Iterable[NodeId]) -> bool:
         """Whether these other owners, less the absent ones, make a majority with this member."""
         rest = owners.difference(absent)
-        supports = self._state.features.supports
         # ``owners`` and ``rest`` both lack this member, so half of the others is enough.
         is_majority = 2 * len(rest) >= len(owners)
         return rest == owners or (
-            is_majority and all(supports(peer, Feature.PARTIAL_LEASES) for peer in rest)
+            is_majority
+            and all(self._state.features.supports(peer, Feature.PARTIAL_LEASES) for peer in rest)
         )
 
     def _ask(
         self,
-        shares: Iterable[frozenset[NodeId]],
+        owner_sets: Collection[frozenset[NodeId]],
         now: float,
         without: frozenset[NodeId] = frozenset(),
     ) -> list[Effect]:
         """Ask these sets of owners for their leases, and return all others."""
         state = self._state
-        shares = [*shares]
-        wanted = sorted(frozenset().union(*shares))
+        wanted = sorted(frozenset().union(*owner_sets))
         returned = [peer for peer in self._grantors if peer not in wanted]
         had_granted = [self._grantors.pop(peer).generation for peer in returned]
         was_asking = self._is_asking
-        self._is_asking = bool(shares)
-        before = state.leases.copies.without
-        state.leases.copies.without = without
+        self._is_asking = bool(owner_sets)
+        before = self._copies.without
+        self._copies.without = without
         # The grantors have to wait in place of a further owner, so their earlier grants do not
         # count.
         if without - before:
-            self._forget(self._grantors)
+            self._void_grants(self._grantors)
         if any(had_granted) or was_asking != self._is_asking or without != before:
-            self._reset()
-        self._open(now)
+            self._drop_copies()
+        self._open_table(now)
         effects: list[Effect] = [
             Send(peer, wire.LeaseReturned(self._run, self._number)) for peer in returned
         ]
@@ -352,7 +360,7 @@ class LeaseHolder:
         self._sent[self._number] = now, state.clock.wall_ms()
         self._sent.pop(self._number - RENEWALS, None)
         term_ms = round(self._lease_seconds * 1000)
-        # The 0 is a field that only earlier releases use.
+        # Only earlier releases use the ``stamp``.
         request = wire.LeaseRequest(
             run=self._run, number=self._number, epoch=state.ring.epoch, stamp=0, term_ms=term_ms
         )
@@ -360,40 +368,44 @@ class LeaseHolder:
         for peer in wanted:
             is_partial = without and state.features.supports(peer, Feature.PARTIAL_LEASES)
             effects.append(Send(peer, partial if is_partial else request))
-        # ``total`` has the open recalls of copies of earlier leases. The messages wait for those.
-        return state.leases.loans.after(state.leases.loans.total(), effects.copy)
+        loans = self._copies.loans
+        return loans.after(loans.recalls_of_earlier_leases(), then=effects.copy)
 
     def _granted(self) -> dict[NodeId, _HeldLease]:
         """The grantors whose leases count."""
-        without = self._state.leases.copies.without
-        grantors = self._grantors.items()
-        return {peer: it for peer, it in grantors if it.generation and peer not in without}
+        return {
+            peer: it
+            for peer, it in self._grantors.items()
+            if it.generation and peer not in self._copies.without
+        }
 
-    def _reset(self) -> None:
+    def _drop_copies(self) -> None:
         """Drop all copies, and make new ones where enough owners have granted."""
-        self._state.leases.copies.reset(self._complete())
+        self._copies.reset(self._complete())
 
     def _complete(self) -> frozenset[int]:
         """The partitions for which enough owners have granted under the present topology."""
-        granted = {peer for peer, it in self._granted().items() if it.after > self._outdated}
-        without = self._state.leases.copies.without
+        granted = {peer for peer, it in self._granted().items() if it.after > self._last_outdated}
+        without = self._copies.without
         complete = [
             partitions
-            for owners, partitions in (self._shares.items() if self._is_asking else ())
+            for owners, partitions in (
+                self._partitions_by_others.items() if self._is_asking else ()
+            )
             if owners - without <= granted and self._can_spare(owners, without)
         ]
         return frozenset().union(*complete)
 
-    def _open(self, now: float) -> None:
+    def _open_table(self, now: float) -> None:
         """Let the table be read until the first lease ends."""
         granted = self._granted().values()
-        seconds = self._lease_seconds if self._state.leases.leased else 0
+        seconds = self._lease_seconds if self._copies.partitions else 0
         wall_ms = self._state.clock.wall_ms()
-        self._state.leases.copies.until = until = (
-            min([now + seconds, *map(_UNTIL, granted)]),
-            min([wall_ms + round(seconds * 1000), *map(_UNTIL_MS, granted)]),
+        self._copies.until = until = LeaseEnd(
+            min([now + seconds, *(it.until for it in granted)]),
+            min([wall_ms + round(seconds * 1000), *(it.until_ms for it in granted)]),
         )
-        self._gate.set(self._state.node_id, until if self._state.leases.leased else None)
+        self._gate.set(self._state.node_id, until if self._copies.partitions else None)
 
     def on_granted(self, peer: bytes, message: wire.LeaseGranted) -> list[Effect]:
         grantor = self._grantors.get(NodeId(peer))
@@ -403,25 +415,26 @@ class LeaseHolder:
         if message.number <= grantor.after:
             return []
         generation = message.grantor_run, message.generation
-        is_first_of_topology = grantor.after <= self._outdated < message.number
+        is_first_of_topology = grantor.after <= self._last_outdated < message.number
         grantor.after = message.number
         before = grantor.generation
         grantor.generation = generation
-        copies = self._state.leases.copies
         now = self._state.clock.monotonic()
         is_extended = False
         if before not in (None, generation):
-            if peer not in copies.without:
-                self._reset()
+            if peer not in self._copies.without:
+                self._drop_copies()
         elif before is None or is_first_of_topology:
             # No copy rests on a grantor before its first grant, so that drops none.
-            is_extended = copies.extend(self._complete())
+            is_extended = self._copies.extend(self._complete())
         grantor.lease_seconds = message.term_ms / 1000
-        grantor.until = sent[0] + grantor.lease_seconds
-        grantor.until_ms = sent[1] + message.term_ms
-        self._open(now)
-        # Comparisons need the same topology at all owners, and data that moves soon brings another.
-        return self.comparisons.tick(now) if before and is_extended else []
+        sent_at, sent_ms = sent
+        grantor.until = sent_at + grantor.lease_seconds
+        grantor.until_ms = sent_ms + message.term_ms
+        self._open_table(now)
+        # After a change of the topology, compare the new partitions at once. That needs the same
+        # topology at all owners, and while data moves, the next one comes soon.
+        return self._comparisons.tick(now) if before and is_extended else []
 
     def on_refused(self, peer: bytes, message: wire.LeaseRefused) -> list[Effect]:
         if peer in self._grantors:
@@ -434,13 +447,13 @@ class LeaseHolder:
     def on_features(self, peer: NodeId) -> None:
         """A member has named its release."""
         if self._state.features.lacks(peer, Feature.READ_LEASES):
-            self._forget(self._grantors)  # they were asked before this answer came
+            self._void_grants(self._grantors)  # they were asked before this answer came
 
     def on_run(self, peer: NodeId, run: int) -> None:
         """A member names its run. A new one does not know what the last has granted."""
         if self._runs.get(peer) != run:
             self._runs[peer] = run
-            self._forget([peer])
+            self._void_grants([peer])
 
     def on_peer_down(self, peer: NodeId) -> None:
         """The member may return with other settings."""
@@ -449,35 +462,35 @@ class LeaseHolder:
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """These partitions have other owners or moves."""
         state = self._state
-        self._shares = {}
-        self._weighed = None
-        for partition, owners in enumerate(state.ring.owners):
+        ring = state.ring
+        self._partitions_by_others = {}
+        self._stakes_distances = None
+        for partition, owners in enumerate(ring.owners):
             if state.node_id not in owners:
                 continue
             # Only a move leaves out one partition. Any other reason forbids all (``_why_none``).
             if state.health.why_not(eligibility.HOLD_LEASE, (partition,)) is not eligibility.MOVING:
                 others = frozenset(owners) - {state.node_id}
-                if others.issubset(state.ring.member_ids):
-                    self._shares.setdefault(others, []).append(partition)
-        self._runs = {peer: run for peer, run in self._runs.items() if state.ring.is_member(peer)}
-        ring = state.ring
-        self._outdated = self._number
+                if others.issubset(ring.member_ids):
+                    self._partitions_by_others.setdefault(others, []).append(partition)
+        self._runs = {peer: run for peer, run in self._runs.items() if ring.is_member(peer)}
+        self._last_outdated = self._number
         before = self._basis
         record = ring.topology  # A newcomer that has lost its place has none.
         self._basis = record and (
             record.cluster_id, record.recoveries, ring.member_ids, ring.clears
         )  # fmt: skip
         if self._basis == before:
-            state.leases.copies.withdraw(changed)
+            self._copies.withdraw(changed)
             # No grant will come for the partitions that have no other owner.
-            state.leases.copies.extend(self._complete())
+            self._copies.extend(self._complete())
         else:
-            self._forget(self._grantors)
-            self._reset()
-        if self.due < inf:
+            self._void_grants(self._grantors)
+            self._drop_copies()
+        if self.is_read:
             self.due = state.clock.monotonic()
 
-    def _forget(self, peers: Iterable[NodeId]) -> None:
+    def _void_grants(self, peers: Iterable[NodeId]) -> None:
         """Stop using the leases of these members, also those that are under way."""
         known = {
             peer: _HeldLease(self._number, it.late_until)
@@ -486,18 +499,18 @@ class LeaseHolder:
         }
         if known:
             self._grantors |= known
-            self._reset()
+            self._drop_copies()
 
-    def _rest(self) -> list[Effect]:
+    def _go_idle(self) -> list[Effect]:
         """Return all leases, and stop the timer until the next miss."""
         effects = self._ask((), self._state.clock.monotonic())
         self.due = inf
         self.why_not = NOT_READ
         self._balance = balance.Balance(self._state.settings.lease_reads_min)
-        self._state.leases.copies.follow_writes(follows=False)
+        self._copies.follow_writes(follows=False)
         return effects
 
     def close(self) -> list[Effect]:
         """Close the table permanently, and return the leases."""
         self._is_closed = True
-        return self._rest()
+        return self._go_idle()

@@ -4,25 +4,15 @@ These are the records of *settled* keys, whose latest write the own store is kno
 table caches some of them for other threads and processes, and borrowers cache some that were lent.
 This file keeps all three true as writes, reads and messages of the other owners come in.
 
-``key in settled`` says whether a key is settled: its Merkle branch has equalled those of the other
-owners, and it is no exception. The exceptions are in ``settled.unsettled``, each with the time at
-which it became one. ``settled.missed`` are those of which a write has ended without this holder,
-and ``settle`` clears both. ``settled.was_cached`` has the keys that have left the table only
-because a write was staged. ``distrust`` and ``forget`` discard what comparisons have shown.
-
 For example, an atomic key is in the table, and is then written:
 
-1. The write is staged (``_on_stage``). The key leaves the table, is recalled from borrowers
-   (``loans.recall``), and enters ``unsettled`` and ``was_cached``. Reads now need a quorum.
+1. The write is staged (``_on_stage``). The key leaves the table, is recalled from borrowers, and
+   is *unsettled*: reads now need a quorum.
 2. The write is answered. Another coordinator says so by a notice, which comes to ``after_write``.
    An own write is queued in ``ended``, for ``settle_ended``. The key returns to the table.
 3. Had the write not reached this holder, its coordinator would have sent the record's digest before
-   it answered (``drop_others``). The key would be ``missed`` until a quorum read (``after_read``)
-   or a comparison showed that the holder has caught up.
-
-``LeaseHolder`` sets ``until``, ``without`` and ``allowance`` as it renews its leases, and calls
-``reset`` whenever a write may have passed it by. A record's *head* is its beginning, which is
-enough for its digest.
+   it answered (``drop_others``). The key would count as *missed* until a quorum read
+   (``after_read``) or a comparison of Merkle trees showed that the holder has caught up.
 
 Rules:
     - A key leaves the table, and is recalled from borrowers, when a write of it is staged. That is
@@ -56,6 +46,7 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import CopyTable, Reader, Row, WouldBlock
 from dynamokv.protocol.base.cleared import has_cleared_value
 from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.extensions.leases.gate import ENDED
 from dynamokv.protocol.extensions.leases.holder.settled import SettledKeys
 from dynamokv.protocol.extensions.leases.lender.loans import Loans
 from dynamokv.records import record as records
@@ -84,16 +75,18 @@ class LeasedCopies:
     """The copies of one member; without a table, it has none.
 
     Attributes:
+        settled: answers ``key in settled``, by whole Merkle branches and single exceptions.
+        loans: the copies that are lent to borrowers.
         distrust_borrowed: drops the borrowed copy of a key, by its name.
         partitions: those that have all the leases they need, though these may have run out.
-        until: when the first of these leases ends, by the monotonic and by the wall clock.
+        until: when the first of these leases ends.
         without: the owners whose leases it goes without.
         since: reads that began before this time settle no key; in the clock's monotonic seconds.
-        writes, unsettling: rows that were staged while it followed them, and those of them that
-            have unsettled their keys.
-        table_reads, store_reads: copies that ``get`` has found in the table, and in the store.
+        writes: counts the rows that were staged since ``follow_writes`` began.
+        unsettling: counts those of them that have unsettled their keys.
+        table_reads, store_reads: count the copies that were found in the table, and in the store.
         ended: the keys and digests of own atomic writes, which are settled after their answers.
-        allowance: how many keys reads may still add to the table (``balance.py``).
+        allowance: how many keys reads may still add to the table; the holder refills it.
     """
 
     def __init__(self, state: ProcessState, reader: Reader, table: CopyTable | None) -> None:
@@ -102,7 +95,7 @@ class LeasedCopies:
         self.loans = Loans(state)
         self.distrust_borrowed: Callable[[bytes], None] = lambda _: None
         self.partitions: set[int] = set()
-        self.until = -inf, 0
+        self.until = ENDED
         self.without: frozenset[NodeId] = frozenset()
         self.since = inf
         self.writes = self.unsettling = self.table_reads = self.store_reads = self.allowance = 0
@@ -112,7 +105,7 @@ class LeasedCopies:
         self._reader = reader
 
     def seconds_left(self) -> float:
-        """Of the leases. The monotonic clock stands still while a machine is suspended."""
+        """How long the leases still run, by whichever clock says less."""
         until, until_ms = self.until
         return min(until - self._clock.monotonic(), (until_ms - self._clock.wall_ms()) / 1000)
 
@@ -139,10 +132,10 @@ class LeasedCopies:
             return None
         self.store_reads += 1
         copy = self._copy_of(key, record)
-        # A key that returns to the table costs no allowance.
+        # A key that only a write has taken out of the table returns to it for no allowance.
         is_back = key in self.settled.was_cached
         if (is_back or self.allowance) and key not in self._reader.staged:
-            self.allowance -= not is_back
+            self.allowance -= 0 if is_back else 1
             self.settled.was_cached.discard(key)
             self.table.put(name, copy)
         return copy
@@ -155,7 +148,8 @@ class LeasedCopies:
             return None
 
     def durable(self, key: bytes, *, head: bool = False) -> bytes | None:
-        """The own record; ``None`` if it is being written, is cold, or cannot be read."""
+        """The own record; ``None`` if it is being written, is cold, or cannot be read.
+        ``head``: only its beginning, which is enough for its digest."""
         return None if key in self._reader.staged else self._visible(key, head=head)
 
     def _visible(self, key: bytes, *, waits: bool = False, head: bool = False) -> bytes | None:
@@ -186,26 +180,27 @@ class LeasedCopies:
         self.settled.distrust()
 
     def withdraw(self, changed: Set[int]) -> None:
-        """These partitions, which ``settled`` has forgotten, lose their leases. The records of the
-        others remain copies, and return to the table as they are read."""
+        """These partitions lose their leases. The caller has already made ``settled`` forget them.
+        The records of the others remain copies, and return to the table as they are read."""
         self._begin_with(self.partitions - changed)
 
     def _begin_with(self, partitions: Set[int]) -> None:
         """Empty the table and the loans, which cannot drop single partitions."""
         if self.table is not None and self.partitions:
             self.table.clear()
-        self.partitions &= partitions  # in place, because it is a flag of ``Leases``
+        # Change the set in place, because others hold a reference to it.
+        self.partitions &= partitions
         self.partitions |= partitions
         self.loans.recall_all()
         self.since = self._clock.monotonic()
 
     def extend(self, partitions: Set[int]) -> bool:
-        """These partitions have their leases too. Returns whether any is new. No branch of those is
-        current, and writes may have passed them by until now."""
+        """These partitions have their leases too. Returns whether any is new. Until now, the
+        holder may have missed writes of the new ones, so they have no copies yet."""
         if partitions <= self.partitions:
             return False
         self.partitions |= partitions
-        self.settled.losses += 1  # which has them compared
+        self.settled.losses += 1  # this starts a new comparison with the other owners
         self.since = self._clock.monotonic()
         return True
 
@@ -231,11 +226,13 @@ class LeasedCopies:
         now = self._clock.monotonic()
         for key, record in rows:
             # Without leases no branch is current, so only atomic keys have a state that lasts.
+            # An ordinary key is unsettled by its removal, or again if it was so already.
             if is_atomic_row(key) or (leased and (record is None or key in settled.unsettled)):
                 settled.unsettled[key] = now
                 self.unsettling += 1
             if leased and self.table.drop(key[ROW_PREFIX_BYTES:]):  # type: ignore[union-attr]
                 partition = partition_of(key)
+                # Note that it may return to the table after the write.
                 if partition in leased and partition not in settled.damaged:
                     settled.was_cached.add(key)
         if len(settled.was_cached) > WAS_CACHED_MAX:
@@ -262,7 +259,7 @@ class LeasedCopies:
         """Settle the records that a quorum read has found."""
         if began > self.since and self.without.isdisjoint(quorum):
             for key, shown in zip(keys, found, strict=False):
-                # Such a key has no exception to clear, and the table may take no new key.
+                # Nothing to do: the key is not unsettled, and the table may take no new key.
                 if not self.allowance and key not in self.settled.unsettled:
                     continue
                 if (record := self._record_with(key, records.digest(shown))) is not None:

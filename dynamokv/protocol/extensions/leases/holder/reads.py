@@ -6,28 +6,20 @@ holder and the borrower that leases and loans would pay.
 
 Grantors keep the copies true with two messages. ``DropCopies`` names a write that is about to be
 answered, and that this holder may lack. ``WritesSettled`` says that atomic writes are answered.
-
-``reply_from`` builds a reply if every key of a request has a copy, and ``may_be_local`` says
-whether a copy could serve the request at all. ``gate.ends`` has an entry for the own leases, and
-one for each loan, while they run.
-
-``copies`` keeps the own ones. Its ``partitions`` are those with leases, and ``seconds_left`` is how
-long these run. ``drop_others`` drops the copies of keys whose own records do not have the given
-digests, and ``clear`` drops all. ``after_write`` makes the records with the given digests copies
-again. Dropping a lent copy begins its *recall* from the borrower: ``loans.awaited`` returns the
-open recalls of some keys, and ``loans.after`` calls a function once they have ended.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.extensions.leases.borrower.borrower import Borrower
 from dynamokv.protocol.extensions.leases.gate import TableGate
 from dynamokv.protocol.extensions.leases.holder.holder import LeaseHolder
+from dynamokv.protocol.extensions.leases.holder.leased_records import LeasedCopies
 from dynamokv.protocol.extensions.leases.replies import MISS_CAUSES, READS, may_be_local, reply_from
-from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.records.keys import is_atomic_row, partition_of
 from dynamokv.types import MAJORITIES
 from dynamokv.wire.messages.ranges import ListRange
@@ -36,6 +28,13 @@ from dynamokv.wire.messages.read_leases import CopiesDropped, DropCopies, Writes
 
 class LocalReads:
     """The local reads of one member. Without a ``holder`` it has none, but still answers grantors.
+
+    Args:
+        gate: knows which leases and loans are running.
+        copies: the records that this member may show under its own leases.
+        excuse: tells a coordinator that its request, given by id, waits for this member's
+            borrowers. So the delay does not cost this member its lease.
+        run: the id of this member's run.
 
     Attributes:
         requests: the types of requests to pass to ``read``.
@@ -46,16 +45,21 @@ class LocalReads:
 
     def __init__(
         self,
-        state: ExtendedState,
+        state: NodeState,
         gate: TableGate | None,
         holder: LeaseHolder | None,
         borrower: Borrower | None,
+        copies: LeasedCopies,
+        excuse: Callable[[bytes, int], list[Effect]],
+        run: int,
     ) -> None:
         self._state = state
-        self._copies = state.leases.copies
+        self._copies = copies
+        self._excuse = excuse
+        self._run = run
         self._holder = holder
         self._borrower = borrower
-        self._sources = gate.ends if gate else {}  # empty without a lease or a loan
+        self._running = gate.ends if gate else {}  # empty without a lease or a loan
         self.requests = READS if holder else frozenset()
         self.own_reads = self.reads_for_others = 0
         self.misses = dict.fromkeys(MISS_CAUSES, 0)
@@ -64,7 +68,7 @@ class LocalReads:
             WritesSettled: self._on_settled,
         }
         if borrower is not None:
-            self._copies.distrust_borrowed = borrower.distrust
+            copies.distrust_borrowed = borrower.distrust
 
     @property
     def hits(self) -> int:
@@ -78,8 +82,9 @@ class LocalReads:
         state = self._state
         names = request.names
         assert self._holder is not None
-        # A reply names one set of owners. A sender with an old topology may mix keys of several.
-        if self._sources and (origin.peer == LOCAL or state.ring.locate_all(names)[1]):
+        # A reply names one set of owners, but a peer with an old topology may mix keys of several.
+        # ``locate_all`` then gives no owners.
+        if self._running and (origin.peer == LOCAL or state.ring.locate_all(names)[1]):
             reply = reply_from(self._copies, state, origin.id, request)
             if reply is not None:
                 if origin.peer == LOCAL:
@@ -91,7 +96,7 @@ class LocalReads:
             return None
         if state.ring.owns_all or state.ring.owns(names[0]):
             self._holder.on_miss(len(names))
-            cause = "unsettled" if self._sources and self._is_leased(names[0]) else "no_lease"
+            cause = "unsettled" if self._running and self._is_leased(names[0]) else "no_lease"
         else:
             cause = "not_borrowed"
             if self._borrower is not None:
@@ -101,15 +106,14 @@ class LocalReads:
         return None
 
     def _is_leased(self, name: bytes) -> bool:
-        copies = self._copies
         key = self._state.ring.locate(name)[0]
-        return partition_of(key) in copies.partitions and copies.seconds_left() > 0
+        return partition_of(key) in self._copies.partitions and self._copies.seconds_left() > 0
 
     def stored_copy(self, name: bytes) -> bytes | None:
         """A copy that the read table lacks, for a task on the member's own event loop. A store that
         is nearly full has to see each read for eviction, so it leaves them to ``read``."""
         # ``note_reads`` is set only while some member is near its size limit.
-        if not self._sources or self._state.store.note_reads:
+        if not self._running or self._state.store.note_reads:
             return None
         if (copy := self._copies.from_store(name, waits=False)) is not None:
             self.own_reads += 1
@@ -119,9 +123,8 @@ class LocalReads:
         """Whether the own store has every item of a range that a quorum would list."""
         ring = self._state.ring
         copies = self._copies
-        # With regions, a write at a regional level waits for no holder.
-        # ``MAJORITIES`` are the levels that ask a majority. ``ring.regional`` count only one
-        # region.
+        # A copy stands for a majority of all owners. It cannot serve a level that counts only one
+        # region, because a write at such a level waits for no holder.
         if request.level not in MAJORITIES or request.level in ring.regional:
             return False
         prefix = ring.locate(request.names[0])[0]
@@ -131,20 +134,19 @@ class LocalReads:
 
     def _on_drop(self, peer: bytes, message: DropCopies) -> list[Effect]:
         """Confirm when the copies are gone, also those that this member has lent."""
-        leases = self._state.leases
+        loans = self._copies.loans
         done = list[Effect]([Send(peer, CopiesDropped(message.id))])
         # A message without keys is for all copies.
         if message.keys:
             self._copies.drop_others(message.keys, message.record_digests)
         else:
             self._copies.clear()
-        # Answer when the borrowers have dropped these keys. Until then, ``excuse`` tells the
-        # coordinator that the delay is theirs, so that this holder keeps its lease.
-        if recalls := leases.loans.awaited(message.keys):
-            return leases.loans.after(recalls, done.copy) + leases.answers.excuse(peer, message.id)
+        # Dropping a lent copy has begun its recall. Answer only when that has ended.
+        if recalls := loans.recalls_of_keys(message.keys):
+            return loans.after(recalls, then=done.copy) + self._excuse(peer, message.id)
         return done
 
     def _on_settled(self, _: bytes, message: WritesSettled) -> list[Effect]:
-        if message.run == self._state.load.queue_delay.life:  # not meant for an earlier start
+        if message.run == self._run:  # not meant for an earlier start
             self._copies.after_write(message.keys, message.record_digests)
         return []

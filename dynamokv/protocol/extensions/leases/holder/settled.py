@@ -1,7 +1,8 @@
 """Which records of a lease holder's store may be shown without a quorum: those of *settled* keys.
 
-It keeps the exceptions, as Hermes keeps its invalid keys (Katsarakis and others, ASPLOS 2020). The
-unit of everything else is a *branch* of a partition's Merkle tree: a 32nd of its keys.
+It does not list those keys. It keeps two bits for each *branch* of a partition's Merkle tree (a
+32nd of its keys), and lists only the exceptions, as Hermes lists its invalid keys (Katsarakis and
+others, ASPLOS 2020).
 
 The holder asks ``key in settled`` before each local read. Comparisons of Merkle trees with the
 other owners report to ``on_compared``. The holder enters the exceptions itself, in ``unsettled``,
@@ -21,11 +22,12 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from typing import Final
 
 from dynamokv.merkle.tree import FAN_OUT, branch_of
 from dynamokv.records.keys import END_OF_DATA, is_atomic_row, is_lock_row, partition_of
+from dynamokv.util.classes import NamedTuple
 
 ALL_BRANCHES: Final = (1 << FAN_OUT) - 1
 
@@ -33,11 +35,18 @@ UNSETTLED_MAX: Final = 16_384
 """With more unsettled keys, nothing is known of their partitions any more."""
 
 
+class Compared(NamedTuple):
+    """The result of comparing one partition with the other owners, with a bit for each branch."""
+
+    equal: int
+    decided: int  # only equal ones
+
+
 class SettledKeys:
     """What one holder knows of its store.
 
     Attributes:
-        seed: of the Merkle trees.
+        seed: the hash seed of the Merkle trees that were compared.
         current, decided: by partition, a bit for each such branch.
         unsettled: when each of these keys became so, in the clock's monotonic seconds.
         missed: those of them of which a write may have ended without this holder.
@@ -82,21 +91,12 @@ class SettledKeys:
         """Whether all branches of a partition are current and decided."""
         return self.current.get(partition) == self.decided.get(partition) == ALL_BRANCHES
 
-    def branches_of(self, keys: Iterable[bytes], partitions: Iterable[int]) -> dict[int, int]:
-        """For each of these partitions, the branches that have one of the keys."""
-        found = dict.fromkeys(partitions, 0)
-        for key in keys:
-            if (partition := partition_of(key)) in found:
-                found[partition] |= 1 << branch_of(key, self.seed)
-        return found
-
     def settle(self, key: bytes) -> None:
         self.unsettled.pop(key, None)
         self.missed.discard(key)
 
-    def on_compared(self, began: float, found: dict[int, tuple[int, int]]) -> None:
-        """A comparison that ``began`` then has ended. ``found`` has, by partition, the branches
-        that were equal, and the decided ones of them."""
+    def on_compared(self, began: float, found: dict[int, Compared]) -> None:
+        """A comparison that ``began`` then has ended, with these results by partition."""
         for partition, (equal, decided) in found.items():
             self.current[partition] = self.current.get(partition, 0) | equal
             self.decided[partition] = self.decided.get(partition, 0) | decided
@@ -105,7 +105,8 @@ class SettledKeys:
         for key, since in [*self.unsettled.items()]:
             if since < began and partition_of(key) in found:
                 equal, decided = found[partition_of(key)]
-                if (decided if is_atomic_row(key) else equal) >> branch_of(key, self.seed) & 1:
+                proved = decided if is_atomic_row(key) else equal
+                if proved >> branch_of(key, self.seed) & 1:
                     self.settle(key)
 
     def distrust(self) -> None:

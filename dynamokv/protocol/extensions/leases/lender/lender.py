@@ -9,17 +9,8 @@ A request has a rising ``number``, the ``wanted`` keys, the borrowed ones that w
 with their ``hits``, and the ``unused`` ones that the borrower has dropped. If the lending row is
 missing, a request for a new loan only has it written, and is granted when it comes again.
 
-``state.leases.loans`` keeps the ``running`` loans by run, and makes the recalls. A loan
-``is_overdue`` if it has left a recall unanswered for ``OVERDUE_SHARE`` of a lease time. ``pauses``
-says which slow borrowers are refused for a while; the entry ``NEWCOMERS`` stands for all that have
-no loan yet.
-
-Only what this member may read locally can be lent. ``state.leases.leased`` says that it holds
-leases, and ``state.leases.copies`` has their ``partitions`` and their end (``until``,
-``seconds_left``). Its ``get`` returns a copy if the key is settled. Its ``durable`` returns a
-stored row: empty if there is none, and ``None`` if it is being written or cannot be read now.
-``holder.on_borrowed`` counts a borrower's reads, so a request that is refused for lack of leases
-may make the holder ask for them.
+Only what this member may read locally can be lent. A borrower's reads count as its own, so a
+request that is refused for lack of leases may make it ask for them.
 
 Rules:
     - A loan ends with the lender's leases. The borrower is told less, by the margin for its clock.
@@ -40,19 +31,26 @@ from dynamokv.protocol.base.effects import Effect, Send, Write
 from dynamokv.protocol.extensions.leases.borrower.demand import READS_MIN
 from dynamokv.protocol.extensions.leases.grantor.answers import OVERDUE_SHARE
 from dynamokv.protocol.extensions.leases.holder.holder import RENEWALS, LeaseHolder
+from dynamokv.protocol.extensions.leases.holder.leased_records import LeasedCopies
 from dynamokv.protocol.extensions.leases.lender.loans import LENDING, NEWCOMERS, Loan
-from dynamokv.protocol.extensions.leases.term import MARGIN
-from dynamokv.protocol.extensions.state import ExtendedState
+from dynamokv.protocol.extensions.leases.term import MARGIN, LeaseTerm
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.records import record as records
 from dynamokv.records.keys import LENDING_ROW, partition_of
-from dynamokv.wire.messages import loans as wire
-from dynamokv.wire.messages.loans import LoanGranted, LoanRefused, LoanRequest, NoLoan
+from dynamokv.wire.messages.loans import (
+    LoanGranted,
+    LoanRefused,
+    LoanRequest,
+    LoanReturned,
+    NoLoan,
+    Recalled,
+)
 
 BORROWERS_MAX: Final = 64
-"""Of one lender. Each costs it two messages for each renewal."""
+"""The most borrowers of one lender. Each costs it two messages for each renewal."""
 
 LENT_MAX: Final = 131_072
-"""Keys of all its loans together."""
+"""The most keys in all its loans together."""
 
 COPY_BYTES_MAX: Final = 120 * 1024
 """A larger copy would not fit into the table of a client."""
@@ -72,27 +70,37 @@ GAP_LEASES: Final = 4
 
 
 class Lender:
-    """Answers the borrowers of one member."""
+    """Answers the borrowers of one member.
 
-    def __init__(self, state: ExtendedState, holder: LeaseHolder | None) -> None:
+    Args:
+        holder: keeps this member's leases; ``None`` if they are switched off.
+        copies: the records that it may read locally, and their ``loans``.
+        term: how long its leases last.
+    """
+
+    def __init__(
+        self, state: NodeState, holder: LeaseHolder | None, copies: LeasedCopies, term: LeaseTerm
+    ) -> None:
         self._state = state
-        self._loans = state.leases.loans
+        self._copies = copies
+        self._term = term
+        self._loans = copies.loans
         self._lease_seconds = state.settings.read_lease
         self._holder = holder if state.settings.read_loans else None
         self._has_row = False
         self.handlers: dict[type[Any], Any] = {
             LoanRequest: self.on_request,
-            wire.LoanReturned: self.on_returned,
-            wire.Recalled: self._loans.on_recalled,
+            LoanReturned: self.on_returned,
+            Recalled: self._loans.on_recalled,
         }
 
     def start(self) -> None:
         """Honour what this member may have lent before its restart."""
-        state = self._state
-        self._has_row = state.leases.copies.durable(LENDING_ROW) != b""
-        if self._has_row or (state.health.store_damaged and self._holder is not None):
+        # A row that cannot be read (``None``) counts as present.
+        self._has_row = self._copies.durable(LENDING_ROW) != b""
+        if self._has_row or (self._state.health.store_damaged and self._holder is not None):
             # Writes wait until any loan of the earlier run has ended.
-            self._loans.assume(state.leases.term.assumed_until)
+            self._loans.assume(self._term.assumed_until)
 
     def on_renewal(self, peer: bytes, request: LoanRequest) -> list[Effect] | None:
         """``on_request`` for the fast path, which leaves new loans to the router (``None``)."""
@@ -102,20 +110,20 @@ class Lender:
         """Grant, renew or refuse a loan. A request that is ignored comes again."""
         state = self._state
         loans = self._loans
-        now = self._state.clock.monotonic()
+        now = state.clock.monotonic()
         if refusal := self._refusal(request.run, now):
             return [Send(peer, refusal)]
         assert self._holder is not None
         self._holder.on_borrowed(request.hits + len(request.wanted))
-        left = state.leases.copies.seconds_left()
-        if left <= 0 or not state.leases.leased:
+        left = self._copies.seconds_left()
+        if left <= 0 or not self._copies.partitions:
             # Each wanted key stands for ``READS_MIN`` reads. If even those would not make leases
             # pay, the borrower has to pause. Otherwise it asks again with its next renewal.
             is_in_vain = self._holder.is_outweighed(READS_MIN * len(request.wanted))
             pause_ms = round(OUTWEIGHED_MS * state.settings.lease_time_scale) if is_in_vain else 0
             return [Send(peer, LoanRefused(NoLoan.NO_LEASES, pause_ms))]
         if (loan := loans.running.get(request.run)) is None:
-            if state.leases.copies.durable(LENDING_ROW) != LENDING:
+            if self._copies.durable(LENDING_ROW) != LENDING:
                 return self._write_row()
             loan = loans.running[request.run] = Loan(request.run, state.new_id(), now)
         patience = state.patience(self._lease_seconds * OVERDUE_SHARE, (peer,))
@@ -123,15 +131,20 @@ class Lender:
             return []
         loan.peer = peer
         loan.number = request.number
-        loan.until = max(loan.until, state.leases.copies.until[0])
+        loan.until = max(loan.until, self._copies.until.monotonic)
         loans.take_back(loan, [state.ring.locate(name)[0] for name in request.unused])
-        if state.store.note_reads is not None:
+        if state.store.note_reads is not None:  # eviction needs to know what is read
             state.store.note_reads(request.used)
         lent = self._lend(loan, request) if request.wanted else {}
-        # The term of the loan, and the period of its renewals. The grant begins with the request's
-        # run and number.
-        times_ms = int(left / MARGIN * 1000), round(state.leases.term.seconds / RENEWALS * 1000)
-        grant = LoanGranted(*request[:2], loan.generation, *times_ms, [*lent], [*lent.values()])
+        grant = LoanGranted(
+            run=request.run,
+            number=request.number,
+            generation=loan.generation,
+            term_ms=int(left / MARGIN * 1000),
+            period_ms=round(self._term.seconds / RENEWALS * 1000),
+            names=[*lent],
+            copies=[*lent.values()],
+        )
         return [Send(peer, grant)]
 
     def _refusal(self, run: int, now: float) -> LoanRefused | None:
@@ -145,17 +158,16 @@ class Lender:
             return LoanRefused(NoLoan.SLOW_BORROWER, left_ms)
         if run in loans.running:
             return None
-        if left_ms := loans.pauses.left_ms(NEWCOMERS, now):
+        if left_ms := loans.pauses.left_ms(NEWCOMERS, now):  # all borrowers without a loan
             return LoanRefused(NoLoan.SLOW_OTHERS, left_ms)
-        return (
-            LoanRefused(NoLoan.TOO_MANY, pause_ms) if len(loans.running) >= BORROWERS_MAX else None
-        )
+        is_full = len(loans.running) >= BORROWERS_MAX
+        return LoanRefused(NoLoan.TOO_MANY, pause_ms) if is_full else None
 
     def _lend(self, loan: Loan, request: LoanRequest) -> dict[bytes, bytes]:
         """The copies of those wanted keys that are worth lending, by name. ``spans_ms`` has the
         time in which the borrower has read each several times."""
         state = self._state
-        copies = self._state.leases.copies
+        copies = self._copies
         lent = dict[bytes, bytes]()
         in_all = sum(len(it.keys) for it in self._loans.running.values())
         room = min(LENT_MAX - in_all, limits.LOAN_KEYS_MAX - len(loan.keys))
@@ -168,17 +180,18 @@ class Lender:
                 continue
             if key in state.reader.staged:
                 continue  # this write has made its recalls already
-            record = copies.durable(key)
+            record = copies.durable(key)  # empty if there is none, and ``None`` if it is cold
             # Too large, or written while the borrower was reading it, and so likely to change.
             if record and (len(record) > COPY_BYTES_MAX or _written_ms(record) > wall_ms - span_ms):
                 continue
             # The record may be cold while the table has its copy. Then that one's size counts.
             if (copy := copies.get(name)) is not None and (record or len(copy) <= COPY_BYTES_MAX):
                 self._loans.lend(loan, key)
-                lent[name], size = copy, size + len(copy)
+                lent[name] = copy
+                size += len(copy)
         return lent
 
-    def on_returned(self, _: bytes, message: wire.LoanReturned) -> list[Effect]:
+    def on_returned(self, _: bytes, message: LoanReturned) -> list[Effect]:
         loan = self._loans.running.get(message.run)
         return self._loans.end(loan) if loan is not None and loan.number <= message.number else []
 
@@ -186,7 +199,6 @@ class Lender:
         """Forget the loans that nobody renews, and delete the lending row once nobody reads. That
         waits until the disk is in use anyway: a row that is left over only makes the run after a
         crash wait for one lease time."""
-        state = self._state
         loans = self._loans
         effects = list[Effect]()
         forgotten_before = now - GAP_LEASES * self._lease_seconds
@@ -194,9 +206,9 @@ class Lender:
             effects += loans.end(loan)
         # A busy member keeps storing a *ceiling*, a time ahead of its clock. An idle one stops
         # that, and writes nothing. So a ceiling that is overdue shows that the disk is at rest.
-        rests_from_ms = wall_ms_of(state.hybrid.ceiling) + limits.CLOCK_CEILING_SYNC_MS
-        is_resting = state.clock.wall_ms() >= rests_from_ms - limits.CLOCK_CEILING_STEP_MS
-        is_kept = loans.running or state.leases.leased or is_resting
+        rests_from_ms = wall_ms_of(self._state.hybrid.ceiling) + limits.CLOCK_CEILING_SYNC_MS
+        is_resting = self._state.clock.wall_ms() >= rests_from_ms - limits.CLOCK_CEILING_STEP_MS
+        is_kept = loans.running or self._copies.partitions or is_resting
         return effects if is_kept else effects + self.close()
 
     def _write_row(self) -> list[Effect]:

@@ -9,8 +9,8 @@ For example, a client has a loan until 10.0 s, and has borrowed the keys ``a`` a
 
 1. At 9.2 s, a write of ``a`` reaches the lender. ``recall`` takes ``a`` out of the loan, and queues
    a ``Recall``, which ``flush`` sends. The client goes on reading ``b`` locally.
-2. The write is stored, but the client could still show the old value. So ``awaited`` finds the open
-   recall, and ``after`` puts off the lender's answer.
+2. The write is stored, but the client could still show the old value. So ``recalls_of_keys`` finds
+   the open recall, and ``after`` puts off the lender's answer.
 3. Usually the client drops ``a``, and says so. ``on_recalled`` then releases the answer.
 4. A frozen client says nothing. ``tick`` releases the answer at 10.0 s, when the loan has run out:
    it was *outwaited*. The client is then *paused*, which means that it gets no loan for a while.
@@ -18,10 +18,6 @@ For example, a client has a loan until 10.0 s, and has borrowed the keys ``a`` a
 Loans are kept in memory. One stored row tells the next run that there may be some::
 
     lending row = version u8 = 1             there while the member may have a loan running
-
-A ``Loan`` is also a leaky bucket of the time for which its borrower has delayed writes:
-``add_stall`` fills it, and ``stalled`` is its level in seconds, as of the time ``judged``. Lowering
-``deadlines.idle_until`` has the node tick by then. A ``Recall`` without names is for all keys.
 
 Rules:
     - A key is recalled when its lender drops its copy. A recall ends with its answer, or with the
@@ -62,7 +58,8 @@ PAUSE_SECONDS: Final = 5.0
 """The first pause of a slow borrower."""
 
 SERIES_LEASES: Final = (2, 120)
-"""Loans that are outwaited this far apart are a series. Closer ones had one cause."""
+"""Two outwaited loans are a series if this many lease times lie between them, at least and at most.
+Closer ones had a common cause."""
 
 NEWCOMERS: Final = -1
 """Stands for the runs of all borrowers without a loan."""
@@ -86,8 +83,13 @@ class Loan(StallBudget):
 
 
 class _Recall(NamedTuple):
-    """``keys`` is ``None`` if they are unknown. ``is_total``: the lender has dropped all copies.
-    ``own_stalls``: those of the lender before this recall, in seconds."""
+    """A recall that has not ended.
+
+    Attributes:
+        keys: the rows that it recalls; ``None`` if they are unknown, after a restart.
+        is_total: the lender has dropped all its copies, as when it gets new leases.
+        own_stalls: for how many seconds the lender itself had stalled before this recall.
+    """
 
     loan: Loan
     peer: bytes
@@ -119,9 +121,8 @@ class Loans:
         self._lease_seconds = state.settings.read_lease
         # For ``after``: the ids of the awaited recalls, and what follows them.
         self._waiting: list[tuple[set[int], Callable[[], list[Effect]]]] = []
-        # When a loan was last outwaited, and the seconds by which the own ticks have come late.
-        self._outwaited = -inf
-        self._own_stalls = 0.0
+        self._outwaited = -inf  # when a loan was last outwaited
+        self._own_stalls = 0.0  # the seconds by which this member's ticks have come late
 
     def row(self) -> Row:
         return LENDING_ROW, LENDING if self.running else None
@@ -160,13 +161,13 @@ class Loans:
         self.lent.clear()
         for loan in self.running.values():
             if loan.keys:
-                keys = loan.keys
+                self._ask(loan, loan.keys, names=[], is_total=True)
                 loan.keys = set()
-                self._ask(loan, keys, [], is_total=True)
 
     def _ask(
         self, loan: Loan, keys: set[bytes], names: list[bytes], *, is_total: bool = False
     ) -> None:
+        """Queue a recall of these rows. Without ``names``, the borrower drops all its keys."""
         state = self._state
         id = state.new_id()
         now = state.clock.monotonic()
@@ -174,19 +175,21 @@ class Loans:
         self.recalls[id] = _Recall(loan, loan.peer, keys, now, is_total, self._own_stalls)
         self.unsent.append(Send(loan.peer, Recall(id, names)))
         self.due = now
-        state.deadlines.idle_until = -inf
+        state.deadlines.idle_until = -inf  # have the node tick at once
 
     def flush(self) -> list[Effect]:
         """The recalls to send. If no step asks for them, the next tick does."""
         effects = self.unsent[:]
-        self.unsent[:] = ()
-        self._note_own_stall(now := self._state.clock.monotonic())
+        self.unsent.clear()
+        now = self._state.clock.monotonic()
+        self._note_own_stall(now)
         ends = [recall.loan.until for recall in self.recalls.values()]
         # With leases turned off, there is only the end of the earlier run's loans to wait for.
         # Otherwise tick often while a recall is open, so that a late tick reveals an own stall.
         look_at = now + (self._lease_seconds * QUICK_SHARE / 2 or inf)
         self.due = max(now, min(look_at, *ends)) if ends else inf
-        self._state.deadlines.idle_until = min(self._state.deadlines.idle_until, self.due)
+        deadlines = self._state.deadlines
+        deadlines.idle_until = min(deadlines.idle_until, self.due)  # have the node tick by then
         return effects
 
     def _note_own_stall(self, now: float) -> None:
@@ -199,13 +202,13 @@ class Loans:
         quick = self._state.patience(self._lease_seconds * QUICK_SHARE, (recall.peer,))
         return recall.since + quick + self._own_stalls - recall.own_stalls
 
-    def awaited(self, keys: Collection[bytes]) -> set[int]:
-        """The recalls of these rows; without rows, all."""
+    def recalls_of_keys(self, keys: Collection[bytes]) -> set[int]:
+        """The ids of the open recalls that may concern these rows; without rows, of all."""
         recalls = self.recalls.items()
         return {id for id, it in recalls if not (keys and it.keys and it.keys.isdisjoint(keys))}
 
-    def total(self) -> set[int]:
-        """The recalls of copies that were made under earlier leases."""
+    def recalls_of_earlier_leases(self) -> set[int]:
+        """The ids of the open recalls of copies that were made under earlier leases."""
         return {id for id, recall in self.recalls.items() if recall.is_total}
 
     def after(self, recalls: set[int], then: Callable[[], list[Effect]]) -> list[Effect]:
@@ -234,11 +237,12 @@ class Loans:
         """Account for the time that a recall has taken. Those that wait together count once."""
         loan = recall.loan
         self._note_own_stall(now)
-        loan.add_stall(max(0, now - max(self._late_from(recall), loan.judged)), STALLS_SHARE, now)
-        if loan.stalled > self._lease_seconds * STALLED_SHARE_MAX:
-            self._state.counters["loan_pauses"] += self.pauses.begin(loan.run, now)
+        uncounted_from = max(self._late_from(recall), loan.stalls_counted_at)
+        loan.add_stall(max(0, now - uncounted_from), STALLS_SHARE, now)
+        if loan.stalled_seconds > self._lease_seconds * STALLED_SHARE_MAX:
+            self._state.counters["loan_pauses"] += int(self.pauses.begin(loan.run, now))
             if loan.keys:
-                self._ask(loan, self.take_back(loan, loan.keys), [])
+                self._ask(loan, self.take_back(loan, loan.keys), names=[])
 
     def _finish(self, ids: Iterable[int]) -> list[Effect]:
         for id in ids:
@@ -268,11 +272,10 @@ class Loans:
         return effects
 
     def _on_outwaited(self, loan: Loan, now: float) -> None:
-        counters = self._state.counters
-        (least, most) = SERIES_LEASES
-        counters["loan_waits"] += 1
+        least, most = SERIES_LEASES
+        self._state.counters["loan_waits"] += 1
         if loan.run not in self.pauses:
             if least < (now - self._outwaited) / self._lease_seconds < most:
                 self.pauses.begin(NEWCOMERS, now)
             self._outwaited = now
-        counters["loan_pauses"] += self.pauses.begin(loan.run, now)
+        self._state.counters["loan_pauses"] += int(self.pauses.begin(loan.run, now))
