@@ -4,7 +4,7 @@ The record that brings a mark gives every partition a new version, and a ballot 
 version. So each value shows by its ballot whether it was written before the mark, and owners that
 know the mark refuse coordinators that do not. Restarts, moves and repair need no rule of their own.
 
-- ``../cleared.py`` says what a mark means for a key. Like an expiry, it takes effect by a decided
+- ``base/cleared.py`` says what a mark means for a key. Like an expiry, it takes effect by a decided
   write, so the key stays linearizable.
 - ``calls`` has a mark made, and waits until it is in force.
 - ``proposals`` adds marks to the record, and removes them.

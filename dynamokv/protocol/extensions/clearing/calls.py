@@ -8,17 +8,9 @@ versions. The caller sends two requests, so that a late duplicate clears nothing
 2. With that version as ``after``, it asks for a later mark. This member asks the leader to add one
    (``WantClear``), and waits until it is in force. That wait is the *barrier* (``_barrier``).
 
-Both poll the members with ``AskVersion``, which each answers with the version on its disk. A reply
-that is not done tells the caller to ask again, with the version that it names.
-
-``ring.clears`` lists the marks. A mark's ``epoch`` is the version that it has brought. ``prefix``
-and ``lengths``, together its ``selection``, say which keys it hides.
-
-A member answers ``AskVersion`` only once it has stored the asker's topology, and its read leases of
-earlier ones have ended; ``has_to_wait`` is true until then. It does not answer at all while
-``health.doubt.partitions`` has any partition in doubt, because it may have lost a topology too.
-``KnownEpoch`` makes the one of two members that has the older topology fetch the newer.
-``state.patience`` lengthens a wait if members are far apart.
+Both poll the members with ``AskVersion``. Each answers with the version on its disk, once it has
+stored the asker's topology and its read leases of earlier ones have ended. A reply that is not
+done tells the caller to ask again, with the version that it names.
 
 Rules:
     - The version comes from a majority of the owners of each partition. So no write was
@@ -66,9 +58,10 @@ class _ClearCall:
     """One request. Times are the clock's monotonic seconds.
 
     Attributes:
-        mark: the first one that does what the request asks for.
+        mark: the first one that does what the request asks for. Its ``epoch`` is the version that
+            it has brought.
         versions: what each member has stored.
-        sent: the epoch and the time of the last questions.
+        asked_epoch, asked_at: the epoch and the time of the last questions.
         patient_until: when the barrier stops waiting for the members beyond its majorities.
     """
 
@@ -77,7 +70,8 @@ class _ClearCall:
     deadline: float
     mark: ClearMark | None = None
     versions: dict[NodeId, int] = field(default_factory=dict)
-    sent: tuple[int, float] = (0, -inf)
+    asked_epoch: int = 0
+    asked_at: float = -inf
     patient_until: float = inf
 
 
@@ -122,17 +116,15 @@ class ClearCalls:
         return effects
 
     def _outcome(self, call: _ClearCall, now: float) -> wire.ClearReply | Failed | None:
-        """The reply to a call; ``None`` while it has to wait. ``ClearReply`` has the fields id (set
-        by ``tick``), is_done and version."""
+        """The reply to a call; ``None`` while it has to wait. ``tick`` sets its id."""
         state = self._state
         after = call.request.after
         if now >= call.deadline or state.ring.topology is None:
             return Failed.because(0, FailedCode.INDETERMINATE, TOO_LATE)
-        # This member answers itself, unless it would keep a peer's question waiting, or may have
-        # lost writes.
-        if not (
-            has_to_wait(state, wire.AskVersion(id=0, epoch=0)) or state.health.doubt.partitions
-        ):
+        # This member counts its own version only if it would tell it to a peer now. It would not
+        # while a partition is in doubt, because it may have lost a topology too.
+        would_wait = has_to_wait(state, wire.AskVersion(id=0, epoch=0))
+        if not (would_wait or state.health.doubt.partitions):
             call.versions[state.node_id] = state.ring.version
         if not after:
             return self._version(call)
@@ -141,47 +133,43 @@ class ClearCalls:
         if call.mark is not None:
             return self._barrier(call, call.mark, now)
         # No mark yet. If the ring has moved on without one, this request can no longer get it.
-        return (
-            wire.ClearReply(id=0, is_done=False, version=state.ring.version)
-            if state.ring.version > after
-            else None
-        )
+        return self._reply(is_done=False) if state.ring.version > after else None
 
     def _version(self, call: _ClearCall) -> wire.ClearReply | Failed | None:
         """Reply with this member's version, once majorities have reported no later one."""
-        state = self._state
         if obstacle := self._obstacle(call.request):
             return Failed.because(0, FailedCode.UNSUPPORTED, obstacle)
-        agree = [peer for peer, version in call.versions.items() if version <= state.ring.version]
-        return (
-            wire.ClearReply(id=0, is_done=False, version=state.ring.version)
-            if self._are_majorities(agree)
-            else None
-        )
+        own = self._state.ring.version
+        agree = [peer for peer, version in call.versions.items() if version <= own]
+        return self._reply(is_done=False) if self._are_majorities(agree) else None
 
     def _barrier(self, call: _ClearCall, mark: ClearMark, now: float) -> wire.ClearReply | None:
         """Reply once majorities have stored the mark, and the others have too or are overdue."""
-        state = self._state
         stored = [peer for peer, version in call.versions.items() if version >= mark.epoch]
         if not self._are_majorities(stored):
             return None
-        missing = set(state.ring.member_ids).difference(stored, mark.absent)
-        call.patient_until = min(call.patient_until, now + state.patience(PATIENCE_SECONDS))
+        missing = set(self._state.ring.member_ids).difference(stored, mark.absent)
+        call.patient_until = min(call.patient_until, now + self._state.patience(PATIENCE_SECONDS))
         if missing and now < call.patient_until:
             return None
         self._silent |= missing
-        return wire.ClearReply(id=0, is_done=not missing, version=state.ring.version)
+        return self._reply(is_done=not missing)
+
+    def _reply(self, *, is_done: bool) -> wire.ClearReply:
+        return wire.ClearReply(id=0, is_done=is_done, version=self._state.ring.version)
 
     def _ask(self, id: int, call: _ClearCall, now: float) -> list[Effect]:
         """Ask the members for their versions, or the leader for a mark. Repeats now and then."""
         state = self._state
-        ring = self._state.ring
+        ring = state.ring
         request = call.request
-        if call.sent[0] == ring.epoch and now < call.sent[1] + state.patience(RESEND_SECONDS):
+        if call.asked_epoch == ring.epoch and now < call.asked_at + state.patience(RESEND_SECONDS):
             return []
-        call.sent = ring.epoch, now
+        call.asked_epoch = ring.epoch
+        call.asked_at = now
         peers = sorted(state.member_ids_up() - {state.node_id})
-        # This member may have missed a record.
+        # This member may have missed a topology. Of two members, this makes the one with the older
+        # topology fetch the newer.
         effects: list[Effect] = [Send(peer, KnownEpoch(ring.epoch)) for peer in peers]
         # Both steps poll the versions. Between them, the leader is asked for the mark, which names
         # as absent the members that are not expected to confirm it.
@@ -189,7 +177,8 @@ class ClearCalls:
             able = [peer for peer in peers if state.features.supports(peer, Feature.CLEARS)]
             effects += [Send(peer, wire.AskVersion(id, ring.epoch)) for peer in able]
         elif ring.version == request.after and not self._obstacle(request):
-            absent: list[bytes] = [*sorted(set(ring.member_ids) - (self._fit() - self._silent))]
+            expected = self._fit() - self._silent
+            absent: list[bytes] = [*sorted(set(ring.member_ids) - expected)]
             want = wire.WantClear(
                 epoch=ring.epoch, prefix=request.prefix, lengths=request.lengths, absent=absent
             )
@@ -197,29 +186,31 @@ class ClearCalls:
         return effects
 
     def _mark_for(self, request: wire.ClearRequest) -> ClearMark | None:
+        """The mark in the topology that hides exactly the keys which the request selects."""
         wanted = request.prefix, tuple(request.lengths)
         return next((mark for mark in self._state.ring.clears if mark.selection == wanted), None)
 
     def _obstacle(self, request: wire.ClearRequest) -> str:
         """Why no mark can be made now."""
         state = self._state
+        ring = state.ring
         fit = self._fit()
-        for peer in state.ring.member_ids:
+        for peer in ring.member_ids:
             if peer != state.node_id and state.features.last_levels.get(peer, 0) < Feature.CLEARS:
-                return f"{state.ring.address_of(peer)} may run an earlier release"
-        if not (self._are_majorities(fit) and is_majority(fit, (state.ring.record.voters,))):
+                return f"{ring.address_of(peer)} may run an earlier release"
+        if not (self._are_majorities(fit) and is_majority(fit, (ring.record.voters,))):
             return "too few members can store a change of the ring"
-        if split_name(request.prefix)[0] in state.ring.fences:
+        if split_name(request.prefix)[0] in ring.fences:
             return "the bucket has stored indexes, whose entries a mark would leave behind"
-        if len(state.ring.clears) >= limits.CLEAR_MARKS_MAX and not self._mark_for(request):
-            return f"{len(state.ring.clears)} other caches are still being swept"
+        if len(ring.clears) >= limits.CLEAR_MARKS_MAX and not self._mark_for(request):
+            return f"{len(ring.clears)} other caches are still being swept"
         return ""
 
     def _fit(self) -> set[NodeId]:
         """The members that are expected to confirm a mark. They are up, their disks take writes
         (they are not ``full``), and they are not in doubt."""
         state = self._state
-        health = self._state.health
+        health = state.health
         fit = state.member_ids_up() - state.peers.full - state.peers.in_doubt
         return fit if health.writable and not health.doubt.partitions else fit - {state.node_id}
 

@@ -85,7 +85,7 @@ class Clearing(Mechanism):
 
     def _tell_leader(self, message: Message) -> list[Effect]:
         state = self._state
-        leader = self._state.leader()
+        leader = state.leader()
         if leader == state.node_id:
             return self.handlers[type(message)](state.node_id, message)
         if leader is None or not state.features.supports(leader, Feature.CLEARS):

@@ -65,7 +65,7 @@ class ClearProposals:
             self._clean.add(peer)
             if all(map(self._clean.issuperset, self._ring.owners)):
                 self._clean = set()
-                self._rounds = self._rounds + 1
+                self._rounds += 1
         return []
 
     def next_record(self, topology: RingRecord) -> RingRecord | None:

@@ -6,16 +6,9 @@ value. So while there are marks, each member scans their ranges in *passes*, and
 each hidden value. It tells the leader whether a pass was *clean*, that is, found none. When all
 are, the leader removes the marks.
 
-The base class calls ``step``, which goes on only when the last step's requests have ended, and so
-have left ``pending.by_ticket``. The base class's ``has_turn`` asks the rate limit of background
-work. Its ``scan`` reads a page, or returns ``None`` while that is fetched from the disk. A page's
-``following`` is the key at which the next begins; empty after the last.
-
-``ring.clears`` lists the marks, and ``has_cleared_value`` says whether one of them hides a row's
-value. ``ring.holds`` is true for a partition of which this member keeps a copy, and
-``ring.stored_epoch`` is the epoch of the topology on its disk. ``store.watched`` has the rows that
-applications watch, and ``store.peek`` returns a row's newest record. A large entry is stored as a
-*head* that lists its *parts* (``parts_of``), each under a key of its own.
+Each ``step`` waits until the requests of the last one have ended, and then does the first of these
+that has work: delete the hidden values that were found, delete the parts that those have left
+behind, read the next page, begin a pass.
 
 Rules:
     - The round is started by a delete whose condition never holds. So the round removes a hidden
@@ -25,10 +18,11 @@ Rules:
       Otherwise a dead caller would keep the mark for ever.
     - The first owner that is up deletes for all. The others only report what they still hold, and
       anti-entropy brings them level.
-    - Watched keys come first, and do not wait for the background rate: a watcher reads its key
-      again only after a write.
-    - The parts of a large entry go after its head, because the caller of the clear may have exited.
-      They stay if the key still holds that head, which a repeated write may have stored again.
+    - Keys that applications watch come first, and do not wait for the background rate: a watcher
+      reads its key again only after a write.
+    - A large entry is stored as a *head* that lists its *parts*, each under a key of its own. The
+      parts are deleted after the head, because the caller of the clear may have exited. They stay
+      if the key still holds that head, which a repeated write may have stored again.
     - A pass is clean only if it has read all of this member's copies under one stored topology.
 """
 
@@ -46,6 +40,7 @@ from dynamokv.protocol.base.cleared import has_cleared_value
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
+from dynamokv.protocol.extensions.eviction.removal import BUDGET_MS, batch_of, conditional_delete
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.background_task import BackgroundTask
@@ -53,8 +48,9 @@ from dynamokv.records.intents import INTENT, Release
 from dynamokv.records.keys import ROW_PREFIX_BYTES, partition_of, prefix_range
 from dynamokv.records.part_names import parts_of
 from dynamokv.records.registers import latest
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import Message, atomic
-from dynamokv.wire.messages.atomic import Action, AtomicBatch, AtomicRequest
+from dynamokv.wire.messages.atomic import Action, AtomicRequest
 from dynamokv.wire.messages.clears import Swept
 
 ROWS_AT_ONCE: Final = 64
@@ -63,7 +59,6 @@ ROWS_AT_ONCE: Final = 64
 PARTS_AT_ONCE: Final = 4
 
 STEP_SECONDS: Final = 0.004
-BUDGET_MS: Final = 1000
 
 START_SECONDS: Final = 0.5
 """The delay of the first pass, which would slow down the rest of the call that clears. A full
@@ -77,6 +72,13 @@ AWAY_SECONDS: Final = 60.0
 
 WATCH_SECONDS: Final = 1.0
 """Time between two checks of the watched keys, whose first delete may have failed."""
+
+
+class _Deletes(NamedTuple):
+    """Rows to delete in one step: by one batch, or by one request each."""
+
+    keys: list[bytes]
+    as_batch: bool
 
 
 class ClearSweep(BackgroundTask):
@@ -97,16 +99,14 @@ class ClearSweep(BackgroundTask):
         self._pending = pending
         self._coordinate = coordinate
         self._tell_leader = tell_leader
-        # Two stacks: what the pass has yet to read, and rows to delete, in one batch or not.
-        self._ranges: list[Range] = []
-        self._deletes: list[tuple[list[bytes], bool]] = []
-        # The names of parts: by the row of a head that is being deleted, and those without a head.
+        self._ranges: list[Range] = []  # what the pass has yet to read, the last first
+        self._deletes: list[_Deletes] = []  # the last first
+        # By the row of a head that is being deleted, the names of its parts.
         self._heads: dict[bytes, list[bytes]] = {}
-        self._orphans: list[bytes] = []
+        self._orphans: list[bytes] = []  # the names of parts whose heads have gone
         self._tickets: list[int] = []  # of the requests that were sent last
-        # The epoch under which the present pass began, and whether it has found nothing so far.
-        self._epoch = 0
-        self._is_clean = False
+        self._epoch = 0  # under which the present pass began
+        self._is_clean = False  # the pass has found nothing so far
         # When the next pass begins, and when the watched keys are checked next.
         self._pass_at = self._watch_at = 0.0
 
@@ -125,26 +125,29 @@ class ClearSweep(BackgroundTask):
 
     def step(self, now: float) -> list[Effect]:
         if any(ticket in self._pending.by_ticket for ticket in self._tickets):
-            return []
+            return []  # a request of the last step is still running
         if now >= self._watch_at and not self._deletes:
             self._watch_at = now + WATCH_SECONDS
             keys = [*filter(self._is_own_to_sweep, self.state.store.watched)]
             starts = range(0, len(keys), ROWS_AT_ONCE)
-            self._deletes = [(keys[at : at + ROWS_AT_ONCE], False) for at in starts]
-        # ``has`` says whether rows are in memory. If not, they are fetched for a later step.
-        has = self.state.reader.working_set.has
+            self._deletes = [
+                _Deletes(keys[at : at + ROWS_AT_ONCE], as_batch=False) for at in starts
+            ]
+        in_memory = self.state.reader.working_set.has  # if not, it fetches them for a later step
         while self._deletes:
-            if not has(self._deletes[-1][0]):
+            if not in_memory(self._deletes[-1].keys):
                 return []
-            keys, is_batch = self._deletes.pop()
+            keys, as_batch = self._deletes.pop()
             if keys := self._victims(keys):
-                return self._delete(keys, is_batch=is_batch)
-        if has([*self._heads]) and (parts := self._next_orphans()):
-            return self._send([self._request(it, atomic.ANY_VERSION) for it in parts])
+                return self._delete(keys, as_batch=as_batch)
+        if in_memory([*self._heads]) and (parts := self._take_orphans()):
+            return self._send(
+                [conditional_delete(self.state, it, expected=atomic.ANY_VERSION) for it in parts]
+            )
         if self._heads or self._orphans:
             return []  # their rows are being fetched
         if self._ranges:
-            return self._read(now) if self.has_turn(now) else []
+            return self._read(now) if self.has_turn(now) else []  # the background rate allows it
         if now >= self._pass_at:
             self._begin_pass(now)
         else:
@@ -153,7 +156,7 @@ class ClearSweep(BackgroundTask):
 
     def _begin_pass(self, now: float) -> None:
         ring = self.state.ring
-        held = filter(ring.holds, range(len(ring.owners)))
+        held = filter(ring.holds, range(len(ring.owners)))  # the partitions that are stored here
         self._ranges = [prefix_range(it, mark.prefix) for it in held for mark in ring.clears]
         self._epoch = ring.stored_epoch
         self._is_clean = True
@@ -162,21 +165,24 @@ class ClearSweep(BackgroundTask):
     def _read(self, now: float) -> list[Effect]:
         """Find the cleared values in the next page."""
         state = self.state
-        (start, end) = self._ranges[-1]
+        start, end = self._ranges[-1]
         partition = partition_of(start)
         rows = partial(state.reader.scan_visible, start, end)
         if not (page := self.scan(partition, rows, ROWS_AT_ONCE, limits.SCAN_PAGE_BYTES)):
-            return []
+            return []  # the page is being fetched from the disk
+        # Keep the rest of the range, from the key ``following`` the page, unless it was the last.
         self._ranges[-1:] = [(page.following, end)] if page.following else []
         keys = [key for key, row in page.rows if has_cleared_value(state.ring.clears, key, row)]
         state.load.background_rate.spend(now, 0, 1 + len(keys))
         # A copy that is unfit for listings may lack rows, so finding nothing in it proves nothing.
         if keys or state.health.why_not(eligibility.LIST, [partition]):
             self._is_clean = False
-        # Taken from the end. First one key alone, because only a single request can win the Paxos
-        # ballot that a batch needs. Then the batch. Then singly whatever is left, because a batch
-        # is refused as a whole.
-        self._deletes = [(keys, False), (keys, True), (keys[:1], False)] if keys else []
+        attempts = [
+            _Deletes(keys[:1], as_batch=False),  # wins the Paxos ballot, which a batch cannot
+            _Deletes(keys, as_batch=True),
+            _Deletes(keys, as_batch=False),  # what is left, because a batch is refused as a whole
+        ]
+        self._deletes = attempts[::-1] if keys else []
         return self._end_pass_if_done()
 
     def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
@@ -188,7 +194,8 @@ class ClearSweep(BackgroundTask):
         if self._ranges:
             return []
         state = self.state
-        now = self.state.clock.monotonic()
+        now = state.clock.monotonic()
+        # The marks have to stay while a member is away, so there is no hurry then.
         is_in_vain = self._is_clean and not state.peers.up.issuperset(state.ring.member_ids)
         # If the topology has changed during the pass, ``reschedule`` has set the next one.
         if self._epoch == state.ring.epoch:
@@ -197,12 +204,11 @@ class ClearSweep(BackgroundTask):
 
     def _victims(self, keys: list[bytes]) -> list[bytes]:
         """Those of these rows that this member has yet to delete."""
-        state = self.state
         return [
             key
             for key in keys
             if self._is_own_to_sweep(key)
-            and has_cleared_value(state.ring.clears, key, state.store.peek(key) or b"")
+            and has_cleared_value(self.state.ring.clears, key, self.state.store.peek(key) or b"")
         ]
 
     def _is_own_to_sweep(self, key: bytes) -> bool:
@@ -215,31 +221,22 @@ class ClearSweep(BackgroundTask):
     def _parts_of(self, key: bytes) -> list[bytes]:
         return parts_of(self.state.store.peek(key) or b"")
 
-    def _next_orphans(self) -> list[bytes]:
-        """Take some parts whose heads have gone."""
+    def _take_orphans(self) -> list[bytes]:
+        """Take some parts whose heads have gone; none while their rows are being fetched."""
         while self._heads:
             key, parts = self._heads.popitem()
             if self._parts_of(key) != parts:
                 self._orphans += parts
-        rows = [self.state.ring.locate(name)[0] for name in self._orphans[:PARTS_AT_ONCE]]
-        if not self.state.reader.working_set.has(rows):
+        names = self._orphans[:PARTS_AT_ONCE]
+        if not self.state.reader.working_set.has([self.state.ring.locate(it)[0] for it in names]):
             return []
-        taken = self._orphans[:PARTS_AT_ONCE]
-        self._orphans = self._orphans[PARTS_AT_ONCE:]
-        return taken
+        del self._orphans[:PARTS_AT_ONCE]
+        return names
 
-    def _delete(self, keys: list[bytes], *, is_batch: bool) -> list[Effect]:
+    def _delete(self, keys: list[bytes], *, as_batch: bool) -> list[Effect]:
         self._heads.update({key: parts for key in keys if (parts := self._parts_of(key))})
-        names = [key[ROW_PREFIX_BYTES:] for key in keys]
-        requests: list[Any] = [*map(self._clearing_request, keys)]
-        if is_batch:
-            calls = [*map(atomic.encode_call, requests)]
-            requests = [
-                AtomicBatch(
-                    id=0, version=0, budget_ms=BUDGET_MS, names=names, calls=calls, confirmed=[]
-                )
-            ]
-        return self._send(requests)
+        requests = [*map(self._clearing_request, keys)]
+        return self._send([batch_of(requests)] if as_batch else requests)
 
     def _send(self, requests: list[Any]) -> list[Effect]:
         self._tickets = [BACKGROUND_TICKETS - self.state.new_id() for _ in requests]
@@ -253,14 +250,17 @@ class ClearSweep(BackgroundTask):
         name = key[ROW_PREFIX_BYTES:]
         register = latest(self.state.store.peek(key) or b"")
         if register is None or not register.content.startswith(INTENT):
-            return self._request(name)
-        call = (Action.RELEASE, b"", Release.UNDO.value, 0, False, atomic.NO_TOKEN, False)
-        return AtomicRequest(0, 0, BUDGET_MS, [name], *call)
-
-    def _request(self, name: bytes, expected: int = 0) -> AtomicRequest:
-        """A delete of the version ``expected``. With 0, its condition never holds."""
-        state = self.state
-        token = atomic.dated_token(state.clock.wall_ms(), state.rng.randbytes(atomic.UNIQUE_BYTES))
-        # The fields: action, content, expected version, ttl_ms, keeps_expiry, token, again.
-        call = (Action.WRITE, b"", expected, 0, False, token, False)
-        return AtomicRequest(0, 0, BUDGET_MS, [name], *call)
+            return conditional_delete(self.state, name, expected=0)
+        return AtomicRequest(
+            id=0,
+            version=0,
+            budget_ms=BUDGET_MS,
+            names=[name],
+            action=Action.RELEASE,
+            content=b"",  # the id of no transaction
+            expected=Release.UNDO.value,
+            ttl_ms=0,
+            keeps_expiry=False,
+            token=atomic.NO_TOKEN,
+            again=False,
+        )

@@ -10,8 +10,7 @@ again once its ``_ForRoom`` lets it go.
 
 The messages that write are the requests of callers (``PutRequest``, ``AtomicRequest``,
 ``AtomicBatch``), and those by which a coordinator sends its records to a replica. A write *grows*
-if it would add data. The evictor begins at its ``start_share``; ``wake`` has it run, and ``expect``
-tells it the size of the values for which room is needed.
+if it would add data.
 
 Rules:
     - A write waits before any work is done for it, as if the network were slow. So waiting breaks
@@ -31,8 +30,7 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv.ports import Bound, Bounded
-from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.base.effects import Effect, Origin
+from dynamokv.protocol.base.effects import Defer, Effect, Origin, WaitCondition, answer
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.extensions.eviction.budget import EvictionBudget
 from dynamokv.protocol.extensions.eviction.evictor import Evictor
@@ -65,7 +63,7 @@ WRITES: Final = frozenset({m.PutRequest, atomic.AtomicRequest, atomic.AtomicBatc
 """The messages that may have to wait."""
 
 
-class _ForRoom(e.WaitCondition):
+class _ForRoom(WaitCondition):
     """A write that may have to wait.
 
     Attributes:
@@ -81,10 +79,11 @@ class _ForRoom(e.WaitCondition):
         self.message = message
         self.size_bytes = size_bytes
         self.share_max = MARKED_MAX if _is_marked(message) else 1.0
-        self.until = now + min(message.budget_ms / 2000, WAIT_SECONDS_MAX)
+        half_its_time = message.budget_ms / 2000
+        self.until = now + min(half_its_time, WAIT_SECONDS_MAX)
 
     def may_go(self) -> bool:
-        if self._room.has_to_wait(self):
+        if self._room.keep_waiting(self):
             return False
         self.end()
         self._room.released.add(self.origin)
@@ -154,12 +153,13 @@ class WaitingWrites:
         if not is_growing:
             return None
         keys = message.keys if isinstance(message, _OF_REPLICAS) else message.names
-        evictor.expect(size_bytes / len(keys))
-        if not self.has_to_wait(write := _ForRoom(self, origin, message, size_bytes, now)):
+        evictor.expect(size_bytes / len(keys))  # the size of the values that need room
+        write = _ForRoom(self, origin, message, size_bytes, now)
+        if not self.keep_waiting(write):
             return self._admit(origin, message, size_bytes)
         state.counters["waited_for_room"] += 1
         self.writes[write] = None
-        return [e.Defer(origin, message, write)]
+        return [Defer(origin, message, write)]
 
     def _wake(self, now: float, *, is_urgent: bool = False) -> None:
         due = self._evictor.due
@@ -180,8 +180,9 @@ class WaitingWrites:
         self._admitted_bytes = max(self._admitted_bytes, queued_bytes)
         return share + (self._admitted_bytes + size_bytes) / self._store.limit_bytes
 
-    def has_to_wait(self, write: _ForRoom) -> bool:
-        """Whether a write does not fit yet, and there is hope. If so, the evictor hurries."""
+    def keep_waiting(self, write: _ForRoom) -> bool:
+        """Decide whether a write waits: it does not fit yet, and there is hope. This also updates
+        the evictor's ``has_hope``, and makes it hurry for a write that waits."""
         evictor = self._evictor
         now = self._state.clock.monotonic()
         if self._state.health.closing:
@@ -189,7 +190,7 @@ class WaitingWrites:
         if self._share_with(write.size_bytes, now) < write.share_max:
             evictor.has_hope = True
             return False
-        # A member that abstains makes no room.
+        # On a volume that other programs have filled, a member may abstain from making room.
         evictor.has_hope = evictor.has_hope and not self._budget.abstains
         # The write would fit without the admitted ones, and those may yet fail or replace values.
         is_uncertain = self._admitted_bytes > 0 and self._share < write.share_max
@@ -214,9 +215,12 @@ class WaitingWrites:
 
     def _refuse_oversized(self, origin: Origin, message: Any) -> list[Effect] | None:
         """The refusal of a value for which no eviction could make room; else ``None``."""
-        state = self._state
         bound = self._store.bound
-        if isinstance(message, _OF_REPLICAS) or state.ring.topology is None or state.health.closing:
+        if (
+            isinstance(message, _OF_REPLICAS)
+            or self._state.ring.topology is None
+            or self._state.health.closing
+        ):
             return None
         if not (size_bytes := self._oversize.refused_bytes(message)):
             return None
@@ -228,7 +232,7 @@ class WaitingWrites:
             # ``USAGE`` is final, so no other owner is tried. If one took the part, it would
             # replicate it to this member, whose cache would be emptied in vain.
             veto = m.Failed.because(origin.id, m.FailedCode.USAGE, full.text, m.NO_ROOM)
-            return [e.answer(origin, veto)]
+            return [answer(origin, veto)]
         return self._pending.pass_on(origin, message, full)
 
 

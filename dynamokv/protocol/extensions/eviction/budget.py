@@ -20,12 +20,12 @@ Rules:
 
 from __future__ import annotations
 
-from math import inf
 from typing import Final
 
 from dynamokv.ports import Bounded, CacheBound, SharesVolume
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.vitals import CacheRoom
 
@@ -41,6 +41,13 @@ HEARD_SECONDS: Final = 3 * TELL_SECONDS
 """How long a bound counts that is not told again."""
 
 
+class _Room(NamedTuple):
+    """A member's bound, divided by the number of its partitions, and when it was heard or told."""
+
+    bytes: float
+    at: float
+
+
 class EvictionBudget:
     """A store as the evictor sees it."""
 
@@ -48,9 +55,8 @@ class EvictionBudget:
         self._state = state
         self._store = store
         self._volume = store if isinstance(store, SharesVolume) else None
-        # By member: the bytes for each partition, and when they were heard or told.
-        self._heard: dict[bytes, tuple[float, float]] = {}
-        self._told: dict[bytes, tuple[float, float]] = {}
+        self._heard: dict[bytes, _Room] = {}  # by member, its own
+        self._told: dict[bytes, _Room] = {}  # by member, what it knows of this one's
         # The other owners of each partition of this member, and the number of those partitions, as
         # of ``_epoch``.
         self._others: set[frozenset[bytes]] = set()
@@ -89,42 +95,38 @@ class EvictionBudget:
         return self._volume is not None and self._abstains(self._volume.cache_bound)
 
     def _abstains(self, bound: CacheBound) -> bool:
-        health = self._state.health
-        return bound.is_crowded and (not health.writable or self._majority_has_room(bound))
+        return bound.is_crowded and (
+            not self._state.health.writable or self._majority_has_room(bound)
+        )
 
     def _majority_has_room(self, bound: CacheBound) -> bool:
         """Whether, in each partition of this member, a majority of the owners has more room."""
         self._follow_owners()
         enough_bytes = MORE_ROOM * bound.bytes / self._partitions
-        short = {peer for peer, (room, _) in self._heard.items() if room < enough_bytes}
+        short = {peer for peer, room in self._heard.items() if room.bytes < enough_bytes}
         # With this member, a partition has ``len(others) + 1`` owners.
         return all(2 * len(others - short) > len(others) + 1 for others in self._others)
 
     def _follow_owners(self) -> None:
         state = self._state
-        me = self._state.node_id
+        me = state.node_id
         if self._epoch != state.ring.epoch:
             own = [frozenset[bytes](owners) - {me} for owners in state.ring.owners if me in owners]
-            self._others, self._partitions, self._epoch = set(own), len(own) or 1, state.ring.epoch
+            self._others = set(own)
+            self._partitions = len(own) or 1
+            self._epoch = state.ring.epoch
 
     def on_room(self, peer: bytes, message: CacheRoom) -> None:
         """Another owner has told its bound, divided by the number of its partitions."""
-        self._heard[peer] = message.partition_bytes, self._state.clock.monotonic()
+        self._heard[peer] = _Room(message.partition_bytes, self._state.clock.monotonic())
 
     def upkeep(self, now: float) -> list[Effect]:
         """Forget old bounds of the other owners, and tell them this member's."""
         if self._volume is None:
             return []
-        state = self._state
         limit_bytes = self.limit_bytes
-        self._heard, self._told = (
-            {
-                peer: it
-                for peer, it in known.items()
-                if peer in state.peers.up and now - it[1] < seconds
-            }
-            for known, seconds in ((self._heard, HEARD_SECONDS), (self._told, TELL_SECONDS))
-        )
+        self._heard = self._recent(self._heard, HEARD_SECONDS, now)
+        self._told = self._recent(self._told, TELL_SECONDS, now)
         if self._volume.data_bytes < limit_bytes * TELL_SHARE and not self._told:
             return []
         self._follow_owners()
@@ -132,9 +134,14 @@ class EvictionBudget:
         # Those that have not been told lately, or were told a clearly different bound.
         peers = [
             peer
-            for peer in sorted(state.peers.up & set[bytes]().union(*self._others))
-            if abs(self._told.get(peer, (inf, now))[0] - room) > room * TELL_CHANGE
+            for peer in sorted(self._state.peers.up & set[bytes]().union(*self._others))
+            if peer not in self._told or abs(self._told[peer].bytes - room) > room * TELL_CHANGE
+            if self._state.features.supports(peer, Feature.CACHE_ROOM)
         ]
-        able = [peer for peer in peers if state.features.supports(peer, Feature.CACHE_ROOM)]
-        self._told.update(dict.fromkeys(able, (room, now)))
-        return [Send(peer, CacheRoom(room)) for peer in able]
+        self._told.update(dict.fromkeys(peers, _Room(room, now)))
+        return [Send(peer, CacheRoom(room)) for peer in peers]
+
+    def _recent(self, rooms: dict[bytes, _Room], seconds: float, now: float) -> dict[bytes, _Room]:
+        """Those that are not older than this, and whose members are up."""
+        up = self._state.peers.up
+        return {peer: it for peer, it in rooms.items() if peer in up and now - it.at < seconds}

@@ -81,14 +81,21 @@ def _atomic(key: bytes, record: bytes) -> Candidate | None:
     register = latest(record)
     if register is None or not register.content:
         return None
-    _, version, expires_ms, _, _, content = register
+    content = register.content
     # The time of the last write is in its dot. A touch of an atomic key makes a new dot, although
     # the key's version number stays.
     written_ms = wall_ms_of(max(dot.time for dot in records.dots_of(record)))
     # An atomic key has two marks: for a whole value, and for the head of one that is split.
     is_marked = content.startswith(evictable.KINDS)
-    digest = records.digest(record)
-    return Candidate(key, digest, version, len(content), written_ms, expires_ms, is_marked)
+    return Candidate(
+        key,
+        records.digest(record),
+        version=register.version,
+        value_bytes=len(content),
+        written_ms=written_ms,
+        expires_ms=register.expires_ms,
+        is_marked=is_marked,
+    )
 
 
 def _ordinary(key: bytes, record: bytes) -> Candidate | None:

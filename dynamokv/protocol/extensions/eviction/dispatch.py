@@ -37,6 +37,7 @@ from dynamokv.protocol.extensions.eviction.use_times import UseTimes
 from dynamokv.protocol.extensions.leases.replies import READS
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.records.keys import ROW_PREFIX_BYTES
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import CALL, Fetch
 from dynamokv.wire.messages.atomic import Prepare, PrepareAll
 from dynamokv.wire.messages.features import Feature
@@ -55,6 +56,14 @@ BYTES_PER_SLOT: Final = 512
 SLOTS_MIN: Final = 1 << 12
 SLOTS_MAX: Final = 1 << 20
 """The use times have a slot for each such part of the room, within these limits."""
+
+
+class _NearBound(NamedTuple):
+    """The parts that are needed only once the store is near its bound."""
+
+    evictor: Evictor
+    waiting: WaitingWrites
+    budget: EvictionBudget
 
 
 class Eviction(Mechanism):
@@ -82,7 +91,7 @@ class Eviction(Mechanism):
         self._shedding = Shedding(state, remover(), leaving_since)
         bounded = state.store.bounded
         self._budget = None if bounded is None else EvictionBudget(state, bounded)
-        self._near: tuple[Evictor, WaitingWrites] | None = None  # made by ``check_bound``
+        self._near: _NearBound | None = None  # made by ``check_bound``
         self.uses: UseTimes | None = None
         self._greeted: set[bytes] = set()  # the members that were told to note their reads
         self.handlers = {
@@ -95,14 +104,13 @@ class Eviction(Mechanism):
     @property
     def due(self) -> float:
         """When ``tick`` has something to do, in the clock's monotonic seconds."""
-        if self._near is None:
-            return min(self._sweep.due, self._shedding.due)
-        return min(self._sweep.due, self._shedding.due, self._near[0].due)
+        evictor_due = inf if self._near is None else self._near.evictor.due
+        return min(self._sweep.due, self._shedding.due, evictor_due)
 
     def check_bound(self) -> None:
         """Make the evictor, if the store has come near its bound."""
         state = self._state
-        store = self._state.store.bounded
+        store = state.store.bounded
         budget = self._budget
         if self._near is not None or store is None or budget is None:
             return
@@ -111,20 +119,21 @@ class Eviction(Mechanism):
             or store.limit_bytes * (1 - store.used_share) < NEAR_BYTES
         ):
             evictor = Evictor(state, budget, self._uses(store.limit_bytes), self._remover())
-            self._near = evictor, WaitingWrites(state, store, budget, evictor, self._pending)
+            waiting = WaitingWrites(state, store, budget, evictor, self._pending)
+            self._near = _NearBound(evictor, waiting, budget)
 
     def upkeep(self, now: float) -> list[Effect]:
         """Notice what no write has shown: growth by repair, a volume that fills, an absence."""
         self.check_bound()
         self._sweep.begin_if_needed(now)
         self._shedding.begin_if_needed(now)
-        if self._near is None or self._budget is None:
+        if self._near is None:
             return []
-        evictor = self._near[0]
-        share = self._budget.used_share
+        evictor, _, budget = self._near
+        share = budget.used_share
         if share >= evictor.start_share:
             evictor.wake(now)
-        return self._budget.upkeep(now) + (self._greet() if share >= NEAR_SHARE else [])
+        return budget.upkeep(now) + (self._greet() if share >= NEAR_SHARE else [])
 
     @property
     def is_passed_over(self) -> bool:
@@ -134,7 +143,7 @@ class Eviction(Mechanism):
     @property
     def waiting_writes(self) -> Sequence[Any]:
         """The writes that wait for room, each with its ``origin`` and ``message``."""
-        return () if self._near is None else [*self._near[1].writes]
+        return () if self._near is None else [*self._near.waiting.writes]
 
     def status(self) -> StatusOfEviction:
         limit_bytes = inf if self._budget is None else self._budget.limit_bytes
@@ -144,8 +153,7 @@ class Eviction(Mechanism):
     def tick(self, now: float) -> list[Effect]:
         effects = self._sweep.tick(now) + self._shedding.tick(now)
         if self._near is not None:
-            evictor, waiting = self._near
-            effects += evictor.tick(now, waiting.size_bytes)
+            effects += self._near.evictor.tick(now, self._near.waiting.size_bytes)
         return effects
 
     def on_peer_down(self, peer: bytes) -> None:
@@ -172,24 +180,23 @@ class Eviction(Mechanism):
 
     def _hold(self, origin: Origin, write: Any) -> list[Effect] | None:
         """The effects of a write that waits or is refused; ``None`` if it may go on."""
-        if self._near is None or self._budget is None:
+        if self._near is None:
             return None
-        waiting = self._near[1]
-        return None if self._budget.abstains and not waiting.writes else waiting.hold(origin, write)
+        _, waiting, budget = self._near
+        return None if budget.abstains and not waiting.writes else waiting.hold(origin, write)
 
     def _on_ask(self, peer: bytes, question: AskUses) -> list[Effect]:
         """Another owner is near its bound, and asks for this member's reads of some keys. A
         question without keys only has it begin to note them."""
         names = [key[ROW_PREFIX_BYTES:] for key in question.keys]
-        features = self._state.features
         reads = self._uses(inf).report(question.id, names)
-        is_current = features.supports(peer, Feature.READ_COUNTS)
+        is_current = self._state.features.supports(peer, Feature.READ_COUNTS)
         answer = Send(peer, reads if is_current else Uses(reads.id, reads.ages_ms))
         return [answer] if names else []
 
     def _on_uses(self, peer: bytes, answer: Reads) -> list[Effect]:
         if self._near is not None:
-            self._near[0].on_uses(peer, answer)
+            self._near.evictor.on_uses(peer, answer)
         return []
 
     def _on_room(self, peer: bytes, message: CacheRoom) -> list[Effect]:
@@ -200,9 +207,8 @@ class Eviction(Mechanism):
     def _greet(self) -> list[Effect]:
         """Have the other members note their reads, before the first of them matters."""
         state = self._state
-        features = self._state.features
         others = sorted(state.member_ids_up() - self._greeted - {state.node_id})
-        able = [peer for peer in others if features.supports(peer, Feature.USE_TIMES)]
+        able = [peer for peer in others if state.features.supports(peer, Feature.USE_TIMES)]
         self._greeted.update(able)
         return [Send(peer, AskUses(id=0, keys=[])) for peer in able]
 

@@ -14,16 +14,12 @@ expire. ``wake`` starts the evictor, and each ``tick`` takes one step of a round
    reads is *spared*.
 3. Have the ``Remover`` delete the others at all owners, and poll it until that has ended.
 
-A sample ``is_fresh`` for a while, and serves several rounds. Its ``marked`` has the marked values
-that it has found, and it ``is_crowded`` if tombstones take much of the store. Its ``select`` lines
-up the victims, and returns whether there are any. That protects often read values as far as they
-fit into the room that it is given, and leaves out *small* ones, which take less room than their
-tombstones will, unless ``with_small`` is set. ``victims`` then hands them out.
+A sample serves several rounds. A store is *crowded* if tombstones take much of it, and a value is
+*small* if it takes less room than its own tombstone will.
 
-Writes that do not fit wait in ``backpressure.py``, which calls ``expect`` and ``wake`` for them,
-and lets them wait only while ``has_hope`` is true. For example, a crowded store has only small
-values. The search finds no victim, so the evictor rests, and small writes do not wait. Then a large
-value arrives: ``expect`` restores the hope, and the next search takes small values too.
+Writes that do not fit wait only while ``has_hope`` is true. For example, a crowded store has only
+small values. The search finds no victim, so the evictor rests, and small writes do not wait. Then a
+large value arrives: ``expect`` restores the hope, and the next search takes small values too.
 
 Rules:
     - Each member draws the share at which it starts. Owners fill at the same pace, and would
@@ -53,6 +49,7 @@ from dynamokv.protocol.extensions.eviction.sampling import RowScanner, Sample
 from dynamokv.protocol.extensions.eviction.use_times import UseTimes
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.records.keys import partition_of
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.uses import AskUses, Reads
 
@@ -82,16 +79,15 @@ LARGER_BYTES: Final = 2 * SMALL_BYTES
 """A write of this many bytes for each key has values that are not small."""
 
 
-class _Question:
+class _Question(NamedTuple):
     """Victims about which the other owners are being asked. ``asked`` has the owners that have yet
     to answer, each with its victims."""
 
-    def __init__(self, id: int, victims: list[Candidate], sample: Sample, began: float) -> None:
-        self.id = id
-        self.victims = victims
-        self.sample = sample
-        self.began = began
-        self.asked: dict[bytes, list[Candidate]] = {}
+    id: int
+    victims: list[Candidate]
+    sample: Sample
+    began: float
+    asked: dict[bytes, list[Candidate]]
 
 
 class Evictor:
@@ -104,12 +100,12 @@ class Evictor:
     """
 
     def __init__(
-        self, state: NodeState, store: EvictionBudget, uses: UseTimes, remover: Remover
+        self, state: NodeState, budget: EvictionBudget, uses: UseTimes, remover: Remover
     ) -> None:
         self.due = inf
         self.has_hope = True
         self._state = state
-        self._store = store
+        self._budget = budget
         self._uses = uses
         self._remover = remover
         self.start_share = self._draw_start()
@@ -118,10 +114,9 @@ class Evictor:
         self._question: _Question | None = None
         self._samples_in_vain = 0  # in a row, without a removal
         self._rests_until = -inf
-        # Whether a write of larger values has come. Whether the last sample gave no victim although
-        # it had marked values (``_kept_any``), and small ones were left out of it
-        # (``_kept_small``).
-        self._expects_larger = self._kept_small = self._kept_any = False
+        self._expects_larger = False  # a write of values that are not small has come
+        self._kept_any = False  # the last sample had marked values, but gave no victim
+        self._kept_small = False  # and small values were left out of it
 
     def expect(self, key_bytes: float) -> None:
         """A write of this many bytes for each key has arrived. It may be worth the values that the
@@ -133,7 +128,7 @@ class Evictor:
 
     @property
     def _is_last_resort(self) -> bool:
-        return self._store.used_share >= LAST_RESORT
+        return self._budget.used_share >= LAST_RESORT
 
     def wake(self, now: float, *, is_urgent: bool = False) -> None:
         """Begin a round, unless one is in progress, or it rests. ``is_urgent``: a write waits."""
@@ -170,20 +165,22 @@ class Evictor:
 
     def _next_round(self, now: float, waiting_bytes: float) -> list[Effect]:
         """Stop at the target. Otherwise take more victims from the sample, or begin a new one."""
-        store = self._store
+        budget = self._budget
         sample = self._sample
         try:
-            store.measure()
+            budget.measure()
         except WouldBlock:
             self.due = now + POLL_SECONDS
             return []
-        excess = store.used_share + waiting_bytes / store.limit_bytes - TARGET
+        excess = budget.used_share + waiting_bytes / budget.limit_bytes - TARGET
         if excess < CLOSE_ENOUGH:
-            self.due, self.start_share, self.has_hope = inf, self._draw_start(), True
+            self.due = inf
+            self.start_share = self._draw_start()
+            self.has_hope = True
             self._expects_larger = False
             return []
         if sample is not None and sample.is_fresh(now):
-            if victims := self._choose(sample, excess * store.limit_bytes):
+            if victims := self._choose(sample, excess * budget.limit_bytes):
                 return self._ask(victims, sample, now)
             self._samples_in_vain += 1
         state = self._state
@@ -202,8 +199,9 @@ class Evictor:
         if not sample.is_complete:
             return []
         with_small = self._expects_larger or self._is_last_resort or not sample.is_crowded
-        # What the store may hold, as a multiple of what it does. With 0, nothing is protected.
-        room = TARGET / max(self._store.used_share, CLOSE_ENOUGH)
+        # Often read values are protected as far as they fit into ``room``: what the store may hold,
+        # as a multiple of what it does. With 0, nothing is protected.
+        room = TARGET / max(self._budget.used_share, CLOSE_ENOUGH)
         has_victims = sample.select(room, with_small=with_small) or (
             self._is_last_resort and sample.select(0.0, with_small=True)
         )
@@ -224,7 +222,7 @@ class Evictor:
     def _ask(self, victims: list[Candidate], sample: Sample, now: float) -> list[Effect]:
         """Ask the other owners about their reads of the victims. With nobody to ask, remove."""
         state = self._state
-        question = _Question(state.new_id(), victims, sample, now)
+        question = _Question(state.new_id(), victims, sample, began=now, asked={})
         wall_ms = state.clock.wall_ms()
         for victim in victims:
             if self._spares and victim.is_marked and not victim.has_expired(wall_ms):
@@ -250,8 +248,8 @@ class Evictor:
         # The answer has the age of each last read. Add the time since the question, or a late
         # answer would make a known read look like a new one.
         delay_ms = round((clock.monotonic() - question.began) * 1000)
-        # After its id, the answer has three parallel lists.
-        reported = zip(question.asked.pop(peer, ()), *answer[1:], strict=False)
+        asked = question.asked.pop(peer, ())
+        reported = zip(asked, answer.ages_ms, answer.counts, answer.spans_ms, strict=False)
         for victim, age_ms, reads, span_ms in reported:
             self._uses.learn(victim.name, age_ms + delay_ms, reads, span_ms)
             if question.sample.has_risen(victim) and victim in question.victims:
@@ -260,7 +258,8 @@ class Evictor:
             self.due = clock.monotonic()
 
     def _remove(self, question: _Question, now: float) -> list[Effect]:
-        self._question, self.due = None, now + POLL_SECONDS * bool(question.victims)
+        self._question = None
+        self.due = now + POLL_SECONDS if question.victims else now
         return self._remover.begin(question.victims, now)
 
     def _rest(self, now: float, scan_seconds: float) -> list[Effect]:

@@ -3,14 +3,10 @@
 Tombstone collection needs all members. Without this sweep, the store of a cache would grow for as
 long as one is down.
 
-Each partition has an *expiry index*, which says where its expired rows are. It *lists* some by key,
-and knows others only by *spans*: key ranges that have to be scanned. The base class calls ``step``,
-which reads a few of those rows, or has the ``Remover`` turn the expired values among them into
-tombstones at all owners. The remover has ``victims`` until that has ended.
-
-The base class's ``has_turn`` asks the rate limit of background work. Its ``look_up`` and ``scan``
-read a page of rows, or return ``None`` while those are fetched from the disk, or after
-``on_damage``. A page's ``following`` is the key at which the next begins; empty after the last.
+The sweep goes through the partitions. The *expiry index* of each says where its expired rows are:
+it *lists* some by key, and knows others only by *spans*, key ranges that have to be scanned. Each
+``step`` reads a few of those rows, or has the ``Remover`` turn the expired values among them into
+tombstones at all owners.
 
 Rules:
     - A value is freed ``tombstone_grace`` after its expiry, as collection would do.
@@ -78,15 +74,15 @@ class ExpirySweep(BackgroundTask):
             self._began = self.due = now
 
     def step(self, now: float) -> list[Effect]:
-        if self._remover.victims:
+        if self._remover.victims:  # a removal is under way
             return self._poll(now)
         if self._expired:
             keys = [*islice(self._expired, VICTIMS_MAX)]
             return self._remover.begin([*map(self._expired.pop, keys)], now)
-        if not self._finds_rows():
+        if not self._seek_rows():
             self.sleep()
             self._next_at = now + max(limits.COLLECT_SECONDS, REST_SCANS * (now - self._began))
-        elif self.has_turn(now):
+        elif self.has_turn(now):  # the rate limit of background work allows it
             self._read()
         return []
 
@@ -99,7 +95,7 @@ class ExpirySweep(BackgroundTask):
     def _poll(self, now: float) -> list[Effect]:
         """Check the removal. If it has left some values, the next sweep reads their rows again."""
         remover = self._remover
-        victims = self._remover.victims
+        victims = remover.victims
         effects = remover.poll(now)
         if not remover.victims and remover.changed < len(victims):
             for victim in victims:
@@ -109,7 +105,7 @@ class ExpirySweep(BackgroundTask):
     def _read(self) -> None:
         """Find the values to free among the next rows."""
         left = limits.COLLECT_STEP_ROWS
-        while left > 0 and self._finds_rows() and (page := self._page(left)):
+        while left > 0 and self._seek_rows() and (page := self._page(left)):
             left -= page.cost
             for key, record in page.rows:
                 # ``is_passing``: all its versions expire, or are tombstones. It decodes nothing.
@@ -125,11 +121,13 @@ class ExpirySweep(BackgroundTask):
             return page
         start, end = self._ranges[0]
         if page := self.scan(self._partition, partial(self.state.reader.scan, start, end), count):
+            # Keep the rest of the range, from the key ``following`` the page, if there is any.
             self._ranges[:1] = [(page.following, end)] if page.following else []
         return page
 
-    def _finds_rows(self) -> bool:
-        """Go on to the next partition in which this member may have dead rows to free, if any."""
+    def _seek_rows(self) -> bool:
+        """Go on to the next partition in which this member may have rows to free, unless the
+        present one has some left. Returns whether there is one."""
         state = self.state
         horizon = time_at(max(0, self._before_ms))
         while self._partitions and not (self._keys or self._ranges):

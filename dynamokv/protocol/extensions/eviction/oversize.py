@@ -104,23 +104,28 @@ class Oversize:
         """Estimate the bytes that stay. ``scanner.turns`` is 1 once it has seen all rows."""
         scanner = RowScanner(self._ring, self._reader, self._budget)
         wall_ms = self._clock.wall_ms()
-        rows = read = staying = removable = 0
-        self._staying, sample, is_late = set(), bytearray(), False
+        rows = 0
+        read = staying = removable = 0  # in bytes
+        self._staying = set()
+        sample = bytearray()  # of the data that stays, to learn how well it compresses
+        is_late = False
         ends_at = self._surveyed_at + READ_SECONDS_MAX
         position = None
         while not scanner.turns and rows < SURVEY_ROWS and read < SURVEY_BYTES:
             # The scanner stands still at a cold row, which cannot arrive within this step.
-            if is_late := scanner.position == position or self._clock.monotonic() > ends_at:
+            is_late = scanner.position == position or self._clock.monotonic() > ends_at
+            if is_late:
                 break
             position = scanner.position
             for key, record in scanner.page():
-                rows = rows + 1
-                read = read + len(key) + len(record)
+                size = len(key) + len(record)
+                rows += 1
+                read += size
                 it = candidate_of(key, record)
                 if it is not None and (it.is_marked or it.has_expired(wall_ms)):
-                    removable += len(key) + len(record)
+                    removable += size
                 elif _has_value(key, record, wall_ms):
-                    staying += len(key) + len(record)
+                    staying += size
                     sample += record[: PACKED_BYTES - len(sample)]
                     self._staying.add(key[ROW_PREFIX_BYTES:])
         used = self._store.used_share * self._store.limit_bytes

@@ -95,7 +95,7 @@ def lowest(values: Sequence[Rated], room_bytes: float) -> list[Rated]:
         if not is_busy or surplus_bytes > 0:
             found.append(it)
             left_bytes -= it.size_bytes
-            surplus_bytes -= it.size_bytes * is_busy
+            surplus_bytes -= it.size_bytes if is_busy else 0
     return found
 
 

@@ -62,6 +62,39 @@ POLL_SECONDS: Final = 0.002
 """Time between two checks whether a removal has ended."""
 
 
+def conditional_delete(state: NodeState, name: bytes, *, expected: int) -> AtomicRequest:
+    """The request that deletes an atomic key if it has the version ``expected``.
+
+    The version 0 asks for a key without value. Such a key has nothing to delete, so the request
+    only starts a Paxos round, which removes a value that has expired or was cleared.
+    """
+    return AtomicRequest(
+        id=0,
+        version=0,
+        budget_ms=BUDGET_MS,
+        names=[name],
+        action=Action.WRITE,
+        content=b"",
+        expected=expected,
+        ttl_ms=0,
+        keeps_expiry=False,
+        token=atomic.dated_token(state.clock.wall_ms(), state.rng.randbytes(atomic.UNIQUE_BYTES)),
+        again=False,
+    )
+
+
+def batch_of(requests: list[AtomicRequest]) -> AtomicBatch:
+    """These requests as one. Their keys need the same owners and the same coordinator."""
+    return AtomicBatch(
+        id=0,
+        version=0,
+        budget_ms=BUDGET_MS,
+        names=[it.names[0] for it in requests],
+        calls=[*map(atomic.encode_call, requests)],
+        confirmed=[],
+    )
+
+
 class Remover:
     """Removes some values at a time.
 
@@ -90,28 +123,19 @@ class Remover:
         # The tickets of the requests that were sent, and when the last of them times out.
         self._tickets: list[int] = []
         self._deadline = 0.0
-        # Whether atomic deletes may be repeated one by one, and whether ``begin`` has to be
-        # repeated because the victims' rows were not in memory.
-        self._may_retry = self._is_cold = False
+        self._may_retry = False  # atomic deletes may still be repeated one by one
+        self._is_cold = False  # the victims' rows were not in memory, so ``begin`` is repeated
 
     def begin(self, victims: Sequence[Candidate], now: float) -> list[Effect]:
         """Send the requests, in batches. A victim with a ``version`` is an atomic key."""
-        self.victims, self._may_retry = victims, self._may_write()
+        self.victims = victims
+        self._may_retry = self._may_write()
         self._is_cold = not self._has_rows()
         if not self._may_retry or self._is_cold:
             return []
         effects: list[Effect] = []
         for part in self._groups([it for it in victims if it.version]):
-            calls = [atomic.encode_call(self._delete(it)) for it in part]
-            # The zeros are the id and the ring's version, set on sending. The last field is unused.
-            batch = AtomicBatch(
-                id=0,
-                version=0,
-                budget_ms=BUDGET_MS,
-                names=[it.name for it in part],
-                calls=calls,
-                confirmed=[],
-            )
+            batch = batch_of([*map(self._delete, part)])
             effects += self._coordinate(self._origin(now), batch)
         for part in self._groups([it for it in victims if not it.version]):
             effects += self._free(part, now)
@@ -151,12 +175,11 @@ class Remover:
 
     def _groups(self, victims: list[Candidate]) -> list[list[Candidate]]:
         """By their owners. A batch of atomic keys also needs one coordinator."""
-        state = self._state
         groups = dict[object, list[Candidate]]()
         for it in victims:
-            coordinator = state.proposer.coordinator_of(it.name) if it.version else None
+            coordinator = self._state.proposer.coordinator_of(it.name) if it.version else None
             # ``locate`` returns the row key and the owners.
-            groups.setdefault((state.ring.locate(it.name)[1], coordinator), []).append(it)
+            groups.setdefault((self._state.ring.locate(it.name)[1], coordinator), []).append(it)
         return [*groups.values()]
 
     def _origin(self, now: float) -> Origin:
@@ -167,14 +190,9 @@ class Remover:
         return Origin(LOCAL, self._tickets[-1])
 
     def _delete(self, victim: Candidate) -> AtomicRequest:
-        """The conditional delete of an atomic key. The condition 0 asks for a key without value.
-        Such a key has nothing to delete, so that condition makes the delete itself do nothing."""
-        state = self._state
-        token = atomic.dated_token(state.clock.wall_ms(), state.rng.randbytes(atomic.UNIQUE_BYTES))
+        """The delete of an atomic key."""
         expected = victim.version if victim.is_marked else 0
-        # The fields: action, content, expected version, ttl_ms, keeps_expiry, token, again.
-        call = (Action.WRITE, b"", expected, 0, False, token, False)
-        return AtomicRequest(0, 0, BUDGET_MS, [victim.name], *call)
+        return conditional_delete(self._state, victim.name, expected=expected)
 
     def _free(self, victims: list[Candidate], now: float) -> list[Effect]:
         """Turn the values of ordinary keys with the same owners into tombstones."""
@@ -186,7 +204,6 @@ class Remover:
         owners = state.ring.locate(names[0])[1]
         has_majority = 2 * len(state.peers.up.intersection(owners)) > len(owners)
         level = Consistency.QUORUM if has_majority else Consistency.ONE
-        # A delete without contexts. The fields after the level: sloppy, delete, ttl_ms.
         request = PutRequest(
             id=0,
             version=0,

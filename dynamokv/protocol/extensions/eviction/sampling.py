@@ -4,24 +4,16 @@ The hash scatters the keys, so any run of rows is a random sample. A small store
 its order is exact. No index is kept, so memory does not grow with the number of keys.
 
 A *candidate* is a value that has expired, or is *marked*: the application has written it as a cache
-entry. ``candidate_of`` describes a row's value if it is marked or has an expiry, and else returns
-``None``. A value is *small* if it takes less room than its tombstone will.
+entry. A value is *small* if it takes less room than its tombstone will.
 
 The evictor calls ``Sample.step`` until the sample is complete, then ``select``, and then takes its
-``victims``. ``policy.rate`` gives each marked value a ``priority`` by its reads, which ``UseTimes``
-has noted. An often read value is *busy*, and also gets a ``due_ms``, by which its next read is
-expected. ``policy.lowest`` returns those that may go, the lowest priority first: about a quarter of
-the sample, without the busy ones as far as they fit into the given room.
+``victims``. These are the expired values, and then about a quarter of the marked ones, the least
+read first. Often read (*busy*) values are left out as far as they fit into the room.
 
 A value is *cleared* if the application has emptied its cache, and the background sweep has yet to
-delete it. ``ring.clears`` lists the clears that are being swept. A cleared value is given the
-expiry ``CLEARED_MS``, which is long ago by any clock. A large entry is stored as a *head* that
-lists its *parts*, each under a key of its own. Only the head shows that it is cleared, so
-``select`` gives that expiry to the parts that such heads have listed.
-
-``ring.clears`` lists the clears that are being swept. A cleared value is given the expiry
-``CLEARED_MS``, which is long ago by any clock. A value is *small* if it takes less room than its
-tombstone will.
+delete it. It is given the expiry ``CLEARED_MS``, which is long ago by any clock. A large entry is
+stored as a *head* that lists its *parts*, each under a key of its own. Only the head shows that it
+is cleared, so ``select`` gives that expiry to the parts that such heads have listed.
 
 Rules:
     - A sample is read in steps of a few milliseconds, between which requests are served.
@@ -107,21 +99,22 @@ class RowScanner:
             self._span = 1
             # One partition alone is skipped. Of several, the next call tries only the first.
             if first == last:
-                self._pass(last)
+                self._move_past(last)
             return []
         # The read budget cuts a scan into pages. ``is_last``: this one ends the scanned range.
         # Otherwise ``following`` is the key at which the next begins.
         if page.is_last:
             self._span = min(2 * self._span, count)
-            self._pass(last)
+            self._move_past(last)
         else:
-            self._cursor, self._span = page.following, max(1, self._span // 2)
+            self._cursor = page.following
+            self._span = max(1, self._span // 2)
         return [row for row in page.rows if self._ring.is_owner_of(partition_of(row[0]))]
 
-    def _pass(self, partition: int) -> None:
+    def _move_past(self, partition: int) -> None:
         """Go on with the partition after this one."""
         is_last = partition + 1 >= len(self._ring.owners)
-        self.turns += is_last
+        self.turns += int(is_last)
         self._cursor = partition_range(0 if is_last else partition + 1)[0]
 
 
@@ -145,7 +138,7 @@ class Sample:
         self._scanner = scanner
         self._uses = uses
         self._began_ms = clock.wall_ms()
-        self._clears = ring.clears
+        self._clears = ring.clears  # the caches that are being cleared
         self._end = scanner.turns + 1, scanner.position[1]  # the scanner's position a turn later
         # The bytes of all rows read, of those that only await collection, and of those that stay.
         self._read_bytes = self._dead_bytes = self._unmarked_bytes = 0
@@ -179,7 +172,8 @@ class Sample:
         if it is not None and self._clears and has_cleared_value(self._clears, key, record):
             self._add_cleared(it, record)
         elif it is not None and it.is_marked:
-            self._found[key], self.marked[key] = it, self._rate(it, size_bytes)
+            self._found[key] = it
+            self.marked[key] = self._rate(it, size_bytes)
         elif it is not None and it.has_expired(self._began_ms - SKEW_MS):
             self._found[key] = it
         elif is_dead:
@@ -232,7 +226,8 @@ class Sample:
         """Whether reads that the sample did not know take a marked value out of the victims."""
         before = self.marked[candidate.key]
         rated = self._rate(candidate, before.size_bytes)
-        # A later ``due_ms`` means that further reads have made or kept it busy, and so protected.
+        # ``due_ms`` is when a busy value's next read is expected. A later one means that further
+        # reads have made or kept it busy, and so protected.
         return rated.priority > self._cutoff or rated.due_ms > before.due_ms
 
     def victims(self, *, spares: bool) -> Iterator[Candidate]:

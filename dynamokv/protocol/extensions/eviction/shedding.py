@@ -9,9 +9,6 @@ ordinary evictions, so no older value returns.
 a page for *marked* values (cache entries), or polls the ``Remover`` that deletes them at all
 owners.
 
-The remover has ``victims`` until it has ended. The base class's ``scan`` reads a page, or returns
-``None`` while that is fetched from the disk; ``sleep`` ends the steps until the next call.
-
 Rules:
     - Only as many orphans are shed as would be late at the pace so far. It begins with the last,
       because the next owners begin with the first.
@@ -71,11 +68,11 @@ class Shedding(BackgroundTask):
             self.due = min(self.due, now)
 
     def step(self, now: float) -> list[Effect]:
-        if self._remover.victims:
+        if self._remover.victims:  # a removal is under way
             return self._remover.poll(now)
         if not self._cursor:
-            if (partition := self._late_orphan(now)) is None:
-                return self.sleep()
+            if (partition := self._pick_orphan(now)) is None:
+                return self.sleep()  # until the next ``begin_if_needed``
             self._shed.add(partition)
             self._cursor = partition_range(partition)[0]
         return self._remover.begin(self._next_victims(), now)
@@ -84,9 +81,9 @@ class Shedding(BackgroundTask):
         self._cursor = b""
         return super().on_damage(partition, error)
 
-    def _late_orphan(self, now: float) -> int | None:
-        """The orphan to shed next; ``None`` if all would be copied in time, or it is too early to
-        tell."""
+    def _pick_orphan(self, now: float) -> int | None:
+        """Note which orphans wait, and return the one to shed next; ``None`` if all would be copied
+        in time, or it is too early to tell."""
         began = self._leaving_since()
         grace = self.state.settings.grace_period
         if began is None:
@@ -104,7 +101,7 @@ class Shedding(BackgroundTask):
         the first phase of their move, have no owner that is up and not leaving, and have this
         member as their first owner that is up."""
         state = self.state
-        record = self.state.ring.record
+        record = state.ring.record
         staying = state.peers.up & {m.node_id for m in record.members if m.state is MemberState.UP}
         return {
             partition
@@ -122,7 +119,7 @@ class Shedding(BackgroundTask):
         partition = partition_of(self._cursor)
         rows = partial(self.state.reader.scan, self._cursor, partition_range(partition)[1])
         if not (page := self.scan(partition, rows, STEP_ROWS)):
-            return []
+            return []  # the page is being fetched from the disk
         large = (candidate_of(key, row) for key, row in page.rows if len(row) >= ENTRY_BYTES_MIN)
         marked = (it for it in large if it is not None and it.is_marked)
         # If the page has more than one removal takes, the next page begins at the first one left.

@@ -7,15 +7,13 @@ Cache eviction ranks values by it. The member calls ``note`` for each read, and 
 value that it ranks. Owners exchange their histories by ``report`` and ``learn``.
 
 As in a CPU's cache, the hash selects a *set* of ``WAYS`` slots, and its top bits are the *tag* that
-identifies the key there. A *stamp* is the low 32 bits of the wall clock's milliseconds. The *table
-of copies* is the read table, from which callers read under a read lease. It has stamps too, whose
-four lowest bits (``COUNT_MASK``) are replaced by a count of reads.
+identifies the key there. A *stamp* is the low 32 bits of the wall clock's milliseconds.
 
 Rules:
     - Reads in quick succession count once. They are the steps of one request.
     - A new key replaces the least read one of its set, so a scan does not erase the busy ones.
-    - Reads from the table of copies do not reach the core. That table counts them until they are
-      taken from it.
+    - Hits in the read table do not reach the core. That table counts them, until ``history`` takes
+      them from it.
     - Owners see many of the same reads, so their histories are not added: the busier one counts.
 """
 
@@ -64,7 +62,7 @@ class UseTimes:
         self._table = table
         self._sets = slots // WAYS
         self._slots = bytearray(self._sets * _SET_BYTES)
-        # ``note_uses`` has the table of copies begin to count reads, in this many slots.
+        # Have the read table begin to count its hits, in this many slots.
         if table is not None:
             table.note_uses(WAYS * slots)  # Keys share its untagged slots, so it needs more.
 
@@ -77,17 +75,18 @@ class UseTimes:
                 self._store(tag, at, reads + 1, first_ms or wall_ms, wall_ms)
 
     def history(self, name: bytes) -> History:
-        """The reads of a key, with those from the table of copies."""
+        """The reads of a key. This first moves its hits from the read table into this one."""
         wall_ms = self._clock.wall_ms()
         tag, at, known = self._find(name, wall_ms)
         if self._table is not None and (stamp := self._table.last_use(name)):
             reads, first_ms, last_ms = known
-            # The low bits of that table's stamp count the reads since it was last asked.
+            # In that table's stamp, the bits ``COUNT_MASK`` count the hits since it was last asked.
             read_ms = wall_ms - age_of(stamp & ~COUNT_MASK, wall_ms)
             # A later stamp is at least one read, because another key of the same slot may have
-            # taken the count. A read within the last known burst is not counted again. Each of the
-            # two comparisons counts as one read if it is true.
-            more = max(stamp & COUNT_MASK, read_ms > last_ms) - (abs(read_ms - last_ms) < BURST_MS)
+            # taken the count. A read within the last known burst is not counted again.
+            at_least = int(read_ms > last_ms)
+            counted_already = int(abs(read_ms - last_ms) < BURST_MS)
+            more = max(stamp & COUNT_MASK, at_least) - counted_already
             if more > 0:
                 self._store(tag, at, reads + more, first_ms or read_ms, max(last_ms, read_ms))
                 known = self._find(name, wall_ms)[2]
@@ -113,12 +112,13 @@ class UseTimes:
             if is_new or reads > known:
                 # Of the own history and the reported one, as (reads, time of the first), keep that
                 # with more reads. The own one gains a read if the reported last read is new.
-                busier = max((known + is_new, first_ms), (max(1, reads), read_ms - span_ms))
-                self._store(tag, at, *busier, max(last_ms, read_ms))
+                own = known + int(is_new), first_ms
+                reported = max(1, reads), read_ms - span_ms
+                self._store(tag, at, *max(own, reported), max(last_ms, read_ms))
 
     def _find(self, name: bytes, wall_ms: int) -> tuple[bytes, int, tuple[int, int, int]]:
-        """A key's tag, the offset of its slot, and its history. Without a slot, the offset is the
-        complement of that of its set."""
+        """A key's tag, the offset of its slot, and its history. If the key has no slot, the offset
+        is negative: ``~start``, where ``start`` is that of the set in which it would get one."""
         hash = xxh3_64_intdigest(name)
         tag = (hash >> 40).to_bytes(3)
         start = hash % self._sets * _SET_BYTES
@@ -132,7 +132,8 @@ class UseTimes:
     def _store(self, tag: bytes, at: int, reads: int, first_ms: int, last_ms: int) -> None:
         span_ms = min(last_ms - first_ms, STAMP_MASK)
         if reads > READS_MAX:
-            reads, span_ms = READS_MAX, span_ms * READS_MAX // reads
+            span_ms = span_ms * READS_MAX // reads  # which keeps their rate
+            reads = READS_MAX
         if at < 0:
             at = self._least_read(~at, self._clock.wall_ms())
         _SLOT.pack_into(self._slots, at, tag, reads, span_ms, last_ms & STAMP_MASK)

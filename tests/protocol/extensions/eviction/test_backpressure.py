@@ -74,8 +74,8 @@ def stuck(**options):
     """A full ring whose first member searches for victims without end."""
     cache = Cache(is_atomic=False, **options)
     cache.fill_to_start()
-    cache.first.core.eviction._near[0].tick = lambda *_: []
-    cache.first.core.eviction._near[0].wake = lambda *_, **__: None
+    cache.first.core.eviction._near.evictor.tick = lambda *_: []
+    cache.first.core.eviction._near.evictor.wake = lambda *_, **__: None
     return cache
 
 

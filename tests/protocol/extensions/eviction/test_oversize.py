@@ -62,7 +62,7 @@ def test_a_survey_does_not_spin_at_a_cold_row(monkeypatch):
         return []
 
     monkeypatch.setattr(oversize.RowScanner, "page", cold_page)
-    assert cache.first.core.eviction._near[1]._oversize.refused_bytes(
+    assert cache.first.core.eviction._near.waiting._oversize.refused_bytes(
         cache.writing("large", 2 * BYTES_MAX)
     )
 
