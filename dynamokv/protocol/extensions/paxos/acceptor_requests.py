@@ -77,7 +77,8 @@ def serve_prepare(state: ExtendedState, peer: bytes, message: Prepare) -> list[E
     if awaits_repair(state, key):
         return refuse(peer, message.id, RefusedReason.STORAGE, DAMAGED)
     try:
-        record, durable = state.reader.newest(key), state.reader.visible(key)
+        record = state.reader.newest(key)
+        durable = state.reader.visible(key)
     except StorageError as error:
         state.health.on_failed_read([partition])
         return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
@@ -120,15 +121,12 @@ def agrees(state: ExtendedState, message: PrepareAll) -> bool:
     """Whether exactly these ballots are promised, and these records held, all of it durably."""
     if len(message.digests) != len(message.keys):
         return False
+    acceptor = state.acceptor
     for ballot, key, digest in zip(message.ballots, message.keys, message.digests, strict=True):
         partition = partition_of(key)
         # The ballot must be the promise on the disk (``durable``), so that it survives a crash. It
         # must also be the one in memory, which is higher while a rival's promise is being written.
-        if (
-            not ballot
-            == state.acceptor.durable.get(partition)
-            == state.acceptor.promised(partition)
-        ):
+        if not ballot == acceptor.durable.get(partition) == acceptor.promised(partition):
             return False
         try:
             if (

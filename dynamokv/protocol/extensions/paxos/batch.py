@@ -12,19 +12,11 @@ After any failure, the sender retries each call as a single request. The outcome
 same for one call. A call's unique token, stored with its key, keeps it from being applied twice.
 
 A key's stored *record* holds its *register*: the value, the ballot that wrote it, and the recent
-tokens. ``latest`` decodes the register. ``_updater.apply`` applies one call to it, and returns the
-call's result and the record to propose; empty if nothing changes.
+tokens. A batch whose records outgrow the memory for large records is split.
 
-This class says what is sent. Its base class, ``PaxosRound``, sends it and counts the answers:
-    - ``_enter`` begins a phase with a new ``quorum``. ``_head`` is a message's first three fields.
-    - ``_send_prepare`` asks a majority, and keeps the other owners for ``_send_spare``.
-    - ``_send_accept`` stores the records, asks all owners, and sets ``proposed``.
-    - ``_advance`` calls ``_on_promised`` or ``_on_accepted`` once the phase has a majority that
-      includes this member, and ``_fail`` once it cannot get one.
-    - ``_answer`` replies once no holder of a read lease can show anything older.
-
-Inherited are also ``epoch``, which is 0 until the first ``start``, and ``stored_bytes``, the size
-of the records read so far. A batch that outgrows the memory for large records is split.
+This class says what is sent in each phase. Its base class sends that, and counts the answers. It
+calls ``_on_promised`` or ``_on_accepted`` once a majority that includes this member has agreed, and
+``_fail`` once there can be none.
 """
 
 from __future__ import annotations
@@ -74,11 +66,12 @@ class AtomicBatchOp(PaxosRound):
     def _restore(self, keys: list[bytes], sent: Any, own: Any) -> None:
         """Continue writes whose ``AcceptAll`` the fast path has sent. ``own``: their outcomes. The
         base class calls this in place of ``start``."""
-        self.keys, self.changed = keys, dict(zip(sent.keys, sent.records, strict=True))
+        self.keys = keys
+        self.changed = dict(zip(sent.keys, sent.records, strict=True))
         self.outcomes = [atomic.encode_outcome(*outcome) for outcome in own]
 
     def start(self, state: ExtendedState) -> list[Effect]:
-        if self.epoch:  # it is started a second time, under a new topology
+        if self.epoch:  # 0 at first; so it is started a second time, under a new topology
             return self._fail("the owners of the keys changed during the request")
         self.keys, owners = state.ring.locate_all(self.request.names)
         # ``owners`` is ``None`` if they differ between the keys. ``why_not_here`` returns a reason
@@ -106,9 +99,11 @@ class AtomicBatchOp(PaxosRound):
                 return self._fail(UNREADABLE)
             self.ballots[key] = ballot = state.proposer.ballot(partition_of(key))
             self.records[key] = record = state.reader.newest(key) or records.ABSENT
-            self.registers[key] = held = latest(record)
+            self.registers[key] = register = latest(record)
             self.stored_bytes += len(record)
-            may_skip = may_skip and self._updater.partitions.is_prepared(key, ballot, record, held)
+            may_skip = may_skip and self._updater.partitions.is_prepared(
+                key, ballot, record, register
+            )
         return self._decide(state, has_promises=False) if may_skip else self._prepare(state)
 
     def _split(self) -> list[Effect]:
@@ -120,7 +115,9 @@ class AtomicBatchOp(PaxosRound):
     def _prepare(self, state: ExtendedState) -> list[Effect]:
         """Have a majority confirm the ballots and the records, this member first."""
         digests = [*map(records.digest, self.records.values())]
-        message = PrepareAll(*self._head(state), [*self.ballots.values()], [*self.records], digests)
+        ballots = [*self.ballots.values()]
+        # ``_head`` is the request id, the ring's version and the time left.
+        message = PrepareAll(*self._head(state), ballots, [*self.records], digests)
         # ``agrees`` is the check that each owner makes. It fails unless a single request has won
         # the ballots before.
         if not agrees(state, message):
@@ -132,7 +129,7 @@ class AtomicBatchOp(PaxosRound):
         awaits_holders = bool(state.leases.granted) and not is_write(self.request)
         to_all = awaits_holders and self.quorum.result is not WON
         prepares = self._send_prepare(state, message, state.load.hedging.delay, to_all=to_all)
-        return prepares + self._advance(state)
+        return prepares + self._end_phase_if_decided(state)
 
     def _on_promised(self, state: ExtendedState) -> list[Effect]:
         ahead: list[Effect] = []
@@ -160,22 +157,22 @@ class AtomicBatchOp(PaxosRound):
         for key, call in zip(self.keys, self.calls, strict=True):
             ballot = self.ballots[key]
             record = self.changed.get(key) or newest[key]
-            held = self.registers[key] if record == self.records[key] else latest(record)
+            register = self.registers[key] if record == self.records[key] else latest(record)
             # A rival with a higher ballot has written the key.
-            if held is not None and held.ballot > ballot:
+            if register is not None and register.ballot > ballot:
                 return self._fail(_PREEMPTED)
             # Three kinds of call are left to a single request: a read that has to hear from all
             # owners, a write that may be a delayed duplicate, and a call that ends in an error.
-            needs_all = call.action == READ and reads_from_all(state, key, held, ballot)
-            if self._updater.late_attempts.is_suspect(key, held, call, ballot) or needs_all:
+            needs_all = call.action == READ and reads_from_all(state, key, register, ballot)
+            if self._updater.late_attempts.is_suspect(key, register, call, ballot) or needs_all:
                 self.outcomes.append(ALONE)
                 continue
             try:
-                outcome, proposal = self._updater.apply(key, record, held, call, ballot)
+                outcome, proposal = self._updater.apply(key, record, register, call, ballot)
             except (ValueError, Uncertain):
                 self.outcomes.append(ALONE)
                 continue
-            if proposal:
+            if proposal:  # the record with the change; empty if the call makes none
                 self.changed[key] = proposal
             elif not has_promises and key not in self.changed:
                 # Without an Accept for this key, only a Prepare proves that its value is current.
@@ -217,14 +214,14 @@ class AtomicBatchOp(PaxosRound):
             # it has only one key. That is why a batch can get a Nack.
             return self.on_failure(state, peer, "has promised a higher ballot", untouched=True)
         self.quorum.add(NodeId(peer))
-        return self._advance(state)
+        return self._end_phase_if_decided(state)
 
     def on_timer(self, state: ExtendedState, now: float) -> list[Effect]:
         """An owner is late: ask the remaining ones. At the deadline, fail."""
         if now >= self.deadline:
             return self._fail("the owners did not answer before the timeout")
         self.turn = self.deadline  # when the timer fires next
-        return self._send_spare()
+        return self._ask_remaining_owners()
 
     def _fail(self, reason: str = "no majority of the owners accepted the batch") -> list[Effect]:
         """Have the sender retry each call alone. ``REPEAT`` says that the calls may have been

@@ -136,9 +136,9 @@ class AtomicCoordinator:
         return submitted or pending.forward(origin, request)
 
     def is_new(self, request: tuple[bytes, int, int]) -> bool:
-        """Whether a request comes for the first time. Duplicates have to be dropped: a
-        compare-and-set that has failed could succeed the second time, after its sender was told
-        that it had failed."""
+        """Note a request, and return whether it comes for the first time. Duplicates have to be
+        dropped: a compare-and-set that has failed could succeed the second time, after its sender
+        was told that it had failed."""
         last, before = self._seen
         if request in last or request in before:
             return False

@@ -22,9 +22,13 @@ from typing import Final
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.coordinator.quorum import LOST, WON, Quorum, quorum_of
-from dynamokv.protocol.extensions.paxos import partition_prepare
 from dynamokv.protocol.extensions.paxos.acceptor_requests import serve_prepare
-from dynamokv.protocol.extensions.paxos.partition_prepare import BUDGET_MS, PartitionPrepares
+from dynamokv.protocol.extensions.paxos.partition_prepare import (
+    BUDGET_MS,
+    RETRY_SECONDS,
+    PartitionPrepares,
+    unused_key,
+)
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.records.keys import partition_of
 from dynamokv.types import Consistency, NodeId
@@ -54,11 +58,11 @@ class Lookahead:
     def begin(self) -> list[Effect]:
         """Begin a pass over all partitions, unless one has just begun for these owners."""
         state = self._state
-        now = self._state.clock.monotonic()
+        now = state.clock.monotonic()
         if self._version == state.ring.version and now < self._retry_at:
             return []
         self._version = state.ring.version
-        self._retry_at = now + partition_prepare.RETRY_SECONDS
+        self._retry_at = now + RETRY_SECONDS
         self._open.clear()
         self._calls.cancel_all()
         self._left = iter(range(len(state.ring.owners)))
@@ -75,7 +79,7 @@ class Lookahead:
                 continue
             ballot = state.proposer.ballot(partition)
             if self._partitions.is_due(partition, ballot):
-                effects += self._prepare(partition_prepare.unused_key(partition), ballot)
+                effects += self._prepare(unused_key(partition), ballot)
         return effects
 
     def _prepare(self, key: bytes, ballot: bytes) -> list[Effect]:
@@ -83,7 +87,14 @@ class Lookahead:
         quorum = quorum_of(state, Consistency.QUORUM, *state.ring.owner_sets([key]))
         # ``[0]`` is the digest of an absent record. No owner has this key, so each one that
         # promises answers ``DigestMatch``, the short form of a Promise.
-        prepare = Prepare(state.new_id(), state.ring.version, BUDGET_MS, ballot, [key], [0])
+        prepare = Prepare(
+            id=state.new_id(),
+            version=state.ring.version,
+            budget_ms=BUDGET_MS,
+            ballot=ballot,
+            keys=[key],
+            digests=[0],
+        )
         self._open[prepare.id] = quorum
         effects: list[Effect] = []
         for owner in quorum.owners:

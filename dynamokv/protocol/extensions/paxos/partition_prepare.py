@@ -102,14 +102,18 @@ class PartitionPrepares:
         self._queued: dict[int, _PrepareProgress] = {}
         self._calls = RpcCaller(state.calls, self._on_outcome, require=self._require)
 
-    def is_prepared(self, key: bytes, ballot: bytes, record: bytes, held: Register | None) -> bool:
+    def is_prepared(
+        self, key: bytes, ballot: bytes, record: bytes, register: Register | None
+    ) -> bool:
         """Whether a write of a key may skip its Prepare. ``record`` is this member's copy, and
-        ``held`` the register in it."""
-        if held is None:
+        ``register`` the register in it."""
+        if register is None:
             return not record and self.is_complete(key, ballot)
         # A value of this ballot is the proposer's own last write. If a rival has changed the key
         # since, the Accept fails. A value of a later ballot is never built upon.
-        return held.ballot == ballot or (held.ballot < ballot and self.is_complete(key, ballot))
+        return register.ballot == ballot or (
+            register.ballot < ballot and self.is_complete(key, ballot)
+        )
 
     def is_complete(self, key: bytes, ballot: bytes) -> bool:
         """Whether this node has missed nothing of a key that earlier ballots have chosen."""
@@ -127,12 +131,11 @@ class PartitionPrepares:
     def begin(self, key: bytes, ballot: bytes, majority: Iterable[NodeId]) -> list[Effect]:
         """Prepare the partition of a key, unless that is done or in progress. ``majority``: owners
         that have durably promised the ballot, this node among them."""
-        state = self._state
         partition = partition_of(key)
         if self.is_due(partition, ballot):
             self._calls.cancel(partition)
             self._queued.pop(partition, None)
-            others = [owner for owner in majority if owner != state.node_id]
+            others = [owner for owner in majority if owner != self._state.node_id]
             progress = self._latest[partition] = _PrepareProgress(partition, ballot, others, set())
             self._next_owner(progress)
         return self._ask_for_pages()
@@ -144,10 +147,15 @@ class PartitionPrepares:
         effects = list[Effect]()
         while self._queued and state.load.background_rate.take(state.clock.monotonic(), PAGE_BYTES):
             progress = self._queued.pop(next(iter(self._queued)))
-            head = state.new_id(), state.ring.version, BUDGET_MS
-            # The fields are: own (list your own copies, and ask no quorum), the first key, the
-            # partition at which to stop, and the prefix of the names (any).
-            scan = Scan(*head, True, progress.start, progress.partition + 1, b"")
+            scan = Scan(
+                id=state.new_id(),
+                version=state.ring.version,
+                budget_ms=BUDGET_MS,
+                own=True,  # the owner lists its own copies, and asks no quorum
+                start=progress.start,
+                until=progress.partition + 1,
+                prefix=b"",
+            )
             effects += self._ask(progress, scan)
         return effects
 
@@ -178,8 +186,8 @@ class PartitionPrepares:
         cost = len(page.keys) * ROW_BYTES
         state.load.background_rate.spend(state.clock.monotonic(), cost - PAGE_BYTES)
         own = state.read_budget.look_up("prepares", self._durable, page.keys).rows
-        for (key, held), listed in zip(own, page.records, strict=False):
-            if not _covers(held, listed):
+        for (key, record), listed in zip(own, page.records, strict=False):
+            if not _covers(record, listed):
                 progress.missed.add(key)
         if len(progress.missed) > MISSED_MAX:
             return []
@@ -188,12 +196,18 @@ class PartitionPrepares:
         if following < partition_range(progress.partition)[1]:
             self._queue(progress, following)
             return []
-        head = state.new_id(), state.ring.version, BUDGET_MS
         # Ask whether the ballot is still promised. An owner that has lost data may have listed too
         # little, and refuses. What it loses afterwards is in its list already. The message needs a
         # key and its digest, so it names an unused key, with the digest of an absent record (0).
-        unused = unused_key(progress.partition)
-        return self._ask(progress, PrepareAll(*head, [progress.ballot], [unused], [0]))
+        question = PrepareAll(
+            id=state.new_id(),
+            version=state.ring.version,
+            budget_ms=BUDGET_MS,
+            ballots=[progress.ballot],
+            keys=[unused_key(progress.partition)],
+            digests=[0],
+        )
+        return self._ask(progress, question)
 
     def _on_confirmation(self, progress: _PrepareProgress, message: RpcResult) -> list[Effect]:
         # ``PrepareAll`` only checks an existing promise. Its "yes" is ``DigestMatch``.

@@ -11,11 +11,6 @@ and the same record. That is the Prepare phase of a batch, from which this opera
 base class calls ``_read_own``, sends the question in ``_prepare``, and calls ``_on_promised`` once
 a majority has confirmed. A key that cannot be read this way gets the outcome ``ALONE``: its caller
 asks the coordinator for it. If no majority confirms, the same goes for all keys.
-
-Inherited are also ``ballots``, ``records`` and ``registers``, which say by key what is to be
-confirmed, and ``outcomes``, with one entry for each of ``keys``. ``_prepare`` asks only a majority,
-and keeps the questions to the other owners in ``spare``. ``_split`` has the caller send each read
-by itself, and ``_answer`` replies once no holder of a read lease can show anything older.
 """
 
 from __future__ import annotations
@@ -53,18 +48,25 @@ def may_be_decided(state: ExtendedState, key: bytes) -> tuple[bytes, bytes, Regi
 
 
 class AtomicReadsOp(AtomicBatchOp):
-    """An ``AtomicBatch`` that only reads, or a single read."""
+    """An ``AtomicBatch`` that only reads, or a single read.
+
+    Attributes:
+        ballots, records, registers: by key, what the other owners are asked to confirm.
+        keys, outcomes: parallel lists, with one entry for each read.
+        spare: the questions to the owners beyond a majority, which are held back at first.
+    """
 
     def _restore(self, keys: list[bytes], sent: Any, own: Any) -> None:
         """Continue a read of the fast path. ``own`` is what ``may_be_decided`` has returned."""
-        self.keys = [key] = keys
+        self.keys = keys
+        [key] = keys
         self.ballots[key], self.records[key], self.registers[key] = own
 
     def _read_own(self, state: ExtendedState) -> list[Effect]:
         """Read this member's copies, and ask the other owners to confirm them."""
         for key in dict.fromkeys(self.keys):
             if self.stored_bytes > state.load.large_records.bytes_max:
-                return self._split()
+                return self._split()  # the caller then sends each read by itself
             if found := may_be_decided(state, key):
                 self.ballots[key], self.records[key], self.registers[key] = found
                 self.stored_bytes += len(self.records[key])
@@ -94,7 +96,7 @@ class AtomicReadsOp(AtomicBatchOp):
         if not self.spare and (self.quorum.failed or now >= halfway):
             return self._fail("no majority of the owners confirmed the value before the timeout")
         self.turn = now + state.patience(state.load.hedging.delay)  # the next timer
-        return self._send_spare()
+        return self._ask_remaining_owners()
 
     def _fail(self, reason: str = "no majority of the owners accepted the batch") -> list[Effect]:
         """Have the caller repeat each read at the coordinator."""

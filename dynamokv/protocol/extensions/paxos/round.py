@@ -9,10 +9,6 @@ propose, and makes the answer::
 Either phase may be skipped. A round does no I/O: it is told of each answer, failure and timer, and
 returns effects. The table of pending requests makes these calls. It fires the round's timer at the
 time in ``turn``, and for the last time at ``deadline``.
-
-A ``Quorum`` counts the answers of one phase. It lists the owners that have agreed (``yes``) or
-``failed``, and its ``result`` is ``WON``, ``LOST`` or ``PENDING``. ``missing`` says how many more
-of some owners it needs. The base class's ``_end`` fails the request with an error code.
 """
 
 from __future__ import annotations
@@ -49,7 +45,7 @@ class PaxosRound(QuorumOperation[ExtendedState]):
     """The phases of one request.
 
     Attributes:
-        quorum: the answers in the current phase.
+        quorum: the answers in the current phase: which owners have said ``yes``, or ``failed``.
         others: the other owners that can be asked in it.
         spare: Prepares that are held back, until an owner that was asked fails or is late.
         proposed: an Accept was sent, so the request may take effect even if it fails.
@@ -132,13 +128,14 @@ class PaxosRound(QuorumOperation[ExtendedState]):
         now = state.clock.monotonic()
         others = state.read_order(self.others, self.id, now)
         # This member's own promise counts towards the majority, even if it is still to come.
+        # ``missing`` says how many of ``others`` are needed beside it.
         awaited = () if state.node_id in self.quorum.yes else (state.node_id,)
         needed = len(others) if to_all else self.quorum.missing(awaited, others)
         self.spare = [Send(owner, message) for owner in others[needed:]]
         self.turn = now + state.patience(seconds, others[:needed])
         return [Send(owner, message) for owner in others[:needed]]
 
-    def _send_spare(self) -> list[Effect]:
+    def _ask_remaining_owners(self) -> list[Effect]:
         prepares = self.spare
         self.spare = []
         return [*prepares]
@@ -165,14 +162,14 @@ class PaxosRound(QuorumOperation[ExtendedState]):
         self.quorum.fail(NodeId(peer), reason)
         if peer == state.node_id:
             return self._fail(reason)
-        return [*self._send_spare(), *self._advance(state)]
+        return [*self._ask_remaining_owners(), *self._end_phase_if_decided(state)]
 
     def on_withdrawn(self, state: ExtendedState, member: NodeId) -> list[Effect]:
         """A proposer needs its own disk, so the caller has to repeat the request elsewhere."""
         is_own = member == state.node_id
         return self._end(FailedCode.REPEAT, NotAsked.STALLED.value) if is_own else []
 
-    def _advance(self, state: ExtendedState) -> list[Effect]:
+    def _end_phase_if_decided(self, state: ExtendedState) -> list[Effect]:
         """End the phase if it has a majority, or cannot get one."""
         result = self.quorum.result
         if result is LOST:

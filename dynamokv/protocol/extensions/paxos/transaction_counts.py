@@ -71,7 +71,7 @@ class TransactionCounts:
             self._count(counter, intent.id)
 
     def _count(self, counter: str, id: bytes) -> None:
-        self._counters[counter] += id not in self._counted
+        self._counters[counter] += 0 if id in self._counted else 1
         self._counted[id] = None
         if len(self._counted) > COUNTED_MAX:
             self._counted.popitem(last=False)
