@@ -124,10 +124,12 @@ class OwnerPolls:
     def _on_outcome(self, call: Rpc[int], message: RpcResult) -> list[Effect]:
         """A poll has ended. Anything but ``News`` in the order of the polls ends its session."""
         owner = call.peer
-        poll = call.request
         link = self._links[owner]
         self._all_wait = False
-        if type(message) is not News or (confirmed := link.poller.answered(poll, message)) is None:
+        if (
+            type(message) is not News
+            or (confirmed := link.poller.answered(call.request, message)) is None
+        ):
             self._fail(owner)
             return []
         link.was_answered = True

@@ -83,13 +83,20 @@ class Poller:
             return None
         handles = list(islice(self._added, NAMES_PER_POLL))
         names = [self._added.pop(handle) for handle in handles]
-        dropped = self._dropped
-        self._dropped = []
         self._number += 1
-        hold_ms = round(hold * 1000)
-        budget_ms = round((hold + ANSWER_SECONDS) * 1000)
-        fields = (self._feed, self._session, self._number, hold_ms, handles, names, dropped)
-        poll = Poll(0, 0, budget_ms, *fields)  # its sender sets the id and the topology version
+        poll = Poll(
+            id=0,
+            version=0,
+            budget_ms=round((hold + ANSWER_SECONDS) * 1000),
+            feed=self._feed,
+            session=self._session,
+            number=self._number,
+            hold_ms=round(hold * 1000),
+            handles=handles,
+            names=names,
+            dropped=self._dropped,
+        )
+        self._dropped = []
         self._unanswered[poll.number] = poll, now
         return poll
 

@@ -26,6 +26,7 @@ from typing import Any, Final
 from dynamokv.protocol.base.effects import Effect, Reply, Send
 from dynamokv.protocol.base.features import unsupported
 from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.util.backoff import Backoff
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import Failed, FailedCode, Refused
 from dynamokv.wire.messages.features import Feature
@@ -54,7 +55,7 @@ class _Route:
     Attributes:
         member: the link to that member; empty if there is none.
         failed: the member at which the last session failed.
-        patience: seconds for which handles may stay behind, before another member is tried.
+        patience: its ``pause`` is how long handles may stay behind, before another member is tried.
         behind: the handles that no answer has confirmed since ``behind_since``.
     """
 
@@ -62,7 +63,7 @@ class _Route:
         self.member = self.failed = b""
         self.behind: set[int] = set()
         self.behind_since = inf
-        self.patience = PATIENCE_SECONDS[0]
+        self.patience = Backoff(*PATIENCE_SECONDS)
 
 
 class PollRelay:
@@ -134,7 +135,8 @@ class PollRelay:
         if kind is Refused:
             return self._fail(message.id, f"the member refused: {message.detail}")
         route = self._routes[self.polls[message.id].poll.feed]
-        if kind is News and self._should_move(route, message):
+        should_move = kind is News and self._note_behind(route, message)
+        if should_move:
             return self._fail(message.id, "the member does not reach a majority of the owners")
         return self._reply(message.id, message)
 
@@ -156,18 +158,19 @@ class PollRelay:
     def _fail(self, id: int, why: str) -> list[Effect]:
         return self._reply(id, Failed.because(0, FailedCode.UNAVAILABLE, why))
 
-    def _should_move(self, route: _Route, news: News) -> bool:
-        """Whether some handle has been behind for too long, and another member can be reached."""
+    def _note_behind(self, route: _Route, news: News) -> bool:
+        """Note which handles are behind. Returns whether the session should move: one has been
+        behind for too long, and another member can be reached."""
         now = self._state.clock.monotonic()
         route.behind.intersection_update(news.behind)
         if not route.behind:
             route.behind = set(news.behind)
             route.behind_since = now
         if not news.behind:
-            route.patience = PATIENCE_SECONDS[0]
-        if now < route.behind_since + route.patience or len(self._members(b"")) < 2:
+            route.patience.reset()
+        if now < route.behind_since + route.patience.pause or len(self._members(b"")) < 2:
             return False
-        route.patience = min(2 * route.patience, PATIENCE_SECONDS[1])
+        route.patience.take()  # the next member gets twice as long
         return True
 
     def _reply(self, id: int, message: News | Failed) -> list[Effect]:

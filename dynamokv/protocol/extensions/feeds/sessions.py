@@ -154,9 +154,10 @@ class FeedSessions(abc.ABC, Generic[T]):
         if session is None and poll.number == 1 and len(self.sessions) >= SESSIONS_MAX:
             text = f"the member has reached its limit of {SESSIONS_MAX:,} subscribed processes"
             return [answer(origin, Failed.because(origin.id, FailedCode.OVERLOADED, text))]
+        lost = Failed.because(origin.id, FailedCode.REPEAT, UNKNOWN_SESSION)
         if poll.number != (1 if session is None else session.number + 1):
-            lost = Failed.because(origin.id, FailedCode.REPEAT, UNKNOWN_SESSION)
-            return [*(self.end(session, lost) if session else ()), answer(origin, lost)]
+            ended = self.end(session, lost) if session else []
+            return [*ended, answer(origin, lost)]
         if poll.names and (text := self.lacks_room(poll)):
             return [answer(origin, Failed.because(origin.id, FailedCode.OVERLOADED, text))]
         # A poll that still waits is answered first. An ``objection`` may end the session there.
@@ -164,13 +165,13 @@ class FeedSessions(abc.ABC, Generic[T]):
         if session is None:
             session = self.sessions[key] = FeedSession(key, poll.version, now)
         elif key not in self.sessions:
-            lost = Failed.because(origin.id, FailedCode.REPEAT, UNKNOWN_SESSION)
             return [*effects, answer(origin, lost)]
         session.number = poll.number
         session.waiting = origin
         session.since = now
         session.hold = min(max(poll.hold_ms / 1000, HOLD_SECONDS[0]), HOLD_SECONDS[1])
-        self.hold, self.due = min(self.hold, session.hold), min(self.due, session.due)
+        self.hold = min(self.hold, session.hold)
+        self.due = min(self.due, session.due)
         for handle in poll.dropped:
             self._drop(session, handle)
         for handle, name in zip(poll.handles, poll.names, strict=True):
@@ -224,14 +225,14 @@ class FeedSessions(abc.ABC, Generic[T]):
             return []
         if failed := self.objection(session):
             return self.end(session, failed)
-        confirmed, *lists = self.contents(session, now)
+        confirmed, handles, records, seals, behind = self.contents(session, now)
         # A poll of this member to itself arrives within a step, and so after ``now`` was read.
         held_ms = max(0, int((now - session.since) * 1000))
         age_ms = max(0, ceil((now - confirmed) * 1000))
         session.waiting = None
         session.since = now
         self.due = min(self.due, session.due)
-        return [answer(origin, News(origin.id, held_ms, age_ms, *lists))]  # type: ignore[arg-type]
+        return [answer(origin, News(origin.id, held_ms, age_ms, handles, records, seals, behind))]
 
     def _forget(self, session: FeedSession[T]) -> None:
         del self.sessions[session.key]

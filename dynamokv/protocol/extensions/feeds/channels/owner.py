@@ -6,9 +6,7 @@ is called. The subscribers here are members, which pass the messages on to appli
     publisher --Publish--> owner --News--> member --News--> application
 
 Each member long-polls this owner in a *session*, in which a number, the *handle*, stands for each
-subscription. The base class keeps the sessions, and a bounded queue for each: ``put`` adds to a
-queue, and ``take`` removes the entries for the answer to a poll. It calls ``subscribe`` and
-``unsubscribe`` for the changes that a poll names, and ``contents`` to answer one.
+subscription. Messages wait for the next poll in a bounded queue of that session.
 
 A message carries its publisher's id, its own ``number``, and the number of that publisher's
 ``previous`` message on the channel. By this chain, subscribers detect lost messages. A publisher's
@@ -94,5 +92,5 @@ class OwnedChannels(QueuedSessions[bytes]):
             del self._subscribers[subject]
 
     def contents(self, session: FeedSession[bytes], now: float) -> Contents:
-        # The two empty lists, of checksums and of outdated subscriptions, concern only watches.
-        return Contents(now, *self.take(session), [], [])
+        """The answer to a poll: what its session has queued."""
+        return Contents(now, *self.take(session), seals=[], behind=[])

@@ -12,9 +12,7 @@ change where a message is sent.
 Any answer but ``Published`` ends one attempt. ``Refresh`` says that the member knows later owners,
 so the call waits for that topology and starts over. After a ``Refused``, or a ``Failed`` with the
 code ``UNAVAILABLE``, the next owner is tried. Other failures go to the caller. If no owner is left,
-the call pauses and tries them all again, or fails; ``next_attempt`` decides that as for other
-requests. ``peers.connecting`` has, for a member that has not been reached yet, the time until which
-its first connection is awaited.
+the call pauses and tries them all again, or fails, as other requests do.
 
 Rules:
     - Messages of one channel are sent in the order of their calls, to the first owner that can be
@@ -72,8 +70,8 @@ class PendingPublish:
     Attributes:
         origin: who gets the answer: this process (``LOCAL``) or a peer, and its id for the request.
         member: the member whose answer is awaited; empty while the call waits to be sent.
-        late: when the next owner is tried.
-        pause: until when it waits after all owners have failed; ``-inf`` if it has never waited.
+        late_at: when the next owner is tried.
+        paused_until: it waits after all owners have failed; ``-inf`` if it has never waited.
         epoch: it is not sent before this process has the topology of this epoch.
         tried: why each member has not taken it.
         is_uncertain: an attempt has had no answer, so the message may have been published.
@@ -85,8 +83,8 @@ class PendingPublish:
         self.request = request
         self.deadline = now + request.budget_ms / 1000
         self.member = b""
-        self.late = inf
-        self.pause = -inf
+        self.late_at = inf
+        self.paused_until = -inf
         self.epoch = 0
         self.tried: dict[bytes, str] = {}
         self.is_uncertain = False
@@ -110,17 +108,18 @@ class ChannelPublisher:
 
     def begin(self, origin: Origin, request: m.Publish) -> list[Effect]:
         """Number a message, unless it comes numbered from another process, and send it soon."""
-        bytes_max = CALLS_BYTES_MAX * self._state.settings.queue_scale
+        state = self._state
+        bytes_max = CALLS_BYTES_MAX * state.settings.queue_scale
         if len(self.calls) >= CALLS_MAX or self._bytes >= bytes_max:
             text = f"{len(self.calls):,} messages wait to be published, in {self._bytes:,} bytes"
             return [answer(origin, m.Failed.because(origin.id, m.FailedCode.OVERLOADED, text))]
-        id = self._state.new_id()
-        now = self._state.clock.monotonic()
+        id = state.new_id()
+        now = state.clock.monotonic()
         if not request.publisher:
-            numbers = self._state.requests.message_numbers
+            numbers = state.requests.message_numbers
             # ``give`` fills in the publisher's id, the number and the previous one. The id is
             # random. It is never 0, because that says that a message has yet to be numbered.
-            numbers.identity = numbers.identity or int.from_bytes(self._state.rng.randbytes(8)) | 1
+            numbers.identity = numbers.identity or int.from_bytes(state.rng.randbytes(8)) | 1
             request = numbers.give(request, now)
         self.calls[id] = PendingPublish(id, origin, request, now)
         self._bytes += len(request.value)
@@ -174,8 +173,8 @@ class ChannelPublisher:
     def _attempt(self, call: PendingPublish, now: float) -> list[Effect]:
         """Send a call, fail it, or leave it waiting."""
         state = self._state
-        peers = self._state.peers
-        if call.epoch > state.ring.epoch or now < call.pause:
+        peers = state.peers
+        if call.epoch > state.ring.epoch or now < call.paused_until:
             return []
         for owner in owners_in_order(state.ring, call.request.names[0]):
             if owner in call.tried:
@@ -184,11 +183,13 @@ class ChannelPublisher:
             if owner in peers.up and (owner in state.features.levels or owner == state.node_id):
                 return self._send(call, owner, now)
             if peers.connecting.get(owner, 0) > now:
-                return []  # wait for the first connection to this owner, to keep the order
+                return []  # its first connection is still awaited: wait too, to keep the order
         # No owner is left. ``next_attempt`` returns when to try them all again, or 0 to give up.
-        if turn := next_attempt(state, call.request, call.deadline, has_waited=call.pause > -inf):
+        if turn := next_attempt(
+            state, call.request, call.deadline, has_waited=call.paused_until > -inf
+        ):
             call.tried.clear()
-            call.pause = turn
+            call.paused_until = turn
             return []
         return self._fail(call, "no owner of the channel has taken the message")
 
@@ -196,11 +197,13 @@ class ChannelPublisher:
         if self._state.features.lacks(member, Feature.CHANNELS):
             return self._end(call, unsupported("a member"))
         self._unsent.remove(call.id)
-        call.member, call.late = member, now + self._state.patience(LATE_SECONDS, (member,))
+        call.member = member
+        call.late_at = now + self._state.patience(LATE_SECONDS, (member,))
         budget_ms = max(1, round((call.deadline - now) * 1000))
-        version = self._state.ring.version
-        # A copy of the request, with its first three fields replaced.
-        return [Send(member, m.Publish(call.id, version, budget_ms, *call.request[3:]))]
+        sent = call.request._replace(
+            id=call.id, version=self._state.ring.version, budget_ms=budget_ms
+        )
+        return [Send(member, sent)]
 
     def _has_choice(self, call: PendingPublish, member: bytes) -> bool:
         """Whether another owner could be tried."""
@@ -217,7 +220,7 @@ class ChannelPublisher:
         if why:
             call.tried[call.member] = why
         call.member = b""
-        call.late = inf
+        call.late_at = inf
         self._unsent.add(call.id)
 
     def _expire(self, now: float) -> list[Effect]:
@@ -227,7 +230,7 @@ class ChannelPublisher:
             if call.deadline <= now:
                 call.is_uncertain |= bool(call.member)
                 effects += self._fail(call, self._why_late())
-            elif call.member and call.late <= now and self._has_choice(call, call.member):
+            elif call.member and call.late_at <= now and self._has_choice(call, call.member):
                 call.is_uncertain = True
                 self._again(call, "no answer in time")
         self.due = now + LOOK_SECONDS if self.calls else inf
@@ -239,7 +242,6 @@ class ChannelPublisher:
     def _fail(self, call: PendingPublish, why: str) -> list[Effect]:
         address_of = self._state.ring.address_of
         failures = [f"{address_of(member)} ({text})" for member, text in call.tried.items()]
-        # The fields: id (set by ``_end``), code, answers needed and got, who failed, detail.
         failure = m.Failed(
             id=0, code=m.FailedCode.UNAVAILABLE, needed=1, got=0, failed=failures, detail=why
         )
@@ -281,8 +283,12 @@ class WorkerPublisher(ChannelPublisher):
         # There is only one member to try, so after its failure it is asked again, after a pause.
         if call.tried or not self._member():
             call.tried.clear()
-            call.pause = now + LOOK_SECONDS
-        return self._send(call, self._member(), now) if self._member() and now >= call.pause else []
+            call.paused_until = now + LOOK_SECONDS
+        return (
+            self._send(call, self._member(), now)
+            if self._member() and now >= call.paused_until
+            else []
+        )
 
     def _has_choice(self, call: PendingPublish, member: bytes) -> bool:
         return False
@@ -290,7 +296,7 @@ class WorkerPublisher(ChannelPublisher):
     def _is_final(self, call: PendingPublish, failed: m.Failed) -> bool:
         # A call that has paused may have waited for a new member. That member may not reach the
         # others yet, so its ``UNAVAILABLE`` is retried.
-        return call.pause == -inf or super()._is_final(call, failed)
+        return call.paused_until == -inf or super()._is_final(call, failed)
 
     def _why_late(self) -> str:
         return "the shared member did not answer in time" if self._member() else self._why_absent()

@@ -74,8 +74,9 @@ class QueuedSessions(FeedSessions[T]):
         if queue is None:
             queue = self._queues[session] = _SessionQueue()
         queue.entries.append((handle, record))
-        queue.bytes += len(record) + ENTRY_BYTES
-        self._bytes += len(record) + ENTRY_BYTES
+        size = len(record) + ENTRY_BYTES
+        queue.bytes += size
+        self._bytes += size
         self.mark(session, _QUEUED)
         while len(queue.entries) > QUEUE_MESSAGES_MAX or queue.bytes > QUEUE_BYTES_MAX:
             self._drop_oldest(queue)
@@ -101,8 +102,9 @@ class QueuedSessions(FeedSessions[T]):
 
     def _pop(self, queue: _SessionQueue) -> tuple[int, bytes]:
         entry = queue.entries.popleft()
-        queue.bytes -= len(entry[1]) + ENTRY_BYTES
-        self._bytes -= len(entry[1]) + ENTRY_BYTES
+        size = len(entry[1]) + ENTRY_BYTES
+        queue.bytes -= size
+        self._bytes -= size
         return entry
 
     def _drop_oldest(self, queue: _SessionQueue) -> None:

@@ -6,19 +6,15 @@ reaches. Both hops from there are long polls, and each series of polls is a *ses
 
     publisher --Publish--> owner --News--> this member --News--> application
 
-The base class keeps the applications' sessions, and calls ``subscribe``, ``unsubscribe`` and
-``contents``. Its ``put`` queues a *record* for a subscription: a message, ``SUBSCRIBED`` (the
-subscription *stands* from here on) or ``GAP`` (messages may be missing here). ``self.polls`` keeps
-this member's sessions at the owners, and calls ``on_news`` and ``on_session_lost``. This member
-*hears* an owner once that has answered ``SUBSCRIBED``, until the session there ends.
+In each session, a number, the *handle*, stands for a subscription. What is passed on for it is a
+series of *records*:
 
-In each session, a number, the *handle*, stands for a subscription.
+    a message
+    SUBSCRIBED    the subscription *stands*: it gets all messages from here on
+    GAP           messages may be missing here
 
-A channel's name is hashed like a key's, and ``owners_in_order`` lists its owners as publishers try
-them. ``polls.add`` subscribes at an owner; if that has the subscription already, it answers
-``SUBSCRIBED`` again. ``polls.flush`` sends the polls, which an owner may keep waiting for ``hold``
-seconds, the shortest time that an application has allowed. An owner is *gone* if neither this
-member nor its peers reach it (``_is_gone``), so that publishers are taken to pass it by.
+This member *hears* an owner once that has answered ``SUBSCRIBED``, until the session there ends. An
+owner is *gone* if neither this member nor its peers reach it, so that publishers pass it by.
 
 Rules:
     - A new subscription stands when the owners have answered a poll that was sent after it
@@ -88,14 +84,15 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
         super().__init__(state)
         self.state = state
         self._reach = reach
+        # The polls at the owners. Their outcomes go to ``on_news`` and ``on_session_lost``.
         self.polls = OwnerPolls(state, Feed.OWNED_CHANNELS, self)
         self._epoch = state.ring.epoch
         self._by_name: dict[bytes, SubscribedChannel] = {}
         self._by_handle: dict[int, SubscribedChannel] = {}
-        # The channels with newcomers, with an owner that is not heard, and that are not confirmed.
-        self._starting: dict[SubscribedChannel, None] = {}
-        self._incomplete: dict[SubscribedChannel, None] = {}
-        self._behind: dict[SubscribedChannel, None] = {}
+        # Three ordered sets of channels.
+        self._starting: dict[SubscribedChannel, None] = {}  # with newcomers
+        self._incomplete: dict[SubscribedChannel, None] = {}  # with an owner that is not heard
+        self._behind: dict[SubscribedChannel, None] = {}  # not confirmed
         self._review_due = inf
 
     @property
@@ -158,7 +155,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
             for its, handle in (*channel.subscribers, *channel.newcomers)
             if its is session
         ]
-        return Contents(now, handles, records, [], behind)
+        return Contents(now, handles, records, seals=[], behind=behind)
 
     def _tell(self, channel: SubscribedChannel, record: bytes) -> None:
         """Queue a record for all subscriptions that stand."""
@@ -191,7 +188,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
             elif record == GAP:
                 self._tell(channel, GAP)
             elif is_message(record):
-                if owner != channel.source or self._is_in_doubt(channel):
+                if owner != channel.source or self._may_miss_messages(channel):
                     channel.source = owner
                     self._tell(channel, GAP)
                 self._tell(channel, record)
@@ -226,10 +223,10 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
 
     def _place(self, channel: SubscribedChannel) -> None:
         """Find the owners of a channel, and subscribe at those that are new."""
-        state = self.state
+        ring = self.state.ring
         before = channel.owners
-        channel.groups = state.ring.groups(partition_of(state.ring.locate(channel.name)[0]))
-        channel.owners = owners_in_order(state.ring, channel.name)
+        channel.groups = ring.groups(partition_of(ring.locate(channel.name)[0]))
+        channel.owners = owners_in_order(ring, channel.name)
         for owner in before:
             if owner not in channel.owners:
                 self.polls.drop(owner, channel.handle)
@@ -251,7 +248,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
         """The owner that publishers are expected to use."""
         return next((owner for owner in channel.owners if not self._is_gone(owner)), None)
 
-    def _is_in_doubt(self, channel: SubscribedChannel) -> bool:
+    def _may_miss_messages(self, channel: SubscribedChannel) -> bool:
         """Whether an owner that this member does not hear may be taking messages."""
         return channel in self._incomplete and not all(
             owner in channel.heard or self._is_gone(owner) for owner in channel.owners

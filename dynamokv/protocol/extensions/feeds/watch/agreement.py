@@ -67,12 +67,12 @@ def is_majority(owners: Collection[NodeId], groups: Groups) -> bool:
 def agreed(copies: Mapping[NodeId, bytes], groups: Groups) -> bytes | None:
     """The agreed record among the copies of these owners; None if there is none."""
     for record in dict.fromkeys(copies.values()):
-        if stays(record, copies, groups) and is_majority(not_ahead(copies, record), groups):
+        if majority_has(record, copies, groups) and is_majority(not_ahead(copies, record), groups):
             return record
     return None
 
 
-def stays(record: bytes, copies: Mapping[NodeId, bytes], groups: Groups) -> bool:
+def majority_has(record: bytes, copies: Mapping[NodeId, bytes], groups: Groups) -> bool:
     """Whether a majority has this record or a later one."""
     return is_majority([owner for owner, copy in copies.items() if includes(copy, record)], groups)
 

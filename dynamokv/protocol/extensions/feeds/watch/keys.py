@@ -23,11 +23,6 @@ The state that is shown is the *agreed* one: a majority has it or a later one, a
 or an earlier one. The copies of a busy key may never agree. Then a *sample*, the merged copies of a
 majority, is shown once a majority has all of it.
 
-The module ``agreement`` compares the copies. ``agreed`` returns the agreed state, if there is one;
-``stays`` says that a majority has a record or a later one; ``not_ahead`` lists the owners that have
-nothing beyond a record; and ``majority_time`` is the latest time that a majority has reached.
-``self.polls`` keeps the polls at the owners, and calls ``on_news`` and ``on_session_lost``.
-
 Rules:
     - A new subscriber gets a state that is confirmed up to its arrival, even if the key is watched
       already. So it sees the writes that it has made, or has heard of.
@@ -60,6 +55,7 @@ from dynamokv.records import record as records
 from dynamokv.records.context import seal_of
 from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
+from dynamokv.util.backoff import Backoff
 from dynamokv.wire.messages.polls import Feed, News, Poll
 
 WATCHED_BYTES_MAX: Final = 256 * limits.MiB
@@ -115,6 +111,7 @@ class KeySessions(FeedSessions[KeyWatch]):
     def __init__(self, state: ExtendedState) -> None:
         super().__init__(state.clock)
         self.state = state
+        # The polls at the owners. Their outcomes go to ``on_news`` and ``on_session_lost``.
         self.polls = OwnerPolls(state, Feed.REPLICAS, self)
         self._version = state.ring.version
         self._bytes = 0
@@ -127,8 +124,8 @@ class KeySessions(FeedSessions[KeyWatch]):
         # When each owner was asked for the keys that it has not reported yet, oldest first.
         self._asked: defaultdict[NodeId, dict[int, float]] = defaultdict(dict)
         # The keys with an owner that is ahead, or without a majority of reports. The times in
-        # ``_confirmed`` do not confirm these. For each: when to repair it, and the last pause.
-        self._unsettled: dict[KeyWatch, tuple[float, float]] = {}
+        # ``_confirmed`` do not confirm these. For each: when to repair it, and its backoff.
+        self._unsettled: dict[KeyWatch, tuple[float, Backoff]] = {}
         self._starting: dict[KeyWatch, None] = {}  # the keys with newcomers
         self._repair_due = inf
 
@@ -178,9 +175,9 @@ class KeySessions(FeedSessions[KeyWatch]):
     def contents(self, session: FeedSession[KeyWatch], now: float) -> Contents:
         secret = self.state.ring.record.context_key
         size = 0
-        handles = list[int]()
-        found = list[bytes]()
-        seals = list[bytes]()
+        handles = []
+        found = []
+        seals = []
         for handle in list(session.changed):
             if is_full(size):
                 break
@@ -258,10 +255,9 @@ class KeySessions(FeedSessions[KeyWatch]):
         if record is not None and record != watch.record:
             times = self._times(watch, agreement.not_ahead(watch.copies, record))
             self._show(watch, record, agreement.majority_time(times, watch.groups))
-        if watch.sample is not None and agreement.stays(
-            watch.sample.record, watch.copies, watch.groups
-        ):
-            self._use_sample(watch, watch.sample)
+        sample = watch.sample
+        if sample is not None and agreement.majority_has(sample.record, watch.copies, watch.groups):
+            self._use_sample(watch, sample)
         watch.witnesses = (
             [] if watch.record is None else agreement.not_ahead(watch.copies, watch.record)
         )
@@ -326,17 +322,17 @@ class KeySessions(FeedSessions[KeyWatch]):
 
     def _unsettle(self, watch: KeyWatch) -> None:
         if watch not in self._unsettled:
-            due = self.state.clock.monotonic() + REPAIR_SECONDS[0]
-            self._unsettled[watch] = due, REPAIR_SECONDS[0]
+            backoff = Backoff(*REPAIR_SECONDS)
+            due = self.state.clock.monotonic() + backoff.take()
+            self._unsettled[watch] = due, backoff
             self._repair_due = min(self._repair_due, due)
 
     def _repair(self, now: float) -> list[Effect]:
         """Send the merged copies of long unsettled keys to their owners, with backoff."""
         effects: list[Effect] = []
-        for watch, (due, pause) in list(self._unsettled.items()):
+        for watch, (due, backoff) in list(self._unsettled.items()):
             if due <= now:
-                pause = min(2 * pause, REPAIR_SECONDS[1])
-                self._unsettled[watch] = now + pause, pause
+                self._unsettled[watch] = now + backoff.take(), backoff
                 watch.sample = None  # the owners may have collected it, or lost it
                 self._judge(watch)  # their times have advanced
                 answers = {owner: [copy] for owner, copy in watch.copies.items()}

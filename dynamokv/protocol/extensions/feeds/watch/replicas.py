@@ -4,9 +4,9 @@ A *watch* tells an application of each change of a key. The member that serves i
 owner, and compares their copies. This file answers those polls. A *session* is one member's series
 of polls, in which a number, the *handle*, stands for each key.
 
-The base class keeps the sessions. ``session.subjects`` maps handles to row keys, and ``mark`` adds
-a handle to ``session.changed``. A poll is then answered with ``contents``. A row is *cold* if
-reading it would wait for the disk: it is fetched in the background, and reported later.
+A write of a watched row marks its handles as changed, and ``contents`` then answers the poll. A row
+is *cold* if reading it would wait for the disk: it is fetched in the background, and reported
+later.
 
 Rules:
     - Subscribing and reading are one step, so no write falls between them.
@@ -43,8 +43,8 @@ class WatchedReplicas(FeedSessions[bytes]):
 
     def __init__(self, state: NodeState) -> None:
         super().__init__(state.clock)
-        # By row key, its subscriptions as (session, handle). The store reports writes of these.
         self.state = state
+        # By row key, its subscriptions as (session, handle). The store reports writes of these.
         self._watchers = state.store.watched
         # By session, the handles that its last answer could not read, and the cold ones of those.
         self._unread: dict[FeedSession[bytes], list[int]] = {}
@@ -93,12 +93,12 @@ class WatchedReplicas(FeedSessions[bytes]):
     def contents(self, session: FeedSession[bytes], now: float) -> Contents:
         """The changed records of a session, as many as fill a frame, and the handles left out."""
         again = [it for it in self._unread.pop(session, ()) if it in session.subjects]
-        handles = list[int]()
-        found = list[bytes]()
-        unread = list[int]()
+        handles = []
+        found = []
+        unread = []
         size = 0
         attempt = self.state.reader.working_set.attempt
-        cold = list[int]()
+        cold: list[int] = []
         for handle in dict.fromkeys([*again, *session.changed]):
             if is_full(size):
                 session.changed[handle] = None
@@ -121,7 +121,7 @@ class WatchedReplicas(FeedSessions[bytes]):
             self._cold[session] = cold
         if unread:
             self._unread[session] = unread
-        return Contents(now, handles, found, [], [*unread, *session.changed])
+        return Contents(now, handles, found, seals=[], behind=[*unread, *session.changed])
 
     def _read(self, key: bytes, only_cached: bool) -> bytes | None:
         """The durable record of a key; None if it is unreadable, or may not count in a quorum."""
