@@ -28,7 +28,11 @@ from typing import Final
 from dynamokv.merkle.tree import differing
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.extensions.leases.holder.leased_records import LeasedCopies
-from dynamokv.protocol.extensions.leases.holder.settled import ALL_BRANCHES, UNSETTLED_MAX, Compared
+from dynamokv.protocol.extensions.leases.holder.settled import (
+    ALL_BRANCHES,
+    UNSETTLED_MAX,
+    ComparedBranches,
+)
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
@@ -156,7 +160,7 @@ class Comparisons:
         """Note the current and the decided branches, as bit masks, and ask for missing ballots."""
         state = self._state
         summaries = [*question.summaries.values()]
-        found = dict[int, Compared]()
+        found = dict[int, ComparedBranches]()
         # By coordinator and partition, the highest ballot that any owner has promised.
         wanted = dict[NodeId, dict[int, bytes]]()
         for at, partition in enumerate(question.partitions):
@@ -173,7 +177,7 @@ class Comparisons:
                     first = min(owners, key=state.peers.full.__contains__)
                     highest = max(it.ballots[at] for it in summaries)
                     wanted.setdefault(first, {})[partition] = highest
-            found[partition] = Compared(equal, decided=equal & decided)
+            found[partition] = ComparedBranches(equal, decided=equal & decided)
         self._settled.on_compared(question.began, found)
         effects: list[Effect] = []
         for first, ballots in wanted.items():

@@ -35,7 +35,7 @@ UNSETTLED_MAX: Final = 16_384
 """With more unsettled keys, nothing is known of their partitions any more."""
 
 
-class Compared(NamedTuple):
+class ComparedBranches(NamedTuple):
     """The result of comparing one partition with the other owners, with a bit for each branch."""
 
     equal: int
@@ -95,7 +95,7 @@ class SettledKeys:
         self.unsettled.pop(key, None)
         self.missed.discard(key)
 
-    def on_compared(self, began: float, found: dict[int, Compared]) -> None:
+    def on_compared(self, began: float, found: dict[int, ComparedBranches]) -> None:
         """A comparison that ``began`` then has ended, with these results by partition."""
         for partition, (equal, decided) in found.items():
             self.current[partition] = self.current.get(partition, 0) | equal
