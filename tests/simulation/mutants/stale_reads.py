@@ -264,7 +264,7 @@ STALE_READS = (
         "a restart forgets the loans",
         Edit(
             "dynamokv.protocol.extensions.leases.lender.lender:Lender.start",
-            "self._loans.assume(state.leases.term.assumed_until)",
+            "self._loans.assume(self._term.assumed_until)",
             "pass",
         ),
         "simulation/schedules/test_loans.py::test_a_lender_restarts",

@@ -10,6 +10,7 @@ from dynamokv.protocol.base.effects import Received
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.extensions.clearing.proposals import CLEAN_ROUNDS, ClearProposals
 from dynamokv.protocol.extensions.clearing.sweep import ROWS_AT_ONCE
+from dynamokv.protocol.extensions.eviction.removal import conditional_delete
 from dynamokv.protocol.extensions.eviction.sampling import RowScanner, Sample
 from dynamokv.protocol.extensions.eviction.use_times import UseTimes
 from dynamokv.protocol.overload.admission import Refusal
@@ -41,7 +42,7 @@ def test_the_values_go_and_then_the_mark() -> None:
 
 def test_a_delete_of_the_sweep_spares_a_later_value() -> None:
     ring = CacheRing(1)
-    ring.ask(ring.coordinator, ring.coordinator.core.clearing._sweep._request(ring.name))
+    ring.ask(ring.coordinator, conditional_delete(ring.coordinator.state, ring.name, expected=0))
     assert ring.value(ring.coordinator)
 
 
