@@ -53,7 +53,11 @@ def siblings_of(items: list[bytes], seen: Context) -> list[bytes]:
 
 def content_of(value: bytes) -> bytes | frozenset[bytes]:
     """What is equal each time that a restore writes this sibling: of a set, only the items."""
-    found = set_of(single_version(1, value, 0), 0) if stored.is_set(value) else None
+    found = (
+        set_of(single_version(time=1, value=value, expires_ms=0), 0)
+        if stored.is_set(value)
+        else None
+    )
     return value if found is None else frozenset(found.state.items)
 
 

@@ -276,7 +276,9 @@ def _catalog_row(
             f"{reprlib.repr(wrong[0])}: remove one of the two"
         )
     name = catalog_name(bucket_scope(scope, _bucket_of(found, defaults), atomic=True))
-    return name, single_version(1, definitions.imported(found.get("value")), 0)
+    return name, single_version(
+        time=1, value=definitions.imported(found.get("value")), expires_ms=0
+    )
 
 
 def _name_in(scope: Scope, found: dict[str, Any]) -> bytes:

@@ -220,7 +220,15 @@ class Exchange:
         if not branches:
             return Done()
         sums = b"".join(map(self._tree.leaves, branches))
-        return Ask(CompareLeaves(self._new_id(), self._version, self._partition, branches, sums))
+        return Ask(
+            CompareLeaves(
+                id=self._new_id(),
+                version=self._version,
+                partition=self._partition,
+                branches=branches,
+                sums=sums,
+            )
+        )
 
     def _on_differing_leaves(self, question: CompareLeaves, leaves: list[int]) -> Next:
         if not {leaf // FAN_OUT for leaf in leaves} <= set(question.branches):

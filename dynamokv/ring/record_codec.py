@@ -177,7 +177,7 @@ def decode(fields: object) -> RingRecord:
         regions=tuple(regions),
         level=level,
         regrouping_held=row[17],
-        fences=tuple([tuple(check_row("fence", it, 2, 2)) for it in fences]),
+        fences=tuple([tuple(check_row("fence", it, low=2, high=2)) for it in fences]),
     )
 
 
@@ -208,7 +208,7 @@ def _decode_member(fields: object, number: int) -> RingMember:
 
 
 def _decode_clear(fields: object) -> ClearMark:
-    prefix, lengths, epoch, absent = check_row("clear mark", fields, 4, 4)
+    prefix, lengths, epoch, absent = check_row("clear mark", fields, low=4, high=4)
     lengths = check_row("lengths", lengths, 0, limits.CLEAR_LENGTHS_MAX)
     absent = check_row("absent", absent, 0, limits.MEMBERS_MAX)
     return ClearMark(prefix, tuple(lengths), epoch, tuple(absent))
@@ -222,7 +222,7 @@ def _decode_moves(
     known: dict[tuple[int, int, bytes | bool], PartitionMove] = {}
     lowest = 0
     for row in check_row("moves", fields, 0, partitions):
-        partition, phase, age, owners = check_row("move", row, 4, 4)
+        partition, phase, age, owners = check_row("move", row, low=4, high=4)
         # Ascending, so that no partition occurs twice.
         lowest = check_integer("partition", partition, lowest, partitions - 1) + 1
         phase = check_integer("phase", phase, 0, _LAST_PHASE)

@@ -69,21 +69,21 @@ def encode_single(frame_head: bytes, message: Message) -> bytes:
 
 
 def encode_timed(
-    frame_head: bytes, messages: list[Message], life: int, now: Callable[[], float]
+    frame_head: bytes, messages: list[Message], run_id: int, now: Callable[[], float]
 ) -> bytes:
     """``encode_frame``. If a message has a time budget, a ``Stamp`` comes first. It has the
-    id of the sender's run (``life``) and the present time, so that the receiver can tell how long
+    id of the sender's run (``run_id``) and the present time, so that the receiver can tell how long
     the frame has waited in queues."""
     if len(messages) == 1:
         [message] = messages
         if (kind := type(message)) in _TIMED:
-            stamp = WRITERS[Stamp]((life, int(now() * 1000)))
+            stamp = WRITERS[Stamp]((run_id, int(now() * 1000)))
             return b"".join((frame_head, b"\x82", *stamp, *WRITERS[kind](message)))
         return b"".join((frame_head, b"\x81", *WRITERS[kind](message)))
     is_timed = not _TIMED.isdisjoint(map(type, messages))
     return encode_frame(
         frame_head,
-        [Stamp(life=life, sent_ms=int(now() * 1000)), *messages] if is_timed else messages,
+        [Stamp(run_id=run_id, sent_ms=int(now() * 1000)), *messages] if is_timed else messages,
     )
 
 

@@ -156,7 +156,7 @@ class ClientCalls(DirectCalls):
         state, attempt = self.process.state, self._core.attempt(request)
         if attempt is None or not self.process.alive:
             return False
-        stamp = m.Stamp(state.load.queue_delay.life, int(attempt.began * 1000))
+        stamp = m.Stamp(state.load.queue_delay.run_id, int(attempt.began * 1000))
         line = self._send(ticket, attempt.owners[0], [stamp, attempt.message])
         if line is not None:
             attempt.earn(state)

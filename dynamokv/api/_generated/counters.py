@@ -95,7 +95,9 @@ class CounterBucketMethods(BaseStore):
             Indeterminate: it may still take effect. A repetition never subtracts twice.
             ReadFailed, Unavailable: nothing was changed. At every level, it needs an owner.
         """
-        options = writing(self._scope, None, consistency, None, timeout)
+        options = writing(
+            self._scope, ttl=None, consistency=consistency, sloppy=None, timeout=timeout
+        )
         self._run(calls.reset(self._session, options, key, delete=False))
 
     def delete(
@@ -103,7 +105,9 @@ class CounterBucketMethods(BaseStore):
     ) -> None:
         """Like ``reset``, but also remove the counter from listings, and free its space. A later or
         concurrent increment creates it again, from 0."""
-        options = writing(self._scope, None, consistency, None, timeout)
+        options = writing(
+            self._scope, ttl=None, consistency=consistency, sloppy=None, timeout=timeout
+        )
         self._run(calls.reset(self._session, options, key, delete=True))
 
     def explain(self, key: Key, *, timeout: Duration | None = None) -> dict[str, Any]:

@@ -45,6 +45,8 @@ class AtomicRangePages(RangePages):
 
 def contents_of(session: Access, scope: Scope, keys: Sequence[Key]) -> Call[dict[Key, bytes]]:
     """Those of the keys that exist, in their order, with their undecoded values."""
-    found = yield from batches.batch_get(session, scope, keys, b"", None, lambda _, it: it)
+    found = yield from batches.batch_get(
+        session, scope, keys, default=b"", timeout=None, decode=lambda _, it: it
+    )
     raise_for_page(scope.prefix, keys, found.errors)
     return {key: content for key, content in found.items() if content}

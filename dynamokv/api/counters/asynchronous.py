@@ -117,7 +117,9 @@ class AsyncCounterBucket(BaseStore):
             Indeterminate: it may still take effect. A repetition never subtracts twice.
             ReadFailed, Unavailable: nothing was changed. At every level, it needs an owner.
         """
-        options = writing(self._scope, None, consistency, None, timeout)
+        options = writing(
+            self._scope, ttl=None, consistency=consistency, sloppy=None, timeout=timeout
+        )
         await self._run(calls.reset(self._session, options, key, delete=False))
 
     async def delete(
@@ -125,7 +127,9 @@ class AsyncCounterBucket(BaseStore):
     ) -> None:
         """Like ``reset``, but also remove the counter from listings, and free its space. A later or
         concurrent increment creates it again, from 0."""
-        options = writing(self._scope, None, consistency, None, timeout)
+        options = writing(
+            self._scope, ttl=None, consistency=consistency, sloppy=None, timeout=timeout
+        )
         await self._run(calls.reset(self._session, options, key, delete=True))
 
     async def explain(self, key: Key, *, timeout: Duration | None = None) -> dict[str, Any]:

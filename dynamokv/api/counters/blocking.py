@@ -47,7 +47,10 @@ class CounterBucket(CounterBucketMethods):
         return self.keys()
 
     def __contains__(self, key: Key) -> bool:
-        return self._run(calls.get(self._session, self._scope, key, None, None)) is not None
+        return (
+            self._run(calls.get(self._session, self._scope, key, consistency=None, timeout=None))
+            is not None
+        )
 
     def _pages(
         self, prefix: Key, after: Key | None

@@ -174,7 +174,7 @@ def page(session: Access, scope: Scope, listed: listing.Pages) -> Call[list[tupl
     keys = yield from listed.keys(session)
     if not keys:
         return []
-    found = yield from batch_get(session, scope, keys, None, None, None)
+    found = yield from batch_get(session, scope, keys, default=None, consistency=None, timeout=None)
     raise_for_page(scope.prefix, keys, found.errors)
     return [(key, count) for key, count in found.items() if count is not None]
 

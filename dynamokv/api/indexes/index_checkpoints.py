@@ -70,7 +70,7 @@ class SharedCheckpoint:
 
     def read(self) -> Call[BuildCheckpoint]:
         """The checkpoint; that of the start if there is none that counts."""
-        found = yield from calls.read(self._scope, self._key, None, None)
+        found = yield from calls.read(self._scope, self._key, default=None, timeout=None)
         if found.version != self._version:
             self._version = found.version
             self._unchanged_since = self._scope.clock.monotonic()

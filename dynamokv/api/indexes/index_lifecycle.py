@@ -87,7 +87,9 @@ def create_index(
 
 def begin_index(session: Access, scope: Scope, index: StoredIndex) -> Call[StoredIndex]:
     """``create_index`` without the build, for a restore, which has no function of an index."""
-    return _IndexChange(session, scope, index.name, "is not stored", None, None).begin(index)
+    return _IndexChange(
+        session, scope, index.name, "is not stored", timeout=None, progress=None
+    ).begin(index)
 
 
 def drop_index(

@@ -172,7 +172,9 @@ class LargeBucket(AtomicBucket[Any]):
         if done.applied or done.content[:1] not in HEAD_KINDS or key in self:
             return done.applied
         # A part was missing, and the read has deleted the head.
-        return self._run(self._write(key, value, 0, ttl, None, timeout)).applied
+        return self._run(
+            self._write(key, value, version=0, ttl=ttl, request=None, timeout=timeout)
+        ).applied
 
     def batch_put(
         self,

@@ -206,7 +206,9 @@ class Pages:
     def items(self, session: Access) -> Call[list[tuple[Key, Any]]]:
         """The next page of keys, with their values."""
         keys = yield from self.keys(session)
-        found = yield from batches.batch_get(session, self._scope, keys, _GONE, None, None)
+        found = yield from batches.batch_get(
+            session, self._scope, keys, _GONE, consistency=None, timeout=None
+        )
         raise_for_page(self._scope.prefix, keys, found.errors)
         return [(key, value) for key in keys if (value := found[key]) is not _GONE]
 

@@ -108,7 +108,9 @@ class RangePages:
     def items(self, session: Access) -> Call[list[tuple[Key, Any]]]:
         """The next page of sort keys, with their values."""
         keys = self._shown((yield from self._list(self._scope.clock.wall_ms())).sort_keys)
-        found = yield from batches.batch_get(session, self._scope, keys, GONE, None, None)
+        found = yield from batches.batch_get(
+            session, self._scope, keys, GONE, consistency=None, timeout=None
+        )
         return self._take_items(keys, found)
 
     def count(self, session: Access) -> Call[int]:

@@ -102,7 +102,9 @@ def _attempt(
     """One read and one write. A refusal that is worth another attempt is returned."""
     scope = options.scope._replace(level=options.level, budget_ms=options.budget_ms)
     try:
-        entry, expires_ms = yield from calls.read_expiring(scope, key, default, None, None)
+        entry, expires_ms = yield from calls.read_expiring(
+            scope, key, default, consistency=None, timeout=None
+        )
     except errors.Overloaded as error:
         if is_shed(error):
             return error

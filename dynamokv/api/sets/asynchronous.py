@@ -118,7 +118,15 @@ class AsyncSetBucket(BaseStore):
         """Remove all items from the set ``key``. A missing key is not an error, and items that are
         added concurrently stay. Options and errors are those of ``add``, but at every level it
         raises ``Unavailable`` if no owner of the key is reachable."""
-        with calls.Change(self._scope, key, (), None, None, consistency, timeout) as change:
+        with calls.Change(
+            self._scope,
+            key,
+            added=(),
+            removed=None,
+            ttl=None,
+            consistency=consistency,
+            timeout=timeout,
+        ) as change:
             await self._run(change.in_turn(self._session))
 
     @overload

@@ -638,4 +638,8 @@ def refuse(
     peer: bytes, id: int, reason: RefusedReason, detail: str, cause: Cause = NO_CAUSE
 ) -> list[Effect]:
     """Refuse a message, unless its sender expects no answer (id 0)."""
-    return [Send(peer, Refused(id, reason, detail[:TEXT_BYTES_MAX], cause))] if id else []
+    return (
+        [Send(peer, Refused(id=id, reason=reason, detail=detail[:TEXT_BYTES_MAX], cause=cause))]
+        if id
+        else []
+    )

@@ -83,7 +83,7 @@ class PendingRequests(Generic[State]):
         # a restart.
         first_id = int.from_bytes(state.rng.randbytes(6)) + 1
         state.requests.last_id = first_id
-        state.load.queue_delay.life = first_id
+        state.load.queue_delay.run_id = first_id
         # Reads rotate over the owners from there too, so that members do not rotate in step.
         state.requests.read_turn = first_id
 

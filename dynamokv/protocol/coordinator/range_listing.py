@@ -136,5 +136,7 @@ def list_alone(state: NodeState, origin: Origin, request: ListRange) -> list[Eff
         page = read_range(state, state.ring.locate(request.names[0])[0], request)
     except StorageError:
         return []
-    listed = RangeListed(origin.id, page.sort_keys, page.cursor, page.doubtful)
+    listed = RangeListed(
+        id=origin.id, sort_keys=page.sort_keys, cursor=page.cursor, doubtful=page.doubtful
+    )
     return [answer(origin, listed)]

@@ -98,9 +98,9 @@ def member_of(request: m.AnyJoinRequest, state: MemberState = MemberState.UP) ->
 
 def as_newcomer(state: ProcessState) -> Introduction:
     """How this process introduces itself, without its ring. ``run`` is a random number that tells
-    it from any other process. ``queue_delay`` already has such a number, its ``life``."""
+    it from any other process. ``queue_delay`` already has such a number, its ``run_id``."""
     settings = state.settings
-    run = state.load.queue_delay.life
+    run = state.load.queue_delay.run_id
     layout = settings.cluster, settings.partitions, _n_of(state)
     return newcomer(*layout, state.node_id, settings.address, run)
 

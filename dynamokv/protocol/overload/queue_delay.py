@@ -53,17 +53,17 @@ class _Sender:
     """The clock offset and queue delay of one sender.
 
     Attributes:
-        life: identifies the run of the sender's process, and so its clock.
+        run_id: identifies the run of the sender's process, and so its clock.
         offset_ms: the smallest difference in this window and the one before: that without a queue.
         age_ms: how long the last frame has waited.
         least_ms, ends: the smallest difference in the present window, and the end of the window.
         steady: the range of the differences of the latest late frames, and since when it holds.
     """
 
-    __slots__ = ("age_ms", "ends", "least_ms", "life", "offset_ms", "steady")
+    __slots__ = ("age_ms", "ends", "least_ms", "offset_ms", "run_id", "steady")
 
-    def __init__(self, life: int, difference_ms: float, now: float) -> None:
-        self.life = life
+    def __init__(self, run_id: int, difference_ms: float, now: float) -> None:
+        self.run_id = run_id
         self.offset_ms = self.least_ms = difference_ms
         self.ends = now + WINDOW_SECONDS
         self.age_ms = 0.0
@@ -92,7 +92,7 @@ class QueueDelay:
     """The queue delay of all frames that this process receives.
 
     Attributes:
-        life: identifies the clock of this run of the process.
+        run_id: identifies the clock of this run of the process.
         expired: requests that had expired when they were read.
         late_since: since when all frames have waited long; ``None`` if the last one has not.
         more_waits: whether received frames are still unread.
@@ -100,20 +100,20 @@ class QueueDelay:
 
     def __init__(self) -> None:
         self.more_waits: Callable[[], bool] = lambda: True
-        self.life = 0
+        self.run_id = 0
         self.expired = 0
         self._senders: dict[bytes, _Sender] = {}
         self._next_sweep = -inf
         self.late_since: float | None = None
 
-    def stamped(self, peer: bytes, life: int, sent_ms: int, now: float) -> None:
-        """Record the clock reading of a frame that is being read; ``life`` identifies the sender's
-        clock."""
+    def stamped(self, peer: bytes, run_id: int, sent_ms: int, now: float) -> None:
+        """Record the clock reading of a frame that is being read; ``run_id`` identifies the
+        sender's clock."""
         difference_ms = now * 1000 - sent_ms
         sender = self._senders.get(peer)
-        if sender is None or sender.life != life:
+        if sender is None or sender.run_id != run_id:
             self._make_room(now)
-            self._senders[peer] = _Sender(life, difference_ms, now)
+            self._senders[peer] = _Sender(run_id, difference_ms, now)
             # Nothing is known about this sender's transit time, and the senders of late frames may
             # be gone.
             self.late_since = None
@@ -145,10 +145,10 @@ class QueueDelay:
         """The processes that this one has heard of lately."""
         return [*self._senders]
 
-    def life_of(self, peer: bytes) -> int | None:
-        """The ``life`` in this peer's last frame. All connections of a client carry the same."""
+    def run_of(self, peer: bytes) -> int | None:
+        """The ``run_id`` in this peer's last frame. All connections of a client carry the same."""
         sender = self._senders.get(peer)
-        return None if sender is None else sender.life
+        return None if sender is None else sender.run_id
 
     def forget(self, peer: bytes) -> None:
         """Drop what is known of a closed connection."""

@@ -64,7 +64,7 @@ def decode(fields: object) -> Topology:
     Raises:
         ValueError: a field is of another type or out of range; the message names it.
     """
-    row = check_row("topology", fields, 9, 9)
+    row = check_row("topology", fields, low=9, high=9)
     check_bytes("cluster_id", row[0], CLUSTER_ID_BYTES)
     check_text("cluster", row[1], at_least=1)
     check_integer("epoch", row[2], 1, U64_MAX)

@@ -131,7 +131,7 @@ class ClientRuntime(DirectRuntime):
             return None
         # By the time of sending, the member measures how long requests wait in its queues.
         # ``life`` is the number by which it tells this client from others.
-        stamp = Stamp(self.state.load.queue_delay.life, int(attempt.began * 1000))
+        stamp = Stamp(self.state.load.queue_delay.run_id, int(attempt.began * 1000))
         return pool.send(frames.encode_frame(self._head, (stamp, attempt.message)))
 
     def _success(self, attempt: Attempt, line: Line, frame: bytes | None) -> Any:

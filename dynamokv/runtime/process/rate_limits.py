@@ -300,10 +300,10 @@ def apply_limits(runtime: MemberRuntime, config: NodeConfig) -> None:
     queue_delay = runtime.state.load.queue_delay
 
     def client_of(route: bytes) -> bytes:
-        """Its authorized key; else the number in its frames (``life``); else its connection."""
+        """Its authorized key; else the number in its frames (``run_id``); else its connection."""
         key = route if guard is None else guard.client_of(route)
-        life = queue_delay.life_of(route)
-        return key if key != route or life is None else b"%d" % life
+        run_id = queue_delay.run_of(route)
+        return key if key != route or run_id is None else b"%d" % run_id
 
     limit_core(runtime.executor, runtime.core, config, client_of)
     if (table := runtime.member_table.table) is not None:

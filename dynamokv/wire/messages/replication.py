@@ -131,10 +131,10 @@ class Refresh(NamedTuple):
 
 @message(38)
 class Stamp(NamedTuple):
-    """The sender's clock when the frame was sent. Only stamps with the same ``life``, a random id
+    """The sender's clock when the frame was sent. Only stamps with the same ``run_id``, a random id
     of the process, can be compared."""
 
-    life: int
+    run_id: int
     sent_ms: int
 
 

@@ -280,7 +280,7 @@ def test_a_pause_of_the_only_client_is_not_a_queue() -> None:
 def test_the_life_of_a_sender_is_known_from_its_last_frame():
     queue_delay = QueueDelay()
     queue_delay.stamped(b"route", 7, 0, 0.0)
-    assert (queue_delay.life_of(b"route"), queue_delay.life_of(b"other")) == (7, None)
+    assert (queue_delay.run_of(b"route"), queue_delay.run_of(b"other")) == (7, None)
 
 
 def test_senders_that_have_long_been_silent_are_forgotten() -> None:

@@ -232,7 +232,20 @@ class FeedSessions(abc.ABC, Generic[T]):
         session.waiting = None
         session.since = now
         self.due = min(self.due, session.due)
-        return [answer(origin, News(origin.id, held_ms, age_ms, handles, records, seals, behind))]
+        return [
+            answer(
+                origin,
+                News(
+                    id=origin.id,
+                    held_ms=held_ms,
+                    age_ms=age_ms,
+                    handles=handles,
+                    records=records,
+                    seals=seals,
+                    behind=behind,
+                ),
+            )
+        ]
 
     def _forget(self, session: FeedSession[T]) -> None:
         del self.sessions[session.key]

@@ -43,7 +43,7 @@ class ReadLeases(Mechanism):
         self._leases = leases = state.leases
         copies = leases.copies
         table = leases.table
-        run = state.load.queue_delay.life  # the id of this start of the member
+        run = state.load.queue_delay.run_id
         # The gate closes the read table when the first lease or loan ends.
         gate = TableGate(table) if table is not None and state.settings.read_lease else None
         self.grantor = Grantor(state)

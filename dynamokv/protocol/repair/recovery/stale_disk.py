@@ -84,7 +84,7 @@ class StaleDiskDetection(Mechanism):
         self._on_loss = on_loss
         self._on_heard = on_heard
         # Identifies this run of the process, so that answers to an earlier run are ignored.
-        self._run = state.load.queue_delay.life
+        self._run = state.load.queue_delay.run_id
         self._witnesses: list[NodeId] = []
         self._held: list[Received] = []
         self.due = inf

@@ -159,7 +159,7 @@ def test_a_member_that_has_heard_of_the_new_run_holds_no_earlier_lease():
     lone = started()
     lone.write(lone.peers[0])
     assert not replies(lone.receive(lone.peers[1], m.Features(FEATURE_LEVEL)))
-    run = lone.state.load.queue_delay.life
+    run = lone.state.load.queue_delay.run_id
     assert replies(lone.receive(lone.peers[1], Marked(run, 0, lone.state.ring.epoch)))
 
 

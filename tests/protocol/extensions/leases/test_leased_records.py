@@ -191,7 +191,9 @@ def test_reads_make_few_copies_until_hits_have_earned_more():
 
 
 def notice(lone, found=NEW, key=None, **changes):
-    message = WritesSettled(lone.state.load.queue_delay.life, 0, [key or lone.row], digests(found))
+    message = WritesSettled(
+        lone.state.load.queue_delay.run_id, 0, [key or lone.row], digests(found)
+    )
     lone.receive(lone.peers[0], message._replace(**changes))
 
 

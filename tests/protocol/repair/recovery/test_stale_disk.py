@@ -100,7 +100,7 @@ class Restarted(SingleNode):
 
     def __init__(self, **settings):
         super().__init__(has_witnesses=True, peer_level=None, **settings)
-        self.run = self.state.load.queue_delay.life
+        self.run = self.state.load.queue_delay.run_id
         self.ids = count(1)
 
     def answer(self, peer, mark=0, **fields):

@@ -146,7 +146,7 @@ class Borrower:
         self._state = state
         self._gate = gate
         self._table = gate.table
-        self._run = state.load.queue_delay.life  # the id of this start of the process
+        self._run = state.load.queue_delay.run_id
         self._number = 0  # of the last request
         self._scale = state.settings.lease_time_scale  # 1, unless a test shortens the waits
         now = state.clock.monotonic()

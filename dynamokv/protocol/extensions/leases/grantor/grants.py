@@ -162,7 +162,7 @@ class Grants:
             run=request.run,
             number=request.number,
             term_ms=term_ms,
-            grantor_run=self._state.load.queue_delay.life,  # the id of this member's own run
+            grantor_run=self._state.load.queue_delay.run_id,
             generation=lease.generation,
         )
         without = frozenset(getattr(request, "without", ()))  # only a partial request has it
