@@ -95,7 +95,7 @@ TAGS = [
     (35, "Round", "id epoch step time partitions roots"),
     (36, "Agreed", "id partitions"),
     (37, "Horizons", "epoch watermark partitions horizons collected trees"),
-    (38, "Stamp", "life sent_ms"),
+    (38, "Stamp", "run_id sent_ms"),
     (40, "Identify", "id"),
     (41, "Identified", "id node_id epoch"),
     (42, "Siblings", "id contexts"),
