@@ -156,6 +156,7 @@ class ChangeOfN:
                     with_level(record).with_n(want.n)  # only to find out whether it is valid
                 except ValueError as error:
                     return refused(origin, str(error))
+                # This is no success yet: the caller raises the ring's level, and calls again.
                 if record.level < _LEVEL:
                     return [done(origin, {"needs_level": _LEVEL})]
         return give_up(origin) if cannot_serve(state, origin) else []
@@ -165,6 +166,7 @@ class ChangeOfN:
         leader = state.leader()
         if leader is None or not state.ring.record.has_voter_majority(state.peers.up):
             return []
+        # This member knows of no verdict since the call began, so ``since`` may move up.
         if self._verdict_epoch <= want.since < state.ring.epoch:
             want = want._replace(since=state.ring.epoch)
         if leader == state.node_id:
@@ -179,6 +181,7 @@ class ChangeOfN:
         if is_leader and state.ring.epoch >= want.since:
             steps = (partial(self._verdict, origin, want),)
             wanted = Wanted(steps, done=lambda _: origin in self._grants, origin=origin)
+            # The key is unique to this call, so that a repeated request replaces the earlier one.
             self._changes.want(b"n %d %b" % (want.id, peer), wanted)
         return []
 
@@ -197,6 +200,7 @@ class ChangeOfN:
     def _on_answer(self, call: Rpc[Origin], answer: RpcResult) -> list[Effect]:
         """Note a grant, whose record is adopted by now. A refusal counts only if the call may be
         overtaken as seen from here too."""
+        # The leader grants with a ``TopologyReply``, and refuses with a ``JoinAnswer``.
         if type(answer) is TopologyReply:
             is_second = call.subject in self._granted
             self._granted[call.subject] = is_second or not self._leader_lacks(Feature.RELEASE_0_9)

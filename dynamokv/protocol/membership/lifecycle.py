@@ -143,8 +143,9 @@ class IdentityRows:
         """Write the identity row, and the doubt with it; ``clean`` marks a clean shutdown."""
         state = self.state
         self.is_written = True
-        # Copies of a lone member are told apart by when they were used (``joining/profile.py``).
-        # Any other member keeps a wrong wall clock out of its next run.
+        # Copies of an only member are told apart by when they were last used, which is read from
+        # the ceiling. So its clean shutdown raises the ceiling to the wall clock. Other members do
+        # not, so that a wrong wall clock is not carried into their next run.
         used = time_at(state.clock.wall_ms()) if len(state.ring.member_ids) == 1 else 0
         ceiling = max(state.hybrid.last, used if clean else state.dots.next_ceiling())
         identity = Identity(state.node_id, state.dots.actor, clean, ceiling)
@@ -363,7 +364,9 @@ class Lifecycle(Mechanism):
             effects.append(self._store(topology))
         if self.identity.is_durable:
             effects += self.ballots.outlive_lost_votes() + self.own_rows.tick(now)
-        if self.transfers.leftovers.deletable():  # no event says that a snapshot has unpinned them
+        # ``leftovers`` are the rows of partitions that have moved away. No event says when they may
+        # be deleted, as after a snapshot has unpinned them.
+        if self.transfers.leftovers.deletable():
             self.transfers.wake()
         effects += self.join_server.tend_links(self.remembered.unconfirmed)
         parts = self.join_server.checks, self.changes.departures, self.changes.removals
@@ -439,8 +442,9 @@ class Lifecycle(Mechanism):
 
     @property
     def could_serve(self) -> bool:
-        """Whether it is ready, or would be without ``wait``. It then coordinates for the others,
-        which already send it the keys of the partitions that it has got."""
+        """Whether it is ready, or would be but for the setting ``wait``, under which a newcomer
+        awaits all its partitions. It then coordinates for the others, which already send it the
+        keys of the partitions that it has got."""
         has_place = self.identity.is_durable and self.state.ring.topology is not None
         is_in_question = self.phase is Phase.CHECKING or self.state.health.refusal
         # ``holds_back``: its entry in the record, such as its address, has yet to be corrected.
@@ -530,7 +534,8 @@ class Lifecycle(Mechanism):
         # Without the ring's secret, this is the record as clients get it.
         if not topology.context_key:
             return self._look_for_copy(topology)
-        # If owners were lost, this member may now own partitions whose copies lack writes.
+        # If owners were lost, this member may now own partitions whose copies lack writes, and is
+        # in doubt there. ``complete`` are those that it has fully copied in a joint move.
         complete = {p for p, copy in self.transfers.moving.items() if copy.joint and copy.done}
         doubt_after_loss(state.ring, state.health, topology, complete)
         self.remembered.before_adopting(topology)
@@ -629,6 +634,8 @@ class Lifecycle(Mechanism):
         old = addresses_of(state.ring.topology)
         effects = self.losses.on_record(state.ring.topology, topology)
         effects += member_changes(state.ring.topology, topology) + n_changes(state, topology)
+        # Keep the rows of partitions that this topology moves away, and at once back to this
+        # member.
         effects += self.transfers.leftovers.carry_over(topology)
         state.adopt(topology)
         self.ballots.adopt(topology.epoch)
@@ -705,7 +712,8 @@ class Lifecycle(Mechanism):
             return self.seeker.on_answer(self.state, peer, message)
         # This id marks the question for a feature level, which ``checks`` asks of newcomers.
         if message.id == ASKS_FEATURES:
-            # A newcomer of level 0 takes the question for one about its ring.
+            # A newcomer of level 0 does not know that question, and refuses it as a request for
+            # the topology. So this refusal shows its level.
             return self.join_server.checks.on_level(peer, 0)
         if message.reason in _FINAL_REFUSALS:
             return [e.JoinFailed(message.reason, message.detail)]
@@ -714,7 +722,8 @@ class Lifecycle(Mechanism):
     def on_vote_answer(self, peer: bytes, message: VoteAnswer) -> list[Effect]:
         """Count a vote. If a record is chosen now, adopt and announce it."""
         if self.state.health.closing:
-            # An only voter has handed over with a record of its own (``shutdown``).
+            # An only voter in memory announces the next record itself when it closes
+            # (``leaving/shutdown.py``). No second one may be chosen for that epoch.
             return []
         effects, chosen = self.ballots.on_answer(peer, message)
         if chosen is None:
@@ -742,7 +751,8 @@ class Lifecycle(Mechanism):
         return [Send(peer, m.Identified(message.id, self.state.node_id, self.state.ring.epoch))]
 
     def _introduce(self, peer: bytes, intent: Intent = Intent.ANSWER) -> Effect:
-        """A former member belongs to no site any more."""
+        """Send this process's introduction. A former member names no cluster, so that others
+        ignore it."""
         me = self.profile.full()._replace(intent=intent.value)
         return e.AskAnyRing(peer, me._replace(cluster="") if self.phase in ENDED else me)
 
@@ -796,6 +806,8 @@ def _is_of_a_copy(state: NodeState, newer: RingRecord) -> bool:
 def _may_lack(newer: RingRecord, mine: RingRecord) -> bool:
     """Whether a record without this member may come from a history that never got its writes: one
     that a recovery has forced, or one that grew from a copy of a single member."""
+    # These members have the same id and address in both records. If there are fewer than two, the
+    # newer record may have grown from a copy.
     shared = addresses_of(mine).items() & addresses_of(newer).items()
     return newer.recoveries != mine.recoveries or len(shared) < 2
 

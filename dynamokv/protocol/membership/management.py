@@ -90,7 +90,8 @@ _STATES: Final[dict[int, int]] = {
     m.Management.REMOVE: MemberState.LOST,
     m.Management.STAY: m.STAYING,
 }
-"""What each action asks the leader for."""
+"""What each action asks the leader for. ``LEAVING_IF_SPARE`` is a leave that is granted only if
+enough other members stay, and ``STAYING`` calls a leave off."""
 
 
 def _is_granted(request: m.ChangeRequest, member: RingMember) -> bool:
@@ -217,8 +218,11 @@ class Manager:
         self._background.cancel(member.node_id)
         self._restarted_at = -math.inf
         change = m.ChangeRequest(self.state.new_id(), member.node_id, _STATES[action])
+        # The member was leaving after the call began, and now stays again. So a client repeats a
+        # leave that was undone. Counting it as granted makes ``_pursue`` ask with
+        # ``LEAVING_AGAIN``.
         if is_new_leave and 0 < since <= self._last_leaving.get(member.node_id, 0):
-            self._granted.add(change.id)  # a client repeats a leave that was undone meanwhile
+            self._granted.add(change.id)
         self._leave_began[member.node_id] = since or self.state.ring.epoch
         self._waiting.send(origin, ANY_LEADER, change)
         return self.tick(self.state.clock.monotonic(), anyway=True)
@@ -314,7 +318,8 @@ class Manager:
         if _is_granted(request, member):
             self._granted.add(request.id)
             return []
-        # A record has shown this leave, and now the member stays again.
+        # A record has shown this leave, and now the member stays again. The leader grants
+        # ``LEAVING_AGAIN`` only if a restart has undone the leave, and not an operator's ``stay``.
         was_undone = request.id in self._granted and request.state == MemberState.LEAVING
         if was_undone and not self._may_have_restarted_beside_earlier_leader:
             request = request._replace(state=m.LEAVING_AGAIN)

@@ -102,13 +102,15 @@ class OwnRowRepair:
         state = self.state
         text = "repaired a damaged part of this member's store, which held none of its keys"
         if _overlaps(event.lost, _HINTS):
+            # Anti-entropy compares the ``unhinted`` partitions first, as having missed writes.
             state.hints.unhinted.update(range(len(state.ring.owners)))
             text += "; if it held hints for other members, these are lost"
         return [LiftQuarantine(event.lost), Report("storage", "WARNING", text)]
 
     def _report_to_anti_entropy(self, held: list[int], quarantined: Sequence[Range]) -> None:
-        """A compaction or a scrub finds damage without a failed read. A partition without a tree
-        is left to the tree builder, because its quarantine may just be lifted."""
+        """Report damaged partitions as if a read had failed there, because a compaction or a scrub
+        finds damage without one. A partition without a Merkle tree is left to the tree builder,
+        because its quarantine may just be lifted."""
         state = self.state
         for partition in state.trees.by_partition.keys() & held:
             if _overlaps(quarantined, row_keys.partition_range(partition)):

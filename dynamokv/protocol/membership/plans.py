@@ -136,9 +136,12 @@ def _outcome(record: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> RingReco
         ledger = RoomLedger(record, rooms_after(record, rooms))
         presence = Presence(everyone, crowded=ledger.crowded)
         planned = at_once(plan_in_room)(record, ledger, presence)
+        # ``admit`` returns the planned moves that fit now. The leader adds extra copies to a share
+        # of the partitions at a time; ``extra_share=1`` adds them all at once.
         if not (moves := admit(record, planned, ledger, presence, extra_share=1)):
             break
         record = _moved(record, moves)
+    # ``needed`` lists the partitions that still lack a copy: then the steps have not got through.
     return roomy if needed(record, plan_moves(record, everyone)) else record
 
 

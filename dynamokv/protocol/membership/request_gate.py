@@ -201,6 +201,7 @@ class RequestGate(Mechanism):
 
         def serve(peer: bytes, message: Any) -> list[Effect]:
             budget_ms = getattr(message, "budget_ms", 0)
+            # The request has waited in queues for longer than its budget.
             if budget_ms and state.load.queue_delay.is_over(peer, budget_ms):
                 state.load.queue_delay.expired += 1
                 catch_up_soon(state, message)

@@ -53,8 +53,8 @@ class Ballots:
     Attributes:
         seeds: the voters while there is no record, and the seeds elect the founder of a ring.
         forgot: this node has lost its votes, and must not vote.
-        won_epoch: of the last record that this node has had chosen when no voter had accepted one.
-            The ring had no such epoch when that attempt began.
+        won_epoch: the epoch of the last record that was chosen as this node's own value, and not
+            as one that a voter had accepted earlier. So it was chosen after that attempt began.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
@@ -189,7 +189,7 @@ class Ballots:
         self.due = math.inf
 
     def _write(self, votes: AcceptorState, then: BallotStored | Voted | Send) -> Write:
-        # The epoch 0 reports that the disk has refused a write.
+        # ``TopologyStored(0)`` is the completion that reports a write which the disk has refused.
         refused = TopologyStored(0) if self.state.ring.topology is not None else None
         return Write(self.state.reader.stage([_row(votes)]), then, refused, synced=True)
 

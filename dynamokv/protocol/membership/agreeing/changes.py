@@ -148,8 +148,9 @@ class Moving(NamedTuple):
 
     Attributes:
         new: those that are no owners yet.
-        following: those that are not lost.
-        quorums: those of each region, and how many of them are a write quorum.
+        following: all next owners, new or not, except the lost ones.
+        quorums: for each region, its part of ``following``, and how many of these are needed for
+            a write quorum.
     """
 
     new: set[NodeId]
@@ -216,6 +217,7 @@ class Changes:
 
     def on_report(self, peer: bytes, message: CopyReport) -> list[Effect]:
         """A next owner has caught up, or is complete, in these partitions."""
+        # ``marks`` has an epoch for each partition, which is explained at ``_reports``.
         for partition, epoch in zip(message.partitions, message.marks, strict=True):
             self._reports.setdefault(partition, {})[peer] = epoch
         self.wake()
@@ -418,7 +420,8 @@ class Changes:
     ) -> dict[NextPhase, list[int]]:
         """The partitions that move, by what comes next for them."""
         possible = self._possible_owners(after, topology, now)
-        # Owners that stay are waited for as well, so that each write keeps its number of copies.
+        # While ``may_wait``, a move settles only when all its working next owners are complete, and
+        # not just a quorum of them. So each write keeps its number of copies.
         staying = self.state.member_ids_up() - self.state.peers.full if may_wait else set()
         moving_of = cache(partial(_moving, topology))  # many partitions have the same owners
         found = {phase: list[int]() for phase in NextPhase}
@@ -441,6 +444,7 @@ class Changes:
 
     def _possible_owners(self, after: RingRecord, topology: RingRecord, now: float) -> set[NodeId]:
         """Members that may get partitions. One that owns nothing must not be silent for long."""
+        # A member that has stepped aside counts as an owner, so that it keeps its way back.
         owning = stepped_aside(topology).union(*topology.owners)
         staying = ids_in_state(after.members, MemberState.UP)
         silent = {it for it in staying - owning if self._is_silent(it, limits.REMOVE_SECONDS, now)}
@@ -489,6 +493,8 @@ class Changes:
         new = after.region_of.keys() - topology.region_of.keys()
         presence = self._presence._replace(up=self._presence.up | new)
         next_owners = self._plans.due(after, presence, self.rooms.known, now)
+        # The plan replaces a move that is under way. If it names the present owners, the move just
+        # ends.
         if replaced := [partition for partition in next_owners if after.moves[partition]]:
             yield lambda record: record.aborted(replaced)
         if begun := {p: it for p, it in next_owners.items() if it != after.owners[p]}:

@@ -87,8 +87,9 @@ class MovePlans:
         rooms: Mapping[NodeId, MemberRoom],
         now: float,
     ) -> Moves:
-        """The next owners of partitions that begin a move now, as ``replan`` returns them. None
-        do if this call has begun a plan that is ``under_way``."""
+        """The moves that begin now: the next owners, by partition. The result is empty if this
+        call has only begun a plan, which is then ``under_way``. ``rooms`` has each member's last
+        report of its free space."""
         has_stepped = self._has_stepped
         self._has_stepped = False
         plan = self._last if self._last and self._last.holds_for(record, presence, now) else None
@@ -102,6 +103,7 @@ class MovePlans:
                 return {}
             plan = _Plan(record, presence, now, at_once(plan_in_room)(record, ledger, presence))
             self._last = plan
+        # ``admit`` returns the moves that may begin now, and books their space in the ledger.
         admitted = admit(record, plan.waiting(record), ledger, presence) if plan.moves else {}
         # Another record may be chosen, or none. Then these moves are still waiting.
         self._in_vain = (None, None) if admitted else (record, rooms)

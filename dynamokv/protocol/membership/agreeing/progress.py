@@ -105,8 +105,10 @@ def _waiting(life: Lifecycle) -> Moves:
     record = life.state.ring.record
     rooms = life.changes.rooms.known
     crowded = RoomLedger(record, rooms).crowded  # no room for another partition
-    # No move waits if each partition has just the copies that it needs, no member goes, and room
-    # is no concern.
+    # No move waits if each partition has just the copies that it needs, no member goes, and room is
+    # no concern. ``replicas`` and ``widest`` are the fewest and the most copies of a partition in a
+    # region. ``large`` has the sizes of partitions whose copying a member had to stop for lack of
+    # room.
     is_usual = (
         record.replicas == record.widest == record.safe_n
         and all(member.state is MemberState.UP for member in record.members)
@@ -184,6 +186,7 @@ class _Obstacles:
         """Note the new owners that have no room for these moves."""
         record = self._life.state.ring.record
         rooms = self._life.changes.rooms
+        # ``book`` reserves room for a partition at a member, and returns False if there is none.
         ledger = RoomLedger(record, rooms.known)
         for partition, following in moves.items():
             owners = record.owners[partition]
@@ -195,6 +198,7 @@ class _Obstacles:
             }
             for member in (*owners, *new) if crowded else ():
                 gives = member not in new
+                # A new owner whose move has not begun waits only for its own room.
                 needs_all = gives or record.moves[partition]
                 self._crowded[member, gives] |= crowded if needs_all else crowded & {member}
 
@@ -211,7 +215,8 @@ class _Obstacles:
         return ""
 
     def of(self, node_id: NodeId, *, leaves: bool) -> str:
-        """What the moves from or to this member wait for; empty while they make progress."""
+        """What the moves from this member (if it ``leaves``), or else to it, wait for; empty while
+        they make progress."""
         state = self._life.state
         role = (node_id, leaves)
         if undecided := why_undecidable(state):

@@ -186,7 +186,8 @@ class VotedRecovery:
         is_refusal = type(message) is m.JoinAnswer or (
             type(message) is m.Failed and message.code == m.FailedCode.USAGE
         )
-        # A leader of 0.4.0 or earlier takes a repeated request for another call, and goes on.
+        # A leader of 0.4.0 or earlier takes a repeated request for a new call, and refuses the
+        # first as superseded. Its recovery goes on, so that refusal does not count.
         if is_refusal and m.Cause.SUPERSEDED not in message.cause:
             return self._end(origin, refused(origin, message.detail))
         return []
@@ -230,6 +231,7 @@ def _is_done(record: RingRecord, lost: frozenset[NodeId]) -> bool:
 def _given_up(record: RingRecord, lost: frozenset[NodeId]) -> RingRecord:
     """The next record, without these members. Partitions with too few owners belong to those that
     are left."""
+    # ``voters_of`` lists the members that may vote, and ``with_voters`` picks among them.
     after = record.with_voters(set(voters_of(record)) - lost)
     members = [
         replace(member, state=MemberState.LOST) if member.node_id in lost else member
@@ -376,8 +378,9 @@ class Recovery:
         except ValueError:
             self.state.counters["poison_records"] += 1
             return []
+        # An attempt without callers was begun by this member itself, on the basis of its record.
         if not attempt.origins and decode(message.topology).epoch > self.state.ring.epoch:
-            # The newer record may have other voters, of which most are alive.
+            # A newer record may have other voters, of which most are alive.
             self._attempt = None
             return self._adopt(message.topology)
         if self._asked(attempt.lost) - attempt.records.keys():
@@ -430,6 +433,8 @@ class Recovery:
         # Random bits in the epoch keep two recoveries apart, on two sides of a network cut.
         bits = int.from_bytes(self.state.rng.randbytes(4)) >> (32 - RECOVERY_BITS)
         known = [node_id for node_id in attempt.lost if newest.member(node_id) is not None]
+        # ``recovered`` marks the ``known`` members as lost, picks voters among the ``able`` ones,
+        # and gives every partition a new version.
         record = without_lost_owners(newest.recovered(bits, able, known), incomplete)
         effects = self._adopt(encode(record))
         for origin in dict.fromkeys(attempt.origins):

@@ -197,6 +197,7 @@ class Regrouping(Mechanism):
     def _lack_of_room(self, record: RingRecord, moves: Moves) -> str:
         """Why these moves do not fit, even in steps; empty if they do."""
         rooms = self._changes.rooms
+        # ``halted_at`` returns the members at which the steps would stop for lack of room.
         text = rooms.awaited(halted_at(record, moves, rooms.known))
         return f"a step of it {text}" if text else rooms.why_not(record.begun(moves))
 
@@ -220,6 +221,7 @@ class Regrouping(Mechanism):
             self._restart_wait()
             return None
         ledger = RoomLedger(record, self._changes.rooms.known)
+        # ``admit`` returns those of the moves that may begin now, by the room in the ledger.
         if not (step := admit(record, moves, ledger, self._changes.attendance.presence())):
             return None
         if is_first:

@@ -183,7 +183,8 @@ class RingLevel(Mechanism):
         self._wanted = 0
         if wanted <= record.level or not self._all_have(wanted):
             return None
-        # An upgrade alone must not switch regrouping on, which would move data.
+        # An upgrade alone must not switch regrouping on, which would move data. So if the level
+        # passes that of regrouping, ``regrouping_held`` keeps it off until an operator asks.
         is_held = record.regrouping_held or record.level < Feature.REGROUPING < wanted
         return replace(record.needing(wanted), regrouping_held=is_held)
 

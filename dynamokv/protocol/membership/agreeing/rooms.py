@@ -52,6 +52,9 @@ class Rooms(Mechanism):
 
     Attributes:
         known: the last report of each member, this one included. It is replaced, never changed.
+            A report has the bytes ``used``, the ``limit`` at which the member refuses puts, and the
+            partitions ``held`` in those bytes. ``stopped`` are the partitions that it has stopped
+            copying for lack of room, and ``large`` has the sizes that it assumes for such ones.
     """
 
     def __init__(self, state: NodeState, on_change: Callable[[], None]) -> None:

@@ -75,8 +75,11 @@ class TopologyGossip:
         if level < Feature.REGIONS:
             # The peer's release cannot read a record with regions.
             topology = without_regions(topology)
-        # With the level, a client passes over the members that the ring refuses.
+        # ``needed`` is the ring's level as this peer is told it: at most the peer's own, and 0 if
+        # its release knows no such level. By it, a client avoids the members that the ring refuses
+        # as too old.
         needed = min(needed_level(topology)[0], level) if level >= Feature.RING_LEVELS else 0
+        # ``widest`` is the most owners that a partition has in a region, and at least ``n``.
         n = topology.n if needed >= Feature.CHANGE_OF_N else topology.widest
         voters = topology.voters[: None if needed >= Feature.MORE_VOTERS else USUAL_VOTERS]
         shown = replace(

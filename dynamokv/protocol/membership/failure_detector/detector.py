@@ -147,7 +147,8 @@ class FailureDetector:
         if known is not None:
             known.heard_at = now
             known.is_unheard = False
-            # The sender has not seen the latest update about itself, so later messages carry it.
+            # Of two updates about a member, the higher ``rank`` is the later. If the sender has not
+            # seen the latest one about itself, later messages to it carry that.
             known.lacks_own_update = updates[0].rank < known.update.rank
             member_table.needs_verdict[peer] = None
         if type(message) is Probe:
@@ -372,6 +373,8 @@ class FailureDetector:
                 self.health.change(-1)
         self.member_table.end_silence(peer, id)
         known = self.member_table.peers.get(peer)
+        # ``timed_probe`` is the id of the probe that was sent at ``probed_at``, until it is
+        # answered.
         if known is not None and known.timed_probe == id:
             known.timed_probe = 0
             # ``measure`` returns whether it wants another sample at once.

@@ -49,7 +49,8 @@ NEVER = Incarnation(0, 0)
 
 class Update(NamedTuple):
     """A state of a member, as reported by the member ``by``. ``lag_ms`` is the lag of the member's
-    event loop, as measured by itself."""
+    event loop, as measured by itself. ``boot_ms`` and ``counter`` are its incarnation. In an update
+    about itself, a member may put a reserved id into ``by``, to report a full or stalled disk."""
 
     id: NodeId
     boot_ms: int

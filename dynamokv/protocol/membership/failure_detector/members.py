@@ -418,6 +418,7 @@ class MemberTable:
             if peer.known:
                 self._dissemination.again(update.id, self._times)
         elif peer.suspicion is not None and peer.suspicion.confirm(update.by):
+            # The ranks are equal: this is the same suspicion, from a further accuser.
             peer.update = update
             self._dissemination.add(update.id)
 

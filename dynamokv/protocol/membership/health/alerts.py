@@ -98,7 +98,8 @@ def lacks_copies(state: NodeState) -> bool:
     # Hosts leave when they exit, and find each other by one name.
     is_elastic = settings.leave_on_exit and len(settings.seeds) == 1
     expected = settings.expect_members or (record.safe_n if is_elastic else 1)
-    # ``replicas`` is the fewest owners that a partition has in a region now.
+    # ``replicas`` is the fewest owners that a partition has in a region now. ``voters_of`` lists
+    # all members that may vote, and not only the present voters.
     return record.replicas < max(expected, len(settings.seeds), len(voters_of(record)))
 
 
@@ -118,8 +119,8 @@ def why_unavailable(state: NodeState) -> str:
 
 
 def why_unreadable(state: NodeState, members: Set[NodeId], level: int = Consistency.ANY) -> str:
-    """How many partitions have no owner among these members that counts at this sloppy level, and
-    what helps; empty if all have one."""
+    """How many partitions have no owner among these members, and what helps; empty if all have one.
+    At ``SLOPPY_QUORUM`` in a ring with regions, only the owners in this member's region count."""
     ring = state.ring
     region = ring.region if level == Consistency.SLOPPY_QUORUM and ring.regional else None
     if not (ownerless := GroupService(ring.record, members).ownerless(region)):

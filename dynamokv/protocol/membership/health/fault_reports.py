@@ -1,9 +1,9 @@
 """Fault reports: a member tells all others of a fault that only it can see.
 
 Probes show who is down or slow, and whose disk refuses writes. They do not show a member that
-answers, but is in doubt or has damaged rows. Its witnesses hear of a doubt (``stale_disk.py``), but
-a member of another team or region is none, and would call the ring well. With these reports, the
-``status()`` of every member names the fault.
+answers, but is in doubt or has damaged rows. The members that share partitions with it, its
+*witnesses*, hear of a doubt anyway (``stale_disk.py``). But any other member would call the ring
+well. With these reports, the ``status()`` of every member names the fault.
 
 Rules:
     - A member without a fault sends nothing, so a sound ring pays nothing.
@@ -107,8 +107,9 @@ class FaultReports(Mechanism):
         return self.runtime_fault() or self._wrong_clock() or self._broken_link()
 
     def _wrong_clock(self) -> str:
-        """A clock that is behind makes this member refuse the writes of most others. One against
-        one, the other is blamed: ``vitals`` shows a clock that is ahead."""
+        """Reports the own clock as behind if this member refuses the writes of most others, as too
+        far ahead. It takes two of them: a single one reports its own clock as ahead instead."""
+        # By peer, ``ahead_ms`` has the lead of its clock if its writes are refused, and else 0.
         leads = self._life.reach.vitals.ahead_ms.values()
         refused = [it for it in leads if it]
         if len(refused) < 2 or 2 * len(refused) <= len(leads):

@@ -89,6 +89,7 @@ def judge(
         ready_at = () if fault else _ready_in_doubt_at(life)
         return MemberHealth(reason, ready=level in ready_at, ready_at=ready_at)
     state = life.state
+    # These count in a quorum now: they are up, not slow for long, not in doubt or displaced.
     members = life.reach.answering()
     ready_at = _ready_at(life)
     reached = levels_served(state, members)
@@ -167,6 +168,7 @@ def _ready_at(life: Lifecycle) -> tuple[int, ...]:
     state = life.state
     now = state.clock.monotonic()
     counted = life.reach.answering()
+    # ``missing_since`` has the members that are slow or down, and since when.
     for peer, since in life.reach.missing_since.items():
         # It has been up during this run, and has only just gone.
         if peer in state.peers.seen_up and now - since < state.settings.restart_seconds:

@@ -33,6 +33,7 @@ class LossLog:
         if before is None:
             return []
         texts = losses(before, after)
+        # ``recoveries`` counts the records that were forced without a majority of the voters.
         if after.recoveries > before.recoveries or any(it.durable for it in before.members):
             return [Report("ring", "WARNING", text) for text in texts]
         self._due |= dict.fromkeys(texts, self._clock.monotonic() + GOES_ON_SECONDS)

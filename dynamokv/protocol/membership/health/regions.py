@@ -81,6 +81,7 @@ def _why_waiting(record: RingRecord, region: RegionHealth) -> str:
     # The right name may be that of a new region, so the existing ones are not offered as the cure.
     others = " and ".join(map(region_title, record.regions))
     rename = "If its name is misspelt, restart its members with the right one"
+    # ``copies`` is ``n`` for each region that owns data, and this one would add ``n`` more.
     if record.copies + record.n > limits.REPLICAS_MAX:
         return (
             f"it gets no data, because a key has at most {limits.REPLICAS_MAX} copies, and "

@@ -103,6 +103,7 @@ class AddressChange:
         # Nothing is wrong, or the change awaits its vote here, or this member may be a copy.
         if not entry or state.node_id in self._server.changes.wanted or self._meetings.is_waiting:
             return effects
+        # No record can be chosen now, so the consent of its peers has to do.
         if not record.has_voter_majority(state.peers.up):
             self._has_consent |= self._region_has_connected(record, mine.region)
         elif state.leader() == state.node_id:

@@ -92,7 +92,10 @@ _ASKED_STATES: Final[dict[int, MemberState]] = {
     m.LEAVING_SINCE: MemberState.LEAVING,
     m.STAYING: MemberState.UP,
 }
-"""The state for which each kind of ``ChangeRequest`` asks."""
+"""The state for which each kind of ``ChangeRequest`` asks. Beside the plain states, its field
+``state`` may say: leave only if enough others stay (``LEAVING_IF_SPARE``); leave unless an operator
+has called that off (``LEAVING_AGAIN``); leave, for a call that began in a given epoch
+(``LEAVING_SINCE``); or an operator calls the leave off (``STAYING``)."""
 
 
 class _Claim(NamedTuple):
@@ -139,7 +142,8 @@ class JoinServer:
         """Connect to a member whose new address cannot be recorded, and pass that address on."""
         state = self.state
         peer = known.node_id
-        # While the voters can choose a record, the new address spreads with that.
+        # ``why_undecidable`` is empty while the voters can choose a record. The new address then
+        # spreads with that record.
         if not state.ring.is_member(peer) or not why_undecidable(state):
             return []
         if peer not in state.peers.linked:
@@ -200,7 +204,7 @@ class JoinServer:
         if topology is None or not self.state.ring.is_member(origin.peer):
             return []
         if origin.peer == request.node_id and request.state == MemberState.LOST:
-            # It is closing. If it has decided about changes, the next voter does so now.
+            # A member in memory is closing. If it was the leader, the next voter leads from now on.
             self.state.peers.up.discard(NodeId(request.node_id))
             self.changes.departures.on_goodbye(NodeId(request.node_id))
         if elsewhere := self._not_leading(origin, topology):

@@ -144,7 +144,8 @@ class Meetings:
         if state.health.refusal or awaits_original or self.why_behind():
             return True
         known = {link: it for link, it in answers.items() if it and meet(me, it) != LEARN}
-        # A fellow that serves has been asking all the time.
+        # A fellow that serves has been looking for rivals all the time. So only the answer from the
+        # own old address is still awaited.
         if any(is_fellow(me, it) and it.reach == wire.Reach.SERVING for it in known.values()):
             return bool(self._old_address) and self._expects({old_link} - {*known})
         return self._check.expects_answers or self._expects(self.asked.keys() - known.keys())
@@ -340,6 +341,8 @@ class Meetings:
         met = {it.address: it for it in self._answers.values() if it}
         met |= {address: heard.introduction for address, heard in self._heard.items()}
         met = {address: met[address] for address in self._remembered.usable(met)}
+        # Its own ring answers at an unconfirmed address, and its record has it at another address
+        # than its present one. So this directory may be a copy.
         if self._remembered.sightings and self._old_address:
             return self._stay_out(now) + (self._ask_again(None) if repeats else [])
         rivals = [it for it in met.values() if is_rival(me, it)]
@@ -426,6 +429,8 @@ def _not_led_to(address: str) -> str:
 def described(me: wire.Introduction, rival: wire.Introduction, *, is_stronger: bool) -> str:
     """Names a rival, and what the operator should do."""
     if not is_stronger:
+        # ``reach`` is 0 if only a minority of this ring is there. ``stake`` is what a ring would
+        # lose by giving way.
         cure = "keep this one" if me.reach else "start the other members of this one"
         if rival.stake == wire.Stake.WRITES and founded_ms(rival.ring) < founded_ms(me.ring):
             cure = "keep its data directory, because that ring is older, and see its status"

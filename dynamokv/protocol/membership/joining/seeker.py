@@ -322,8 +322,9 @@ class Seeker:
             self._with_region = True
             self._told_of_ring(state, peer)
             return self.ask(state, peer)
-        # The setting ``rollback_to`` has made this process name too low a level. From now on it
-        # names its true one.
+        # The answer repeats the request's id, which carries the feature level that this process has
+        # named. The setting ``rollback_to`` has made that too low for the ring. From now on the
+        # process names its true level.
         if 0 < level_named_by(message.id) < FEATURE_LEVEL and m.Cause.TOO_OLD in message.cause:
             state.features.waives_rollback = True
             return []
@@ -351,6 +352,7 @@ class Seeker:
         # A ring's ``n`` wins over the setting, so it must not count as a difference.
         me = as_newcomer(state)._replace(n=it.n) if it.ring else as_newcomer(state)
         verdict = meet(me, it)
+        # ``FOLLOW`` means that this process may join that ring. It asks with its ``n`` from now on.
         if verdict is FOLLOW and it.n != self._n:
             self._n = it.n
             self._heard(peer, "a ring exists")

@@ -88,7 +88,7 @@ class OwnStop:
         callers: those that wait for its end.
         active_at: the last progress, or the end.
         notify_at: when the next notice is due.
-        progress: by member, the last count that has shown progress.
+        progress: by member, the last number in its ``CopyProgress``. Any change is progress.
     """
 
     for_good: bool
@@ -200,6 +200,7 @@ class HandOver:
             self._note(me, notice)
             effects += [Send(peer, notice) for peer in told]
         has_listened = self.leaving_since() is not None and now >= stop.began + REPEAT_SECONDS
+        # ``home_of`` is the part of the record that describes the region of this member.
         heirs = self._changes.attendance.presence().heirs(home_of(record, me))
         # A member of a region that owns no data (``is_idle``) needs no heir.
         if has_listened and (heirs or state.ring.is_idle) and not _is_leaving(record, me):
@@ -237,7 +238,7 @@ class HandOver:
         return [Report("ring", "WARNING", text), *self._end(stop, text)]
 
     def _obstacle(self, stop: OwnStop, record: RingRecord) -> str:
-        """Why waiting is of no use; empty if it is."""
+        """Why waiting is of no use; empty if the hand-over may still succeed."""
         state = self._state
         presence = self._changes.attendance.presence()
         heirs = presence.heirs(home_of(record, state.node_id)) - {state.node_id}

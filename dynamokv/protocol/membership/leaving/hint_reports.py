@@ -86,7 +86,8 @@ class HintReports(Mechanism):
         # release is from before these reports, and awaits none.
         if state.features.strict or self._own_report == HintsLeft(epoch=last_epoch, hints=0):
             return False
-        # A full disk is never awaited. But it was reached, so the owners could fetch its rows.
+        # The leader awaits no report from a member with a full disk. But such a member was
+        # reachable, so the owners could fetch its rows, and only hints can be left behind.
         is_full = state.node_id in state.peers.full or not state.health.writable
         return not (is_full and state.hints.is_empty)
 

@@ -20,7 +20,7 @@ from dynamokv.types import NodeId
 
 
 def lost_members(record: RingRecord) -> set[NodeId]:
-    """The members that are lost, and still owners."""
+    """The members that are lost, and still in the record until their partitions are copied."""
     return ids_in_state(record.members, MemberState.LOST)
 
 
@@ -119,7 +119,8 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
         groups = ([*dict.fromkeys(owners[partition] + counted)], next_owners)
         remaining = ([owner for owner in group if owner in left] for group in groups)
         holders = next(filter(None, remaining), None)
-        # Extra copies are left to the planner, which knows where they do no harm.
+        # Members that hold data all stay, up to the most that a record allows in a region. Empty
+        # copies go to ``safe_n`` members only: the planner knows better where extra ones belong.
         most = record.owners_max if holders else record.safe_n
         parts = record.by_region(holders or left).values()
         owners[partition] = sum([it[:most] for it in parts], ())

@@ -219,8 +219,8 @@ class Removals:
 
     def _quorum_of(self, record: RingRecord, peer: NodeId) -> int:
         """The fewest holders of a write that this absent member has acknowledged."""
-        # The present number of owners applies if this process has seen the member go, or if ``n``
-        # can never have changed.
+        # The present number of owners (``replicas``) applies if this process has seen the member
+        # up, and so has seen it go, or if ``n`` can never have changed.
         knows_owners = peer in self.state.peers.seen_up or record.level < Feature.CHANGE_OF_N
         owners = min(max(record.safe_n, record.replicas if knows_owners else 0), record.n)
         return self._quorum_then.get(peer) or replicas_needed(Consistency.QUORUM, owners)
@@ -368,8 +368,9 @@ class Removals:
         """Whether this node reaches most of the members that may own data."""
         ids = addresses_of(record)
         members = {it.node_id for it in record.members if record.may_own(it) and it.node_id in ids}
-        # While partitions have fewer owners than they are to get, members that own nothing are
-        # newcomers. They count only if they are up.
+        # ``replicas`` is the fewest owners that a partition has in a region, and
+        # ``placed_by_region`` how many it is to get. While it has fewer, members that own nothing
+        # are newcomers. They count only if they are up.
         if record.replicas < record.n and record.replicas < max(placed_by_region(record).values()):
             members &= self.state.peers.up | _needed(record)
         return 2 * len(members & self.state.peers.up) > len(members)
