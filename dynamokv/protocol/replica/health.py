@@ -193,7 +193,7 @@ class ReplicaHealth:
         """Set ``memory_full`` to the store's refusal, with advice that suits the present ring.
         Repeat that if another thread has changed the refusal meanwhile."""
         ring = self._ring
-        worded = object()
+        worded = object()  # the refusal from which ``memory_full`` was last made; none so far
         while (full := self._at_bound) is not worded:
             worded = full
             self.memory_full = full and full._replace(

@@ -341,8 +341,8 @@ class HintStore:
     def add_reference(
         self, target: NodeId, keys: Sequence[bytes], new: Sequence[bytes]
     ) -> list[Row]:
-        """Rows with hints by reference, to be written in one batch with the records. Empty if there
-        is no room for them."""
+        """Rows with hints by reference, to be written in one batch with ``new``, the records of
+        these keys. Empty if ``_add_hints`` refuses them."""
         rows = self._add_hints(target, keys, new, HintKind.REFERENCE)
         if rows is None:
             # The record itself is stored here, so anti-entropy can deliver it.

@@ -15,8 +15,9 @@ For example, a key is written at 10 and deleted at 20. At horizon 30, its tombst
 late hint then brings the version of time 10, that is unknown and below 30, and so is refused.
 
 A member that loses data cannot reason like this, because the version may be one that it has lost.
-So it drops the horizon, and deletes its row before any other write. This
-module keeps the times, and ``repair/tombstone_gc/`` runs the rounds, which call ``promise``,
+So it drops the horizon, and deletes the horizon's row before any other write.
+
+This module keeps the times, and ``repair/tombstone_gc/`` runs the rounds, which call ``promise``,
 ``fence``, ``adopt`` and ``collect``.
 
 ::
@@ -79,11 +80,13 @@ class HorizonTable:
         adopted: the horizons, by partition that has one.
         collected: by partition, the time below which all dead rows may be deleted.
         wanted: by partition, a time above which a horizon would let a long vector clock be pruned.
-        heard: members whose watermarks this node knows.
+        heard: members whose watermarks this node has received in this run. ``HorizonGossip`` enters
+            them. In a move to this node, only the copies of these members count.
         fences_set: number of fences set so far, which is the ``number`` of the latest.
-        raised: number of horizons adopted so far.
-        dropped: partitions whose horizons were dropped, and whose rows have yet to be deleted.
-            Each has the serial number of its drop.
+        raised: number of horizons adopted so far. A get reads its local copy again if this has
+            changed meanwhile, or the records that have arrived since would pass for deleted.
+        dropped: partitions whose horizons were dropped, and whose horizon rows have yet to be
+            deleted. Each has the serial number of its drop.
     """
 
     def __init__(self, reader: Reader, clock: Clock, counters: Counter[str]) -> None:
@@ -307,7 +310,7 @@ class HorizonTable:
 
     def on_gone(self, gone: HorizonsGone) -> list[Effect]:
         """The store has deleted the horizon rows that had been dropped when this write was
-        issued."""
+        issued. ``gone.doubts`` is the serial number of the latest drop at that time."""
         self.dropped = {p: number for p, number in self.dropped.items() if number > gone.doubts}
         return []
 

@@ -49,7 +49,8 @@ def serve_range(state: NodeState, peer: bytes, message: FetchRange) -> list[Effe
 
 
 def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) -> RangeFetched:
-    """One answer, from the rows with this prefix.
+    """One answer, from the rows with this prefix. It lists at most ``wanted.limit`` sort keys, with
+    start <= sort key < stop. An empty bound leaves the range open at that end.
 
     Raises:
         StorageError: a row cannot be read.

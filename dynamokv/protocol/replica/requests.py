@@ -168,7 +168,7 @@ def direct_times(
 
 
 def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) -> list[Effect]:
-    """Merge the records that have no direct time by their vector clocks, and take the others as
+    """Merge the records whose entry in ``times``, from ``direct_times``, is 0. Take the others as
     they are. One invalid record refuses the message."""
     store = state.store
     is_new = message.purpose is not REPAIR
@@ -198,7 +198,7 @@ def _merge(state: NodeState, peer: bytes, message: Replicate, times: list[int]) 
                 if is_new and _is_below_floor(held, incoming):
                     kept_out.add(KeptOut.OUTDATED)
                 elif is_new and is_counter_row(key) and may_change_expiry(incoming, held):
-                    # Unaware of the merged counter, it may have chosen a wrong expiry. Send all.
+                    # The coordinator may have chosen a wrong expiry. It gets the whole counter.
                     siblings[at] = merged or store.read_for_write(key) or b""
                 elif context := records.beside(incoming, held):
                     # Siblings that the coordinator did not know of. A put without a context has
@@ -286,7 +286,9 @@ def on_part_merged(state: NodeState, event: PartMerged) -> list[Effect]:
 def _answer(
     state: NodeState, message: Replicate, siblings: dict[int, bytes], *, is_outdated: bool
 ) -> Refused | Siblings | Replicated:
-    """The answer to a message whose records are merged."""
+    """The answer to a message whose records are merged. ``siblings`` has, by index in the message,
+    the merged context of each key that has versions unknown to the sender, or a counter's whole
+    record."""
     partitions = map(partition_of, message.keys)
     if message.purpose is not REPAIR and state.health.why_not(eligibility.COUNT, partitions):
         # The merge has overwritten a damaged record, which takes the partition out of quorums:
@@ -352,7 +354,8 @@ def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
 def _differing(
     read: Callable[[bytes], bytes | None], keys: list[bytes], differs: list[bool]
 ) -> list[bytes]:
-    """The records of the keys that differ, as many as fit, and ``SAME`` for those between them."""
+    """The records of the keys that differ, as many as fit. The others get ``SAME``, which says that
+    the record has the coordinator's digest. The list ends before the first that does not fit."""
     found = records.fitting(map(read, compress(keys, differs)))
     shown = [records.SAME] * len(keys)
     for at, record in zip_longest(compress(count(), differs), found):
@@ -391,6 +394,7 @@ def may_miss_proposals(state: NodeState, scan: Scan, version: int) -> bool:
     """Whether a scan of an atomic bucket may lack a proposal that this member has accepted before
     the ring had this version. A scan shows only durable rows, and the topology reaches the disk
     behind all earlier writes. The build of an index must see each such proposal."""
+    # The names of atomic keys sort after all others, from ``atomic_name(b"", b"")`` on.
     if state.ring.stored_epoch >= version or scan.prefix < atomic_name(b"", b""):
         return False
     return any(state.reader.is_changing(*prefix_range(it, scan.prefix)) for it in scan.partitions)

@@ -5,8 +5,8 @@ A merge keeps each version that the other record's context does not show to be r
 here writes: the caller, which serves a replicated write or a repair, puts the merged record into a
 ``Write`` effect.
 
-A partition's *horizon* is the time below
-which its tombstones may be gone, so that an unknown older version counts as deleted.
+A partition's *horizon* is the time below which its tombstones may be gone, so that an unknown older
+version counts as deleted.
 
 A record's *head* is its context and versions without the values, which is enough for most merges. A
 read of the head returns either the whole record, or its first ``ROW_HEAD_BYTES``. So a result of
@@ -188,12 +188,15 @@ class ReplicaStore:
         admitted = horizons.admit(key, incoming, ours)
         if isinstance(admitted, KeptOut):
             return admitted
-        # A write below the horizon does not count here, because its row may have been collected.
+        # ``forgets``: the peer's vector clock covers a later write of this member than the own one
+        # does. A write below the horizon does not count, because its row may have been collected.
         if horizons.forgets(key, claimed=theirs.get(actor, 0), known=known_until(ours, actor)):
             # The peer has a write of this member that this store lacks. Under the same actor id,
             # the next write's vector clock would cover that write, and erase it.
             self._dots.take_new_actor()
-        # A counter has one version, its *share*, for each actor that has incremented it.
+        # A counter has one version, its *share*, for each actor that has incremented it. The
+        # slice ``VERSION_COUNT`` is a record's number of versions, and ``SHORT`` is
+        # ``SHORT_ENTRIES`` in the same big-endian bytes.
         has_many_shares = incoming[records.VERSION_COUNT] > records.SHORT and is_counter_row(key)
         if len(theirs) > records.SHORT_ENTRIES or has_many_shares:
             # The vector clock is long. Ask for what the next write needs to prune it: a newer

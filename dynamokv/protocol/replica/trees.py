@@ -288,7 +288,7 @@ class MerkleTrees:
         compared_at: when all trees were last compared with those of the other owners; None before
             that.
         was_written: a record has changed since ``StaleDiskDetection`` last reset this.
-        rows_changed: how many have changed since the start.
+        rows_changed: the number of changes of records since the start.
         index_room: bytes of memory for each expiry index.
         on_dropped: called with each partition whose tree was wrong, or stops following its writes,
             so that its saved tree is deleted.
@@ -406,6 +406,7 @@ class MerkleTrees:
         # If a batch holds a row more than once, the last one counts.
         before: dict[bytes, bytes | None] = {}
         after = dict(rows)
+        # ``proofs`` is empty unless some partition moves away from this member, or has done so.
         if self.custody and self.custody.proofs:
             self.custody.on_written(after)
         for key in after:

@@ -89,8 +89,8 @@ class PartitionReader:
         self._ahead: tuple[bytes, bytes] | None = None
 
     def piece(self, start: bytes, count: int) -> tuple[list[tuple[bytes, bytes]], bytes]:
-        """Up to ``count`` rows from ``start`` on, and the key that follows them, or ``EDGE`` at the
-        end.
+        """Up to ``count`` rows from ``start`` on, and the key that follows them. ``EDGE``, the
+        empty key, means the partition's beginning as ``start``, and its end as the result.
 
         Raises:
             StorageError: the rows cannot be read.
@@ -130,7 +130,7 @@ class ExchangeSession:
         skipped: number of keys that could not be fetched or pushed.
         unpushed: those of them that the peer refused to store.
         salt: tells this session from others with the same peer about the same partition.
-        version: the topology's version when the session began, which its requests carry.
+        version: the ring's version when the session began, which its requests carry.
     """
 
     def __init__(
@@ -233,6 +233,7 @@ class ExchangeSession:
             own = state.read_budget.look_up(
                 "exchanges", lambda key: state.store.peek_for_merge(key, found[key]), [*found]
             )
+            # The read budget may have stopped early. Only the records that it reached are merged.
             self._mergeable = len(own.rows)
 
     def on_outcome(self, sent: m.Message, message: RpcResult, now: float) -> list[Effect]:

@@ -247,6 +247,7 @@ class AntiEntropyScheduler(Mechanism):
         """Forget that an owner has missed writes, once it is up and all comparisons with it have
         ended. Only the metric of the replication lag depends on this."""
         state = self.state
+        # By owner, the wall time of the first write that it has missed without getting a hint.
         missed = state.hints.missed_ms
         for peer in [*missed]:
             # ``unhinted``: partitions in which some owner has missed a write that has no hint.
@@ -279,7 +280,8 @@ class AntiEntropyScheduler(Mechanism):
     def _note_equal(self, peer: NodeId, partition: int) -> None:
         """This node has all that a peer holds. If that is proof enough, it asks no other one."""
         self.state.health.doubt.on_equal(peer, partition)
-        # In a ring with regions, the writes that this owner never confirmed are tracked until now.
+        # In a ring with regions, ``unacknowledged`` tracks the writes that an owner has never
+        # confirmed, until a comparison with that owner has succeeded.
         self.state.unacknowledged.on_compared(peer, partition)
         if self.on_equal(peer, partition):
             for scheduled in self._scheduled.values():
@@ -607,6 +609,7 @@ class AntiEntropyScheduler(Mechanism):
         # After a repair outside a move, compare until the roots are equal. Retry after a failure,
         # also if the peer has ``refused`` because it has no tree yet.
         if (session.repaired and not moves) or session.failed:
+            # A move waits for the peer's tree, so ask again sooner.
             waits = session.refused and moves and not session.damage
             pause = TREE_WAIT_SECONDS if waits else limits.EXCHANGE_AGAIN_SECONDS
             self._compare_later(peer, partition, now + pause)

@@ -160,4 +160,5 @@ class TreeBuilder(BackgroundTask):
             )
             effects.append(Report("trees", "ERROR", text))
         if build.partition == max(trees.by_partition):
+            # ``status()`` takes the last partition's verification for the end of a pass.
             trees.checked_at = now

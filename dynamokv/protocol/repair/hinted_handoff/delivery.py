@@ -174,7 +174,8 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint | m.Renewal) -> li
 
 
 def _may_stand_in(state: NodeState, key: bytes) -> bool:
-    """Whether a copy here is as durable as an owner's. Earlier releases ask any member."""
+    """Whether a copy here is as durable as an owner's. The receiver of a hint has to check that,
+    because a coordinator of an earlier release may choose any member as a fallback."""
     owners = state.ring.requested[row_keys.partition_of(key)]
     return state.settings.durable or state.node_id in state.ring.stand_ins(owners)
 
@@ -236,7 +237,8 @@ class DeliveryProgress:
         turn: all failed attempts. After each, a departing member tries the next receiver.
         items: the most hints in the next page.
         wait_until: no page is sent before this time.
-        page: the last page that was sent.
+        page: the last page that was sent. Its ``rows`` are the hints as stored, its ``keys`` and
+            ``records`` the writes that they stand for, and ``next`` is the cursor after it.
     """
 
     cursor: bytes = row_keys.HINTS
@@ -339,6 +341,7 @@ class HintDelivery(Mechanism):
             state.counters["damaged_reads"] += 1
             progress.back_off(now)
             return []
+        # ``gone`` are the page's hints by reference whose records the store does not have any more.
         effects = self._give_up(page) if page.gone else []
         if not page.rows:
             if page.gone and state.health.writable:
@@ -419,6 +422,7 @@ class HintDelivery(Mechanism):
     def on_refused(self, event: HintsRefused) -> list[Effect]:
         """The disk refused a write that contained hints, so the totals are wrong: count again."""
         self.recount()
+        # That count reassigns one hint at a time, because the store may have no room for more.
         self.state.hints.was_refused = True
         if not event.id:  # no coordinator awaits an answer
             return []

@@ -111,6 +111,7 @@ class CatchUp(Mechanism):
                 if is_wanted and (joined := state.store.merge(key, record)):
                     rows.append((key, joined))
         state.counters["repaired_by_exchange_fetched"] += len(rows)
+        # ``following`` is the row key at which the source's next page begins; empty after its last.
         stored = ChangesStored(message.id, message.following)
         # Either event leads to ``_end_page``. After a failed write, that gives up.
         return [

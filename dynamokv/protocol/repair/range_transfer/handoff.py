@@ -92,6 +92,7 @@ class OwnershipHandoff(BackgroundTask):
         if not changed.isdisjoint(self._page.following) or self.state.ring.topology is None:
             self._calls.cancel_all()
             self._page = _Shipment()
+        # ``failed`` has the backoff of each partition whose last page has failed.
         self.failed = {p: it for p, it in self.failed.items() if p not in changed}
         self.wake()
 

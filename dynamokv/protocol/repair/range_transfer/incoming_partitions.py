@@ -13,6 +13,11 @@ depends on the phase of the move:
       included if it is one. One of them has each write that W owners had acknowledged, and an owner
       that has answered in this phase acknowledges no more writes of an earlier topology.
 
+In either phase, another owner counts only once this member has had a ``Horizons`` message from it,
+which is part of the greeting on each new link. It has the sender's *write watermark*: the time
+below which the sender has promised to create no write, so that tombstones can be dropped. This
+member adopts the watermark, because as an owner it has to keep the same promise.
+
 In each phase, a copy goes through these steps::
 
     on_topology_changed   creates it
@@ -56,7 +61,7 @@ class PartitionCopy:
         equal: owners whose copy this one has equalled.
         tried: owners with which a comparison has ended.
         since: the last progress, in the clock's monotonic seconds.
-        done: it has caught up, or is complete.
+        done: it has all that its phase requires.
         sources: the owners that it had equalled by then.
         joint: the move is in its joint phase. Each phase has a new object.
     """
@@ -82,7 +87,7 @@ class IncomingPartitions:
         leftovers: the old rows that have to be deleted, for which ``tick`` chooses the moments.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
         sends_until: until then, this node counts as the source of a stream, for which the deletion
-            of leftovers waits.
+            of leftovers waits. ``StreamSource`` sets it with each block that it serves.
         began: when the present copies began, in the same seconds.
         rows_before, bytes_before: the counters of fetched rows and bytes at that time, from which
             the progress of the copies is measured.
@@ -155,6 +160,8 @@ class IncomingPartitions:
                     mark = topology.versions[partition] if joint else move.began
                     self.moving[partition] = PartitionCopy(move.began, mark, now, joint=joint)
             # Unless this member owns the partition, or has begun to copy it, any rows have to go.
+            # So one that it is yet to copy enters ``leftovers.partitions``, an ordered set. Once no
+            # old row is left, ``Leftovers`` makes ``holds`` true, and calls ``_on_copy_begins``.
             if state.ring.holds(partition):
                 self.leftovers.partitions.pop(partition, None)
             else:
@@ -220,6 +227,7 @@ class IncomingPartitions:
         missing Merkle trees, sending streams, and the hand-over of a member that is about to
         stop."""
         trees = self.state.trees
+        # The partitions whose copies wait for the deletion, each with the epoch of its move.
         began = {p: it.began for p, it in self.moving.items() if p in self.leftovers.partitions}
         builds_missing_trees = trees.unknown and trees.build is not None
         has_urgent_work = builds_missing_trees or now < max(self.sends_until, self._hurried_until)
@@ -245,7 +253,8 @@ class IncomingPartitions:
         )
 
     def _ask_for_horizons(self) -> list[Effect]:
-        """Ask the owners whose greeting was lost to repeat it, so that their copies count."""
+        """Ask the owners whose greeting was lost to repeat it, so that their copies count. A member
+        answers ``KnownEpoch`` with its ``Horizons`` if ``greet`` is set."""
         equal = {peer for copy in self.moving.values() for peer in copy.equal}
         unheard = sorted(equal - self.state.horizons.heard)
         return [Send(peer, KnownEpoch(self.state.ring.epoch, greet=True)) for peer in unheard]
@@ -288,6 +297,7 @@ class IncomingPartitions:
         copied = defaultdict[NodeId, list[int]](list)
         for partition in self._stored:
             copy = self.moving[partition]
+            # Before the joint phase, the last group is the old owners, so nobody is told.
             next_owners = state.ring.groups(partition)[-1]
             for owner in sorted(copy.sources.difference(next_owners)):
                 copied[owner].append(partition)
@@ -300,8 +310,10 @@ class IncomingPartitions:
     def _check_done(self, partition: int, copy: PartitionCopy, now: float) -> bool:
         """Decide whether the copy is done now. Records that in ``copy``, and returns it."""
         state = self.state
+        # At a new owner, ``holds`` is false until the old rows are deleted.
         has_begun = (copy.equal or copy.joint) and state.ring.holds(partition)
-        # A copy is not done while it may lack writes that this node has acknowledged as an owner.
+        # Only doubt rules out ``COMPARE``: the copy is not done while it may lack writes that this
+        # node has acknowledged as an owner.
         if not has_begun or state.health.why_not(eligibility.COMPARE, (partition,)):
             return False
         copy.sources = self._counting_sources(copy)
@@ -314,8 +326,8 @@ class IncomingPartitions:
         return copy.done
 
     def _counting_sources(self, copy: PartitionCopy) -> set[NodeId]:
-        """The owners that this copy has equalled, and whose greeting was heard. That names the time
-        below which all members have promised to create no write, which a new owner has to keep."""
+        """The owners that this copy has equalled, and whose write watermark this member knows.
+        ``horizons.heard`` has the members whose ``Horizons`` it has handled in this run."""
         return copy.equal & self.state.horizons.heard
 
     def _awaits_all_owners(self, partition: int, copy: PartitionCopy) -> bool:
@@ -323,6 +335,8 @@ class IncomingPartitions:
         writes that only one has acknowledged. New owners wait like this. In a move that only
         removes owners, those that stay do."""
         owners = self.state.ring.owners[partition]
+        # In the joint phase, ``replicas`` are the old and the next owners together. If they are no
+        # more than the old ones, the move adds no owner.
         is_shrinking = len(self.state.ring.replicas(partition)) == len(owners)
         return copy.joint and (is_shrinking or self.state.node_id not in owners)
 
@@ -333,8 +347,8 @@ class IncomingPartitions:
         sources = self._counting_sources(copy)
         if not copy.joint:
             return bool(sources)
-        # A damaged copy does not count itself while another owner may repair it. After the move,
-        # that owner would drop the last readable rows.
+        # Only damage rules out ``SOURCE``. A damaged copy does not count itself while another owner
+        # may repair it. After the move, that owner would drop the last readable rows.
         damage = state.health.why_not(eligibility.SOURCE, (partition,))
         awaits_repair = damage and ring.other_owners(partition)
         # Nor does it count while holders of read leases may still read records that they have

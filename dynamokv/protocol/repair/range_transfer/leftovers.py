@@ -5,7 +5,8 @@ has to begin empty, because old rows would bring back values that were deleted s
 
 Over several calls of ``delete_some``, a partition goes through these stages:
     - It waits until its owners are known to have all of these rows, or a write could be lost.
-    - Its horizon is deleted, in memory and then on the disk.
+    - Its horizon is deleted, in memory and then on the disk. While a member has a horizon, it takes
+      each older version that it lacks for deleted, and refuses it.
     - Its whole key range is *dropped*, once. Rows that are still found then are deleted in pages.
     - A scan finds it empty. It leaves ``partitions``, and any copy that waits for it begins.
 
@@ -18,7 +19,8 @@ A stored row says which move a partition's data belongs to::
 
 ``began`` is the topology's epoch at the start of that move, or 0 after the data was deleted. So a
 member that restarts continues its copies, and no others. This module keeps the same epochs in
-memory, in ``ring.copying``.
+memory, in ``ring.copying``. At a next owner, ``ring.holds`` is true once that has the epoch of the
+partition's present move.
 """
 
 from __future__ import annotations

@@ -58,7 +58,8 @@ class _AssumedSize(NamedTuple):
 
 
 class RoomReports(Protocol):
-    """What the members tell each other about their room."""
+    """What the members tell each other about their room. ``known`` has each member's report: the
+    bytes that it has ``used``, its ``limit``, and the copies that it has ``stopped``."""
 
     known: Mapping[NodeId, MemberRoom]
 
@@ -70,6 +71,8 @@ class RoomGuard(Mechanism):
     """The guard of one member. It does nothing if the store has no limit.
 
     Args:
+        incoming: has the copies of the partitions that move to this member (``moving``), and the
+            partitions whose old rows it has yet to delete (``leftovers``).
         on_room: called when copies that were held back should ask again.
         awaits_share: whether this member is new, and its start waits for its partitions.
     """
@@ -98,6 +101,7 @@ class RoomGuard(Mechanism):
         self._refused: dict[int, int] = {}  # by partition, the size of records that did not fit
         self._growth = 1.0  # what the store needs for a byte of the latest records
         self._stuck_since = inf  # since when copies lack room that no deletion will bring
+        # The partitions whose copies were stopped. Their assumed sizes are reported to the leader.
         self._large: dict[int, _AssumedSize] = {}
 
     def holds_back(self, partition: int, coming_bytes: int = 0) -> bool:
@@ -158,6 +162,7 @@ class RoomGuard(Mechanism):
         left = self._bytes_left()
         unfinished = filter(self._is_unfinished, incoming.moving)
         without_room = frozenset([p for p in unfinished if self._refused.get(p, 0) >= left])
+        # Stuck: some copy lacks room, and no partition that fills the store can be deleted now.
         is_stuck = without_room and leftovers.isdisjoint(incoming.leftovers.deletable())
         self._stuck_since = min(self._stuck_since, now) if is_stuck else inf
         is_overdue = now - self._stuck_since >= STOP_SECONDS

@@ -95,9 +95,9 @@ class StreamSource(Mechanism):
         self._incoming.sends_until = state.clock.monotonic() + PAUSE_SECONDS
         tree = state.trees.tree(message.partition)
         if tree is not None and tree.written is None:
-            # Begin the notes. The tree notes a key when it hashes its queued writes, which ``root``
-            # makes it do. So hash the earlier ones first: the blocks have them, and they need no
-            # note.
+            # ``written`` has the noted keys, and is ``None`` while none are noted. The tree notes
+            # a key when it hashes its queued writes, which ``root`` makes it do. So hash the
+            # earlier ones first: the blocks have them, and they need no note.
             tree.root()
             tree.written = set()
         size_bytes = min(message.size_bytes, limits.ANSWER_BYTES_MAX)

@@ -228,7 +228,7 @@ class StreamReceiver(Mechanism):
     # --- time -------------------------------------------------------------------------------------
 
     def tick(self, now: float) -> list[Effect]:
-        # The floor of the background rate depends on this.
+        # The background rate chooses its floor, below which it never falls, partly by this flag.
         self._rate.is_streaming = bool(self.by_partition or self.catch_up.behind)
         return self._fetch_and_build(now) if now >= self.due else []
 
@@ -262,6 +262,7 @@ class StreamReceiver(Mechanism):
         # The sources that get no further request in this step.
         busy = set(self._paused)
         for stream in list(self.by_partition.values()) if self._may_write() else ():
+            # A stream whose ``start`` is its ``end`` has all blocks, and waits for their table.
             if stream.source in busy or stream in self._calls.open or stream.start == stream.end:
                 continue
             if not self._window.is_open or now < self._fetch_at:
@@ -391,6 +392,7 @@ class StreamReceiver(Mechanism):
         del self._pieces[:TABLE_BLOCKS_MAX]
         self._table = table = _Table(pieces, self.state.trees.seed)
         blocks = tuple(piece.block for piece in pieces)
+        # The store gets this member's actor id to report whether a block has its own writes.
         return [e.BuildTable(blocks, table.seed, self.state.dots.actor)]
 
     def _awaits_blocks(self) -> bool:

@@ -46,7 +46,7 @@ class StreamWindow:
         self._features = features
         self._rate = rate
         self.size = 1.0
-        # The requests under way, by kind of source. The dicts have the source of each.
+        # The partitions with a request under way, by kind of source. The dicts name each source.
         self._near: set[int] = set()
         self._far: dict[int, NodeId] = {}
         self._importers: dict[int, NodeId] = {}

@@ -89,8 +89,8 @@ class StaleDiskDetection(Mechanism):
         self._held: list[Received] = []
         self.due = inf
         self._was_in_doubt = False
-        # The actor id is taken from the store only after a clean stop, so only then can it be stale
-        # (``distrust_actor``).
+        # A run keeps the stored actor id only after a clean stop, so only then can that id be stale
+        # (``distrust_actor``). After a crash it has a new one, and this is ``None``.
         self._first_actor = state.dots.actor if state.health.was_clean else None
 
     def start(self) -> None:

@@ -9,15 +9,20 @@ first owner drives, the members agree on a time below which that holds:
     - ``ADOPT``: each owner stores the time as the partition's *horizon*, a permanent fence.
     - ``COLLECT``: each owner deletes what is dead below it.
 
+One more step belongs to no round. By ``HOLD``, an owner that has missed a round asks another
+whether that still has the horizon, before it deletes the old versions which the other lacks.
+
 A horizon also shortens long version vectors (*contexts*): one *floor* replaces their old entries.
 
 ``RoundDriver`` sends the steps of a *plain* round. ``BusyRoundDriver`` is for partitions that are
-written all the time: the owners note which keys change, and compare only their older versions.
+written all the time: the owners note which keys change, and compare only their older versions. It
+sends ``SETTLE`` and ``CONFIRM`` to the other members as ``BusyRound``. All other steps, and all
+that a driver performs itself, are a ``Round``.
 
 A member answers the first three steps with ``Agreed``, which lists the partitions for which the
 round may go on. It answers only when its earlier writes have reached the store. To wait for that,
 it queues a ``Write``, which may be empty, and goes on in ``on_write_barrier``. The driver performs
-each step too, as its own ``peer``.
+each step too, as its own ``peer``. ``COLLECT`` and ``ABANDON`` await no answer.
 
 Times are those of the hybrid logical clock. A row is *dead* below a time if it has only tombstones
 and values that have expired by then.
@@ -203,6 +208,7 @@ class TombstoneCollector(Mechanism):
         """Forget the driver if its last step has ended the round. Returns the effects unchanged."""
         if self._driver is not None and self._driver.done:
             if type(self._driver) is RoundDriver:
+                # A plain round. ``dropped`` are the partitions for which it has failed.
                 self._failed_roots |= {p: self.state.trees.root(p) for p in self._driver.dropped}
             self._driver = None
             self._calls.cancel_all()
@@ -230,7 +236,8 @@ class TombstoneCollector(Mechanism):
             state.counters["unexpected_messages"] += 1
             return []
         if message.epoch < ring.members_epoch:
-            # The driver does not know all members yet.
+            # The driver does not know all members yet, so agree to nothing. Only ``ABANDON`` has
+            # the id 0, which asks for no answer.
             return [Send(peer, Agreed(id=message.id, partitions=[]))] if message.id else []
         # A partition that moves takes no part: its new copy could bring back what was deleted.
         mine = [p for p in message.partitions if ring.is_owner_of(p) and not ring.is_moving(p)]
@@ -248,9 +255,8 @@ class TombstoneCollector(Mechanism):
                     e.Write(e.NO_ROWS, e.WriteBarrier(peer, message, state.horizons.fences_set))
                 ]
             case RoundStep.HOLD:
-                # This question belongs to no round. A peer that has missed a round is about to
-                # delete old versions that this member lacks. It asks whether this member still has
-                # the horizon, since a member drops that when it loses data.
+                # A member drops its horizon when it loses data. So if it still has the horizon, an
+                # older version that it lacks was deleted, and the peer may delete it too.
                 held = [p for p in mine if state.horizons.adopted.get(p, 0) >= message.time]
                 return [Send(peer, Agreed(message.id, held))]
             case RoundStep.ABANDON:
@@ -344,6 +350,7 @@ class TombstoneCollector(Mechanism):
             return []  # The owners have changed during the wait, which ends the round.
         if message.step == RoundStep.SETTLE:
             # A busy round's promise is durable. Note the keys that change from here on, and agree.
+            # ``peer`` is another member, because the driver's own ``SETTLE`` is a plain ``Round``.
             self._notes.begin(message.partitions)
             return [Send(peer, Agreed(message.id, message.partitions))]
         if message.step == RoundStep.ADOPT:
@@ -373,6 +380,9 @@ class TombstoneCollector(Mechanism):
         roots = dict(zip(message.partitions, message.roots, strict=False))
         root_of: Callable[[int], bytes | None] = state.trees.root
         if type(message) is BusyRound:
+            # ``keys`` are the *busy keys*, which have changed on the driver during the round. Both
+            # sides compare the root that they had when their notes began, in which each busy key
+            # counts only with its part below the round's time.
             root_of = self._notes.roots_below(message.time, partitions, message.keys).get
         return [
             p

@@ -83,7 +83,9 @@ class HorizonGossip:
             return []
         if state.health.holds_off_writes:
             return []  # Statements are repeated, and each would queue a write for a stalled disk.
-        horizons.heard.add(peer)  # A move copies only from owners whose watermark is known.
+        # In a move to this member, only the copies of owners in ``heard`` count. So it has their
+        # watermark before it becomes an owner.
+        horizons.heard.add(peer)
         rows = self._adopt_watermark(message.watermark, max(message.horizons, default=0))
         effects: list[Effect] = []
         # ``same``: the indexes of the partitions whose horizons this member may be able to adopt.
@@ -192,7 +194,8 @@ class HorizonGossip:
 
 def _part(message: Horizons, indexes: list[int]) -> Horizons:
     """The statement, reduced to the partitions at these indexes."""
-    # The parallel lists: partitions, horizons, collected times and Merkle roots.
+    # After ``epoch`` and ``watermark`` come the parallel lists: partitions, horizons, collected
+    # times and Merkle roots.
     lists: tuple[list[Any], ...] = message[2:]
     parts = ([items[at] for at in indexes] for items in lists)
     return Horizons(message.epoch, message.watermark, *parts)

@@ -77,6 +77,7 @@ class ChangeNotes:
         # Give up if a record would have to be fetched from the disk.
         if not self._state.reader.working_set.has([*noted, *sorted(busy)], heads=True):
             return None  # They have just been written, so this is rare.
+        # ``noted`` has each changed key with the head that its record had when the notes began.
         for key, earlier in noted.items():
             # The root has the earlier record of a key that is not busy. So it proves nothing if
             # that key has since gained a version below C, or an expired one has been extended.

@@ -110,6 +110,7 @@ class RoundDriver:
         The collector calls this in place of ``on_agreed`` when the driver has performed its own
         ``CONFIRM``: the partitions ``fenced`` have their fences, and earlier writes are applied.
         """
+        # ``state.calls.open`` has the requests that await an answer, by id and recipient.
         if (message.id, self.state.node_id) not in self.state.calls.open:
             return []  # the message belongs to an earlier round
         effects = self._drop(self.left - set(fenced))
@@ -194,6 +195,8 @@ class RoundDriver:
         effects: list[Effect] = []
         for target in targets:
             message = self._round(id, step, target, self.left)
+            # This opens a call, to which an ``Agreed`` is matched, also for the driver's own step.
+            # Nobody answers ``COLLECT``: the collector cancels its calls, as the round is ``done``.
             sent = self.calls.send(target, target, message, limits.ROUND_STEP_SECONDS)
             # The driver performs each step itself too, with the same code as the others.
             effects += self._serve(target, message) if target == state.node_id else sent
