@@ -99,14 +99,16 @@ class ExtendedState(NodeState):
         """Whether a peer may still wait for an answer that is held back. A clean shutdown waits for
         those. ``leases.waiting`` lists the operations whose answers ``acknowledge`` holds."""
         # While a recall is open, this member's answers as a replica may wait for it too.
+        # A get that has ``replied`` only waits to repair, so no peer waits for it.
         return bool(self.leases.recalls) or any(
             operation.origin.peer != LOCAL and not getattr(operation, "replied", False)
             for operation, _ in self.leases.waiting()
         )
 
     def rows_to_restore(self) -> list[Row]:
-        """A row that was unreadable at the start has a safe substitute in memory: the refusal of
-        all ballots so far, or a loan of all keys for one lease time."""
+        """The rows of the Paxos promises, and the row that says whether loans may be running, as
+        memory has them. If one was unreadable at the start, memory has a safe substitute: the
+        refusal of all ballots so far, or a loan of all keys for one lease time."""
         return [*self.acceptor.rows(), self.leases.loans.row()]
 
     def rows_at_shutdown(self) -> list[Row]:

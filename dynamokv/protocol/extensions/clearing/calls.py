@@ -121,8 +121,9 @@ class ClearCalls:
         after = call.request.after
         if now >= call.deadline or state.ring.topology is None:
             return Failed.because(0, FailedCode.INDETERMINATE, TOO_LATE)
-        # This member counts its own version only if it would tell it to a peer now. It would not
-        # while a partition is in doubt, because it may have lost a topology too.
+        # This member counts its own version only if it would tell it to a peer now. It would wait
+        # until its topology is stored, and its read leases of earlier ones have ended. And it says
+        # nothing while a partition is in doubt, because it may have lost a topology too.
         would_wait = has_to_wait(state, wire.AskVersion(id=0, epoch=0))
         if not (would_wait or state.health.doubt.partitions):
             call.versions[state.node_id] = state.ring.version
@@ -186,12 +187,13 @@ class ClearCalls:
         return effects
 
     def _mark_for(self, request: wire.ClearRequest) -> ClearMark | None:
-        """The mark in the topology that hides exactly the keys which the request selects."""
+        """The mark in the topology that hides exactly the keys which the request selects. Those
+        begin with ``prefix``. If there are ``lengths``, the rest of a name has one of them."""
         wanted = request.prefix, tuple(request.lengths)
         return next((mark for mark in self._state.ring.clears if mark.selection == wanted), None)
 
     def _obstacle(self, request: wire.ClearRequest) -> str:
-        """Why no mark can be made now."""
+        """Why no mark can be made now; empty if one can."""
         state = self._state
         ring = state.ring
         fit = self._fit()
@@ -200,6 +202,8 @@ class ClearCalls:
                 return f"{ring.address_of(peer)} may run an earlier release"
         if not (self._are_majorities(fit) and is_majority(fit, (ring.record.voters,))):
             return "too few members can store a change of the ring"
+        # ``fences`` has the buckets with stored indexes, and ``split_name`` returns the bucket
+        # first.
         if split_name(request.prefix)[0] in ring.fences:
             return "the bucket has stored indexes, whose entries a mark would leave behind"
         if len(ring.clears) >= limits.CLEAR_MARKS_MAX and not self._mark_for(request):

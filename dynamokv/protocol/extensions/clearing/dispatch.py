@@ -94,7 +94,8 @@ class Clearing(Mechanism):
 
 
 def _tell_version(state: ExtendedState, peer: bytes, question: AskVersion) -> list[Effect]:
-    """A member that may have lost writes may have lost a topology too, and says nothing."""
+    """Answer with the ring's version, which the gate has made sure is on this member's disk. A
+    member that may have lost writes may have lost a topology too, and says nothing."""
     if state.health.doubt.partitions:
         return []
     return [Send(peer, StoredVersion(question.id, state.ring.version))]

@@ -158,7 +158,7 @@ class ClearSweep(BackgroundTask):
         ring = self.state.ring
         held = filter(ring.holds, range(len(ring.owners)))  # the partitions that are stored here
         self._ranges = [prefix_range(it, mark.prefix) for it in held for mark in ring.clears]
-        self._epoch = ring.stored_epoch
+        self._epoch = ring.stored_epoch  # the latest topology that is on this member's disk
         self._is_clean = True
         self._pass_at = now + REST_SECONDS
 
@@ -173,10 +173,12 @@ class ClearSweep(BackgroundTask):
         # Keep the rest of the range, from the key ``following`` the page, unless it was the last.
         self._ranges[-1:] = [(page.following, end)] if page.following else []
         keys = [key for key, row in page.rows if has_cleared_value(state.ring.clears, key, row)]
+        # Charge the background rate no bytes, but one row for the page, and one for each delete.
         state.load.background_rate.spend(now, 0, 1 + len(keys))
         # A copy that is unfit for listings may lack rows, so finding nothing in it proves nothing.
         if keys or state.health.why_not(eligibility.LIST, [partition]):
             self._is_clean = False
+        # Each attempt skips the keys that an earlier one has deleted.
         attempts = [
             _Deletes(keys[:1], as_batch=False),  # wins the Paxos ballot, which a batch cannot
             _Deletes(keys, as_batch=True),
@@ -239,6 +241,7 @@ class ClearSweep(BackgroundTask):
         return self._send([batch_of(requests)] if as_batch else requests)
 
     def _send(self, requests: list[Any]) -> list[Effect]:
+        # The core's own tickets lie below this negative number, so no caller gets their answers.
         self._tickets = [BACKGROUND_TICKETS - self.state.new_id() for _ in requests]
         effects: list[Effect] = []
         for ticket, request in zip(self._tickets, requests, strict=True):
@@ -250,6 +253,7 @@ class ClearSweep(BackgroundTask):
         name = key[ROW_PREFIX_BYTES:]
         register = latest(self.state.store.peek(key) or b"")
         if register is None or not register.content.startswith(INTENT):
+            # The version 0 asks for a key without value, which has nothing to delete.
             return conditional_delete(self.state, name, expected=0)
         return AtomicRequest(
             id=0,

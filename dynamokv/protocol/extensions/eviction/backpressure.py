@@ -52,7 +52,8 @@ MARKED_MAX: Final = 0.95
 WAIT_SECONDS_MAX: Final = 2.0
 
 ADMITTED_SECONDS: Final = 0.05
-"""How long an admitted write counts if the store does not change. Its condition may have failed."""
+"""How long an admitted write counts as used room if the store's size does not change. A
+conditional write may fail, and then never shows in that size."""
 
 WAITING_SHARE_MAX: Final = 1 / 2
 """The most room that is made for waiting writes at once."""
@@ -190,7 +191,8 @@ class WaitingWrites:
         if self._share_with(write.size_bytes, now) < write.share_max:
             evictor.has_hope = True
             return False
-        # On a volume that other programs have filled, a member may abstain from making room.
+        # A member *abstains*, and evicts nothing, if other programs have filled its volume while
+        # the other owners have room. An eviction would remove the values from those owners too.
         evictor.has_hope = evictor.has_hope and not self._budget.abstains
         # The write would fit without the admitted ones, and those may yet fail or replace values.
         is_uncertain = self._admitted_bytes > 0 and self._share < write.share_max
@@ -237,11 +239,12 @@ class WaitingWrites:
 
 
 def _is_marked(message: Any) -> bool:
-    """Whether this is a request with a marked value. A replica cannot refuse one sooner than
-    others, because its coordinator has stored it."""
+    """Whether this is a caller's request with a marked value. A message to a replica never counts:
+    its coordinator has stored the value, so the replica takes it for as long as any other data."""
     if isinstance(message, _OF_REPLICAS):
         return False
     if type(message) is m.PutRequest:
+        # A marked value begins with ``HEADER``, or under an atomic key with one of ``KINDS``.
         return any(value.startswith(evictable.HEADER) for value in message.values)
     writes = [call for call in atomic.calls_of(message) if call.action == atomic.Action.WRITE]
     return any(call.content.startswith(evictable.KINDS) for call in writes)

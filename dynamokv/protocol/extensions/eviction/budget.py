@@ -55,8 +55,8 @@ class EvictionBudget:
         self._state = state
         self._store = store
         self._volume = store if isinstance(store, SharesVolume) else None
-        self._heard: dict[bytes, _Room] = {}  # by member, its own
-        self._told: dict[bytes, _Room] = {}  # by member, what it knows of this one's
+        self._heard: dict[bytes, _Room] = {}  # by member, the bound that it has told this one
+        self._told: dict[bytes, _Room] = {}  # by member, the bound that this one has told it
         # The other owners of each partition of this member, and the number of those partitions, as
         # of ``_epoch``.
         self._others: set[frozenset[bytes]] = set()

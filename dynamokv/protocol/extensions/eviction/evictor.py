@@ -66,7 +66,8 @@ URGENT_ASK_SECONDS: Final = 0.05
 """How long the other owners have to say what they have read, and how long if a write waits."""
 
 SPARING_SAMPLES: Final = 5
-"""In this many samples, a member has asked about all values of a small store."""
+"""Victims are no longer spared once more than this many samples in a row have led to no removal.
+By then, the other owners have been asked about all values of a small store."""
 
 STEP_SECONDS: Final = 0.0005
 """Pause between two steps of a scan."""
@@ -249,6 +250,8 @@ class Evictor:
         # answer would make a known read look like a new one.
         delay_ms = round((clock.monotonic() - question.began) * 1000)
         asked = question.asked.pop(peer, ())
+        # For each victim, in the order of the question: the age of its last read, the number of its
+        # reads, and the time from the first to the last of them.
         reported = zip(asked, answer.ages_ms, answer.counts, answer.spans_ms, strict=False)
         for victim, age_ms, reads, span_ms in reported:
             self._uses.learn(victim.name, age_ms + delay_ms, reads, span_ms)

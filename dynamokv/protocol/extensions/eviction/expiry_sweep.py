@@ -106,10 +106,11 @@ class ExpirySweep(BackgroundTask):
         """Find the values to free among the next rows."""
         left = limits.COLLECT_STEP_ROWS
         while left > 0 and self._seek_rows() and (page := self._page(left)):
-            left -= page.cost
+            left -= page.cost  # the time that the read took, as a number of small rows
             for key, record in page.rows:
                 # ``is_passing``: all its versions expire, or are tombstones. It decodes nothing.
                 it = candidate_of(key, record) if record and records.is_passing(record) else None
+                # A small value is left to collection, because its tombstone would free no room.
                 if it is not None and it.has_expired(self._before_ms) and not it.is_small:
                     self._expired[key] = it
 

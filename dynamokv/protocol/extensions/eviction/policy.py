@@ -34,7 +34,7 @@ BUSY_MS: Final = 30_000
 """A value is busy after this many uses, until it is unused for this long."""
 
 PROTECTED_SHARE: Final = 4 / 5
-"""Of the room that unmarked values leave."""
+"""The most that protected values may take of the room which is left beside the unmarked data."""
 
 DEMAND_SHARE: Final = 1 / 32
 """Reused values that take this share of the room show a demand."""

@@ -182,12 +182,14 @@ class Sample:
             self._unmarked_bytes += size_bytes
 
     def _add_cleared(self, it: Candidate, record: bytes) -> None:
-        """The head of a large entry is left to the sweep, which finds all of its parts by it."""
+        """Make a cleared value a candidate. Of a large entry's head, only note the parts. The head
+        is left to the clear's background sweep, which needs it to find all of those parts."""
         if parts := parts_of(record):
             self._cleared_parts.update(parts)
         else:
-            # It counts as expired long ago. And as unmarked, so that its delete spares whatever the
-            # key's coordinator finds alive.
+            # It counts as expired long ago, and as unmarked. The delete of an unmarked value has a
+            # condition that never holds, so the key's coordinator removes the value only if it
+            # finds it cleared or expired itself.
             self._found[it.key] = it._replace(expires_ms=CLEARED_MS, is_marked=False)
 
     def _rate(self, it: Candidate, size_bytes: int) -> policy.Rated:

@@ -97,7 +97,7 @@ class Shedding(BackgroundTask):
         return max(waiting, default=None) if is_late and elapsed >= START_SHARE * grace else None
 
     def _orphans(self) -> set[int]:
-        """Those that are still being copied, and for which this member is responsible. These are in
+        """The orphans that are still being copied, and that this member would shed. These are in
         the first phase of their move, have no owner that is up and not leaving, and have this
         member as their first owner that is up."""
         state = self.state

@@ -82,8 +82,9 @@ class UseTimes:
             reads, first_ms, last_ms = known
             # In that table's stamp, the bits ``COUNT_MASK`` count the hits since it was last asked.
             read_ms = wall_ms - age_of(stamp & ~COUNT_MASK, wall_ms)
-            # A later stamp is at least one read, because another key of the same slot may have
-            # taken the count. A read within the last known burst is not counted again.
+            # Keys share that table's slots, and asking for one resets the count of all. So a stamp
+            # after the last known read is at least one read, even if its count is 0. A read within
+            # ``BURST_MS`` of the last known one is not counted again.
             at_least = int(read_ms > last_ms)
             counted_already = int(abs(read_ms - last_ms) < BURST_MS)
             more = max(stamp & COUNT_MASK, at_least) - counted_already

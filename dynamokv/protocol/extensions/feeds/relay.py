@@ -168,6 +168,7 @@ class PollRelay:
             route.behind_since = now
         if not news.behind:
             route.patience.reset()
+        # The name only decides the order of the members, so any name will do to count them.
         if now < route.behind_since + route.patience.pause or len(self._members(b"")) < 2:
             return False
         route.patience.take()  # the next member gets twice as long

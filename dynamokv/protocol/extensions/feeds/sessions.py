@@ -226,6 +226,8 @@ class FeedSessions(abc.ABC, Generic[T]):
         if failed := self.objection(session):
             return self.end(session, failed)
         confirmed, handles, records, seals, behind = self.contents(session, now)
+        # The two hosts' clocks differ, so the answer has only durations: how long the poll was held
+        # here, and how long before now its news were ``confirmed``.
         # A poll of this member to itself arrives within a step, and so after ``now`` was read.
         held_ms = max(0, int((now - session.since) * 1000))
         age_ms = max(0, ceil((now - confirmed) * 1000))

@@ -63,9 +63,10 @@ class ReadLeases(Mechanism):
         self.handlers = {kind: it for part in parts if part for kind, it in part.handlers.items()}
         self.gated = self.grantor.gated
         self.events = self.grantor.events
-        # Three messages need the review. After a new loan, or a lease whose holder goes without an
-        # absent owner (``PartialLeaseRequest``), the router has to delay this replica's
-        # confirmations. So ``on_renewal`` takes only running loans. A refused loan changes ``due``.
+        # Three messages need the review. A new loan does, and so does a lease whose holder goes
+        # without an absent owner (``PartialLeaseRequest``): from then on, the router has to hold
+        # back this replica's answers to coordinators. So ``on_renewal`` takes only running loans.
+        # The third is ``LoanRefused``, because it may change the borrower's ``due``.
         self.fast_handlers = self.handlers | {LoanRequest: self.lender.on_renewal}
         for kind in (PartialLeaseRequest, LoanRefused):
             self.fast_handlers.pop(kind, None)
@@ -78,7 +79,8 @@ class ReadLeases(Mechanism):
 
     @property
     def due(self) -> float:
-        """``Mechanism.due``. The node asks ``state.leases`` about answers and recalls that wait."""
+        """When ``tick`` has something to do. Held answers and open recalls are left out: the node
+        reads their deadline from ``state.leases.due``."""
         return min([it.due for it in (self.grantor, self.holder, self.borrower) if it])
 
     def tick(self, now: float) -> list[Effect]:

@@ -87,7 +87,8 @@ class Leases:
     def on_loss(self) -> None:
         """The store has lost writes, so none of its records is a copy."""
         self.copies.clear()
-        # Also discard what comparisons with the other owners have shown. Some outlasts a lease.
+        # Also discard what comparisons with the other owners have shown. ``clear`` keeps the
+        # knowledge of which branches are decided, because that stays true under later leases.
         self.copies.settled.forget(range(len(self._state.ring.owners)))
 
     def on_damage(self, partitions: Collection[int], *, is_new: bool) -> None:

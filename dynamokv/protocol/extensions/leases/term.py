@@ -89,8 +89,9 @@ class LeaseTerm:
                 return []
             self._has_row = False
             return [Write(reader.stage([(LONG_LEASES_ROW, None)]))]
-        # An earlier release would ignore the row, so the ring must admit none. One with regions
-        # never does.
+        # After a restart with an earlier release, this member would ignore the row. So the ring
+        # must admit no such release. A ring with regions never does, and ``may_use`` checks any
+        # other.
         has_regions = state.ring.topology is not None and state.ring.topology.regions
         if not (has_regions or state.ring.may_use(Feature.LONG_LEASES)):
             return []

@@ -53,10 +53,16 @@ def _leads(state: ExtendedState, name: bytes) -> bool:
 
 def passes_on(state: ExtendedState, sender: bytes, name: bytes) -> bool:
     """Whether this node treats a peer's request like one of its own application, and does not
-    coordinate it. A peer that is no owner sends its request to the nearest owner if the coordinator
-    is far away. ``distances`` lists only the members that are far away."""
+    coordinate it.
+
+    Usually a sender has chosen this node as the coordinator. But if the coordinator is far away, a
+    sender without a copy of the key chooses its nearest owner, which has to pass the request on.
+    """
     _, owners = state.ring.locate(name)
+    # ``distances`` lists only the members that are far away.
     is_far = state.proposer.coordinator_of(name) in state.round_trips.distances
+    # A sender that has a copy, as an owner or a next owner, never takes that detour. Its request is
+    # coordinated here, so no request goes round in circles between owners.
     return is_far and state.node_id in owners and sender not in replicas_of(owners)
 
 
@@ -107,15 +113,21 @@ class AtomicCoordinator:
                 return effects
         now = state.clock.monotonic()
         operation = kind(state.new_id(), origin, request, now, self.updater)
-        # The member is busy if large records fill their share of memory, or if its queue of
-        # requests is late. A batch over large values may cause the latter by itself. So the request
-        # waits for its turn, and is not refused as overload.
+        # The member is busy if large records fill their share of memory, or if incoming messages
+        # have been waiting long to be read (``late_since``). In the latter case ``pending.start``
+        # may refuse a peer's request as overload, but never one that has waited for memory. Calls
+        # on large values can cause that delay by themselves, so they are paced instead of refused.
         is_busy = state.load.large_records.is_busy or state.load.queue_delay.late_since is not None
         return self._in_turn(operation) if is_busy else pending.start(operation, now)
 
     def _in_turn(self, operation: PendingOperation[ExtendedState]) -> list[Effect]:
-        """Start an operation once there is memory for its records. At its turn, the request is
-        routed again, and must not count as a duplicate then."""
+        """Start an operation at once if its keys' stored records are small, if its request has
+        waited already, or if it comes from one of this member's background tasks.
+
+        Otherwise the operation is discarded unstarted, and only its request waits until memory is
+        reserved for it. The router then passes the request in again, which makes a new operation.
+        ``_forget`` runs just before, so that the request is not dropped as a duplicate.
+        """
         request = *operation.origin, operation.request.version
         return start_in_turn(self._pending, operation, partial(self._forget, request))
 

@@ -164,6 +164,7 @@ class PartitionPrepares:
         # answer counts until another attempt replaces this one.
         progress.retry_at = self._state.clock.monotonic() + RETRY_SECONDS
         sends = self._calls.send(progress.partition, progress.owners[0], request)
+        # ``paced`` holds the message back while the background task of this name has to rest.
         return self._state.read_budget.paced("prepares", sends)
 
     def _require(self, _: Rpc[int], answer: RpcResult) -> None:
@@ -185,6 +186,8 @@ class PartitionPrepares:
         # ``PAGE_BYTES`` were charged in advance. Correct that by the real size.
         cost = len(page.keys) * ROW_BYTES
         state.load.background_rate.spend(state.clock.monotonic(), cost - PAGE_BYTES)
+        # ``own`` has this member's record of each listed key, or only of the first ones if the step
+        # runs out of time.
         own = state.read_budget.look_up("prepares", self._durable, page.keys).rows
         for (key, record), listed in zip(own, page.records, strict=False):
             if not _covers(record, listed):

@@ -57,7 +57,8 @@ class AtomicReadsOp(AtomicBatchOp):
     """
 
     def _restore(self, keys: list[bytes], sent: Any, own: Any) -> None:
-        """Continue a read of the fast path. ``own`` is what ``may_be_decided`` has returned."""
+        """Continue a single read whose question the fast path has sent. The base class calls this
+        in place of ``start``. ``own`` is what ``may_be_decided`` has returned."""
         self.keys = keys
         [key] = keys
         self.ballots[key], self.records[key], self.registers[key] = own
@@ -76,7 +77,8 @@ class AtomicReadsOp(AtomicBatchOp):
     def _on_promised(self, state: ExtendedState) -> list[Effect]:
         """Answer with the confirmed values. Any later write had not ended when the read began."""
         wall_ms = state.clock.wall_ms()
-        # An expired value has no outcome. Clocks differ, so the coordinator writes its expiry.
+        # ``read`` gives ``None`` for a key that a transaction holds, and for an expired value.
+        # Clocks differ, so the coordinator has to write an expiry before any caller sees it.
         found = {key: read(register, wall_ms) for key, register in self.registers.items()}
         self.outcomes = [encode_outcome(*it) if it else ALONE for it in map(found.get, self.keys)]
         if type(self.request) is AtomicBatch:

@@ -165,7 +165,8 @@ class PaxosRound(QuorumOperation[ExtendedState]):
         return [*self._ask_remaining_owners(), *self._end_phase_if_decided(state)]
 
     def on_withdrawn(self, state: ExtendedState, member: NodeId) -> list[Effect]:
-        """A proposer needs its own disk, so the caller has to repeat the request elsewhere."""
+        """The disk of ``member`` hangs. If that is the proposer's own disk, the round cannot end,
+        so the caller has to repeat the request elsewhere."""
         is_own = member == state.node_id
         return self._end(FailedCode.REPEAT, NotAsked.STALLED.value) if is_own else []
 
@@ -199,8 +200,8 @@ class PaxosRound(QuorumOperation[ExtendedState]):
         unasked = [*self.quorum.failed, *[prepare.peer for prepare in self.spare]]
         asked = [owner for owner in self.quorum.owners if owner not in unasked]
         yes, asked = (self.quorum.yes, asked) if is_covered else ([state.node_id], [])
-        # ``reads`` lets this member serve the result again under its own read leases. If some owner
-        # has granted it no lease, that is safe only if a majority holds the result.
+        # ``reads`` lets this member serve the result again under its own read leases. If it goes
+        # without the lease of an absent owner, that is safe only if a majority holds the result.
         reads = not is_write(self.request) and (is_covered or not state.leases.lacks_a_grantor)
         held = AcknowledgedRecords(
             keys, [shown[it] for it in keys], yes, asked, is_read=reads, is_new=self.proposed

@@ -54,11 +54,13 @@ LOOK_SECONDS: Final = 0.05
 
 def owners_in_order(ring: RingMap, name: bytes) -> list[NodeId]:
     """The owners of a channel, the first owner first. In a move, those that stay come first, and
-    those that go last: subscribers may give these up a moment before they know it themselves."""
+    those that go come last. Subscribers may learn of the move's end, and unsubscribe at such an
+    owner, while it still takes messages."""
     partition = partition_of(ring.locate(name)[0])
     groups = ring.groups(partition)
     owners = list(dict.fromkeys(chain(ring.owners[partition], *groups)))
-    # The partition moves: ``groups`` is (old owners, next owners).
+    # In a joint move, ``groups`` is (old owners, next owners). Those in both sort first, then those
+    # that are only next owners, and then those that are only old ones.
     if len(groups) > 1:
         owners.sort(key=lambda owner: (owner not in groups[1], owner not in groups[0]))
     return owners

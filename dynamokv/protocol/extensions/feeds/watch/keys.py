@@ -230,7 +230,9 @@ class KeySessions(FeedSessions[KeyWatch]):
                 watch.reported[owner] = confirmed
                 asked.pop(handle, None)
                 reported.append(watch)
-        if not news.behind:  # the owner has reported all its changes
+        # Without keys that are ``behind``, the owner has reported all its changes. That confirms
+        # its keys, but not past the oldest question for a key that it has yet to report.
+        if not news.behind:
             self._confirmed[owner] = min(confirmed, next(iter(asked.values()), inf))
         for watch in reported:
             self._judge(watch)
@@ -292,7 +294,8 @@ class KeySessions(FeedSessions[KeyWatch]):
         self._bytes += len(record) - len(watch.record or b"")
         watch.record = record
         watch.confirmed = confirmed
-        # A get that follows must not show less, though the write may not have ended yet.
+        # The write may not have been answered yet, so this member may still have an older cached
+        # copy of the key. Drop that, or a get after this news could go back in time.
         self.state.leases.show_no_older(watch.key, record)
         if self._unsettled.pop(watch, None):
             self._unsettle(watch)  # a key that makes progress needs no repair yet

@@ -124,7 +124,8 @@ class WatchedReplicas(FeedSessions[bytes]):
         return Contents(now, handles, found, seals=[], behind=[*unread, *session.changed])
 
     def _read(self, key: bytes, only_cached: bool) -> bytes | None:
-        """The durable record of a key; None if it is unreadable, or may not count in a quorum."""
+        """The durable record of a key; None if it is unreadable, or may not count in a quorum. A
+        cold row raises ``WouldBlock``, and is fetched unless ``only_cached`` is set."""
         state = self.state
         partition = partition_of(key)
         if state.health.why_not(eligibility.COUNT, (partition,)):

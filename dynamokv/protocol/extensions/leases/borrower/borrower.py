@@ -113,7 +113,8 @@ class _Borrowed:
         generation: of the last grant; ``None`` before one.
         names: the borrowed keys with the time of their last known hit,
             in the order in which they are sampled.
-        wanted: keys for the next requests, each with the time in which it was read several times.
+        wanted: keys for the next requests, each with the milliseconds in which it was missed
+            ``READS_MIN`` times. The lender lends no key that was written within that time.
         asked: the unanswered requests, by number.
         savings: its hits, less its renewals and recalls.
     """
@@ -146,7 +147,7 @@ class Borrower:
         self._state = state
         self._gate = gate
         self._table = gate.table
-        self._run = state.load.queue_delay.run_id
+        self._run = state.load.queue_delay.run_id  # lenders know this start of the process by it
         self._number = 0  # of the last request
         self._scale = state.settings.lease_time_scale  # 1, unless a test shortens the waits
         now = state.clock.monotonic()
@@ -279,7 +280,8 @@ class Borrower:
         unused = []
         idle_since = now - limits.READ_LEASE_IDLE_SECONDS * self._scale
         for name in [*islice(loan.names, SAMPLE_KEYS)]:
-            count = self._table.last_use(name) & COUNT_MASK  # its hits; this resets them
+            # The masked bits count the key's hits since the last such call, which resets them.
+            count = self._table.last_use(name) & COUNT_MASK
             last = loan.names.pop(name)
             loan.names[name] = now if count else last
             hits += count
@@ -316,7 +318,8 @@ class Borrower:
         until = self._state.clock.monotonic() + refusal.pause_ms / 1000
         self._refusals[lender] = until, refusal.reason
         if refusal.reason == NoLoan.SLOW_BORROWER:
-            # It would delay the writes of the other lenders next.
+            # This process has answered recalls too slowly. It would delay the writes of the other
+            # lenders next, so it returns all loans, and borrows nothing during the pause.
             self._not_before = until
             return self.return_all()
         # Without a pause, the lender has no leases yet, and the next renewal asks again.
@@ -333,7 +336,8 @@ class Borrower:
     def distrust(self, name: bytes) -> None:
         """A watch has shown a write of this key, which its lender may not have yet. Drop it, and
         do not borrow it for a while."""
-        # A client has no such setting, and a far lender has a longer time.
+        # The lender's lease time is four periods. The own setting is not enough to go by: a client
+        # has none, and a lender stretches its lease time if members are far apart.
         lease_seconds = max(self._state.settings.read_lease, 4 * self._period)
         self.demand.ignore(name, self._state.clock.monotonic() + 2 * lease_seconds)
         for loan in self.loans.values():

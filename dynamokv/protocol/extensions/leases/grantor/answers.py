@@ -87,6 +87,7 @@ TIME_IS_OVER: Final = (
     "use a timeout of at least twice read_lease"
 )
 
+# The answers by which a replica says that it has stored, or already holds, the request's records.
 CONFIRMING: Final = frozenset({m.Replicated, m.Siblings, m.DigestMatch})
 
 
@@ -146,7 +147,7 @@ class HeldAnswers:
         if shown.keys and is_barrier_row(shown.keys[0]):
             # A barrier stands for any write of a crashed coordinator. So all copies are dropped.
             self._copies.clear()
-            shown = NO_RECORDS
+            shown = NO_RECORDS  # a ``DropCopies`` without keys has a holder drop all of its own
         elif (
             shown.is_new
             and state.node_id not in shown.confirmed
@@ -178,7 +179,8 @@ class HeldAnswers:
         return effects
 
     def invalidate(self, peer: bytes, request: Invalidate) -> list[Effect]:
-        """Wait for the holders in place of a former owner."""
+        """Wait for the holders in place of a coordinator that no longer owns the keys, and so does
+        not know who holds leases for them. ``Replicated`` tells it that it may answer its write."""
         id = self._state.new_id()
         try:
             self._owners(request.keys)

@@ -61,6 +61,7 @@ def _serve(
 
 def delayed(state: ExtendedState, peer: bytes, request: Any, effects: list[Effect]) -> list[Effect]:
     """The effects of a peer's request, with a confirmation that waits if it has to."""
+    # Nothing waits unless a holder goes without this coordinator's lease, or a recall is open.
     if not (peer in state.leases.grants.left_out or state.leases.recalls):
         return effects
     # Any other purpose than ``CALL`` is repair or a regional write.

@@ -74,7 +74,7 @@ class Grantor:
     def start(self) -> None:
         """Assume the leases of the earlier run. A member without files has had none."""
         state = self._state
-        # True for a member with files, which may be restarting.
+        # ``has_witnesses`` is true for just the members with files, which may be restarting.
         if state.settings.has_witnesses:
             shared = [owners for owners in set(state.ring.owners) if state.node_id in owners]
             self._grants.assume(sorted(frozenset().union(*shared) - {state.node_id}))

@@ -63,7 +63,8 @@ class GrantedLease(StallBudget):
     Attributes:
         run, number: of the last request that was granted.
         until: when it runs out, unless it is renewed.
-        takes_notices: its holder's release understands notices, which it shows by a ``stamp`` of 0.
+        takes_notices: its holder's release understands notices. Such a holder sends 0 in the field
+            ``stamp`` of its requests, and earlier releases another number.
         without: the owners whose leases the holder goes without.
         behind_writes: the number of the last request that has added to ``without``, while its grant
             waits for earlier writes; else 0.
@@ -96,8 +97,8 @@ class Grants:
         left_out: the owners that some lease goes without.
         outdated: holders of a lease of an earlier topology, while a move or the clear of a cache
             has to wait for them.
-        former: holders that are no members any more. A forced recovery does not move their
-            partitions, so they count as holders of every key.
+        former: holders that are no members any more. A forced recovery takes their partitions away
+            without a move that would wait for their leases, so they count as holders of every key.
         pauses: by holder, until when it is refused, and for how many seconds.
         answered: the latest atomic writes, as their keys and their records' digests. Whoever
             answers one appends it, and ``make_notices`` moves it to ``untold``.
@@ -117,7 +118,8 @@ class Grants:
         self._generation = 0
 
     def assume(self, holders: Iterable[NodeId]) -> None:
-        """These members may hold leases of the earlier run, also without any other owner."""
+        """After a restart, assume that these members hold leases from this one's earlier run. Each
+        may also go without the lease of any other of them."""
         until = self.term.assumed_until
         self.leases |= {holder: GrantedLease(ASSUMED, 0, until) for holder in holders}
         for holder, lease in self.leases.items():

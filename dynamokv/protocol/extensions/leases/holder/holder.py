@@ -89,7 +89,8 @@ class _HeldLease:
     """What a holder has from one grantor.
 
     Attributes:
-        after: grants for requests up to this number do not count.
+        after: grants for requests up to this number do not count. It is the number of the last
+            granted request, or of the last one sent before this entry was made.
         generation: the grantor's run and generation; ``None`` before a grant.
         until, until_ms: the end of the lease, by the monotonic and the wall clock.
         lease_seconds: the duration of its last grant.
@@ -187,7 +188,8 @@ class LeaseHolder:
         self.misses += count
         if self.due == inf and not self._is_closed:
             self._last_read = self.due = self._state.clock.monotonic()
-            self._copies.follow_writes(follows=True)  # for the copies, and for the account
+            # Note each staged write from now on: it may end a copy, and ``_account`` counts it.
+            self._copies.follow_writes(follows=True)
             self._state.deadlines.report(self.due)
 
     def on_borrowed(self, count: int) -> None:
@@ -360,7 +362,7 @@ class LeaseHolder:
         self._sent[self._number] = now, state.clock.wall_ms()
         self._sent.pop(self._number - RENEWALS, None)
         term_ms = round(self._lease_seconds * 1000)
-        # Only earlier releases use the ``stamp``.
+        # A ``stamp`` of 0 tells the grantor that this release understands notices of ended writes.
         request = wire.LeaseRequest(
             run=self._run, number=self._number, epoch=state.ring.epoch, stamp=0, term_ms=term_ms
         )
@@ -369,6 +371,7 @@ class LeaseHolder:
             is_partial = without and state.features.supports(peer, Feature.PARTIAL_LEASES)
             effects.append(Send(peer, partial if is_partial else request))
         loans = self._copies.loans
+        # Send the messages once the borrowers have dropped the copies of earlier leases.
         return loans.after(loans.recalls_of_earlier_leases(), then=effects.copy)
 
     def _granted(self) -> dict[NodeId, _HeldLease]:

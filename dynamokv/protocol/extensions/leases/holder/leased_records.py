@@ -68,7 +68,8 @@ ENDED_MAX: Final = 1024
 
 _NO_VALUE: Final = encode_outcome(applied=False, version=0, content=b"", expires_ms=0)
 _HELD: Final = encode_outcome(applied=False, version=0, content=b"", expires_ms=records.LONG_AGO_MS)
-"""The copy of a key that a transaction holds. It has expired, so every release asks the ring."""
+"""The copy of a key that a transaction holds. It looks long expired, and a reader of any release
+shows no expired copy, but asks the owners."""
 
 
 class LeasedCopies:
@@ -287,6 +288,8 @@ class LeasedCopies:
 
     def after_forwarded_read(self, began: float, key: bytes, done: AtomicDone) -> None:
         """Take a coordinator's read for an own one, if the key has not changed meanwhile."""
+        # ``record`` is false if the key was unsettled after the read began, or has no durable
+        # record.
         record = self.settled.unsettled.get(key, -inf) < began and self.durable(key)
         # ``done`` is the coordinator's reply: an id, and then the fields of a copy. Its quorum is
         # unknown, so all owners are taken to have counted.

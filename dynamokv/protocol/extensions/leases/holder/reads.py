@@ -83,7 +83,7 @@ class LocalReads:
         names = request.names
         assert self._holder is not None
         # A reply names one set of owners, but a peer with an old topology may mix keys of several.
-        # ``locate_all`` then gives no owners.
+        # The second result of ``locate_all``, the common owners, is then ``None``.
         if self._running and (origin.peer == LOCAL or state.ring.locate_all(names)[1]):
             reply = reply_from(self._copies, state, origin.id, request)
             if reply is not None:

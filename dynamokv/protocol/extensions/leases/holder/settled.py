@@ -127,6 +127,7 @@ class SettledKeys:
 
     def prune(self) -> None:
         """Keep the unsettled keys within their bound, and drop those that have no copies."""
+        # Locks have no copies, nor have the member's own rows, which sort from ``END_OF_DATA`` on.
         for key in [key for key in self.unsettled if key >= END_OF_DATA or is_lock_row(key)]:
             self.settle(key)
         if len(self.unsettled) > UNSETTLED_MAX:

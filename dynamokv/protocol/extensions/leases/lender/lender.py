@@ -204,8 +204,9 @@ class Lender:
         forgotten_before = now - GAP_LEASES * self._lease_seconds
         for loan in [it for it in loans.running.values() if it.until < forgotten_before]:
             effects += loans.end(loan)
-        # A busy member keeps storing a *ceiling*, a time ahead of its clock. An idle one stops
-        # that, and writes nothing. So a ceiling that is overdue shows that the disk is at rest.
+        # A busy member keeps storing a *ceiling*, which is ``CLOCK_CEILING_STEP_MS`` ahead of its
+        # clock. An idle one stops that, and writes nothing. So the disk is taken to be at rest once
+        # the last ceiling was stored ``CLOCK_CEILING_SYNC_MS`` ago.
         rests_from_ms = wall_ms_of(self._state.hybrid.ceiling) + limits.CLOCK_CEILING_SYNC_MS
         is_resting = self._state.clock.wall_ms() >= rests_from_ms - limits.CLOCK_CEILING_STEP_MS
         is_kept = loans.running or self._copies.partitions or is_resting

@@ -70,6 +70,7 @@ class Loan(StallBudget):
 
     Attributes:
         peer, number: of the last request that was granted.
+        until: when it runs out, unless it is renewed.
         keys: the rows that the borrower may have, and that are not being recalled.
     """
 
@@ -125,10 +126,12 @@ class Loans:
         self._own_stalls = 0.0  # the seconds by which this member's ticks have come late
 
     def row(self) -> Row:
+        """The lending row as it should be stored now. Its value ``None`` deletes it."""
         return LENDING_ROW, LENDING if self.running else None
 
     def assume(self, until: float) -> None:
-        """The earlier run may have lent any key, until then."""
+        """After a restart, assume that the earlier run has lent any key until then. A stand-in loan
+        gets a recall of all keys, which is sent to nobody, and so ends only with that loan."""
         loan = self.running[NEWCOMERS] = Loan(NEWCOMERS, generation=0, until=until)
         self.recalls[0] = _Recall(loan, peer=b"", keys=None, since=until, is_total=True)
         self.due = until
