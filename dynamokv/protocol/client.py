@@ -143,7 +143,8 @@ class ClientNode:
         feeds: watches of keys, and publish/subscribe channels. It keeps their requests itself, and
             its ``flush`` sends those that have waited for a link, or fails them when time is over.
         ready: it has a topology.
-        topologies_heard: how many topologies members have sent, new or not.
+        topologies_heard: how many topologies members have sent, new or not. The runtime watches it
+            when it waits for a member's present topology.
     """
 
     def __init__(self, state: ProcessState, table: CopyTable | None = None) -> None:
@@ -155,6 +156,7 @@ class ClientNode:
         relay = PollRelay(state, self._members_for, self.why_not_ready, distrust)
         self.feeds = FeedClient(state, relay, ChannelPublisher(state))
         self.ready = False
+        # The addresses of the seeds, by the names of their links.
         self._seeds = seeds.addresses(state)
         self._refusals: dict[bytes, str] = {}  # by seed, why it has turned this client away
         self._next_upkeep = 0.0
@@ -162,7 +164,7 @@ class ClientNode:
         self.topologies_heard = 0
         self._adopted: list[Any] = []  # the present topology, as it came in its message
         self._pings = Pings(state)
-        self._last_attempt_id = 0
+        self._last_attempt_id = 0  # only shows ``_upkeep`` whether threads have made calls
         self._former = FormerMembers(state)  # disconnects members that have left the topology
         # Since when the ring may be gone. Any topology of this ring ends the suspicion.
         self._suspects_since = inf
@@ -307,7 +309,8 @@ class ClientNode:
         return []
 
     def _on_refused(self, peer: bytes, message: m.Refused | m.JoinAnswer) -> list[Effect]:
-        # ``untouched``: the member has certainly not applied the request.
+        # ``untouched``: the member has certainly not applied the request. Of the refusal's causes,
+        # only ``CLOSING`` is passed on, which makes later requests avoid that member.
         cause = message.cause & m.Cause.CLOSING
         return self.pending.fail(message.id, peer, message.detail, untouched=True, cause=cause)
 
@@ -452,7 +455,7 @@ class ClientNode:
         state = self.state
         ping = self._pings.on_answer(peer)
         if not state.features.receive(peer, message):
-            return ping  # not the answer that a new connection awaits, but that to a later ping
+            return ping  # It answers a later ping, and not the first question of a connection.
         if why_too_old(state.ring.topology, state.features.levels[peer]):
             return self._exclude(peer)
         state.peers.linked.add(peer)

@@ -286,7 +286,8 @@ class MemberNode:
         stored = self.life.stored_topology
         partitions = stored.partitions if stored is not None else limits.PARTITIONS_MAX
         state.horizons.load(forgot=state.health.store_forgot, partitions=partitions)
-        # New versions have to be later than all tombstones that were collected.
+        # New versions have to be later than all tombstones that were collected. The ``watermark``
+        # is the time below which this member has promised to make no write.
         state.hybrid.pass_by(state.horizons.watermark)
         # After a crash, Paxos promises may be lost. The acceptor then refuses all earlier ballots.
         state.acceptor.load(state.dots.unused_counter(), is_intact=state.health.was_clean)
@@ -325,13 +326,14 @@ class MemberNode:
         life = self.life
         # From here on, no read may raise ``WouldBlock``, which would repeat the whole step.
         state.reader.working_set.may_retry = False  # these effects must not be lost
-        # Watermarks of tombstone collection that no longer hold leave the disk before other writes.
+        # Horizons that no longer hold are deleted from the disk before any other write.
         effects = state.horizons.before(effects)
         if state.dots.has_new_actor:
             # The member has taken a new id for version vectors, which has to be stored.
             effects += life.identity.on_amnesia()
         if state.hybrid.needs_ceiling:
-            # A stored upper bound keeps the hybrid clock from going back after a restart.
+            # A stored upper bound keeps the hybrid clock from going back after a restart. It is in
+            # the identity row, and ``is_written`` says that a write of that row is still under way.
             state.hybrid.needs_ceiling = False
             effects += [] if life.identity.is_written else [life.identity.raise_ceiling()]
         # Requests of this member, and of others, may have waited for a newer topology.
@@ -400,9 +402,12 @@ class MemberNode:
         return self.router.coordinate(origin, request)
 
     def _is_held_back(self, partition: int) -> bool:
+        """Whether anti-entropy must not copy a partition now: it is coming as a stream, or this
+        member lacks the room for it."""
         return self.streams.holds_back(partition) or self.room_guard.holds_back(partition)
 
     def _why_no_feeds(self) -> str:
+        """Why this member cannot serve watches and channels; empty if it can."""
         if self.state.health.closing:
             return m.CLOSING
         return self.state.health.refusal or ("" if self.state.ring.topology else "no ring here yet")
@@ -426,7 +431,7 @@ class MemberNode:
         if not self.life.identity.has_failed_write:
             self.life.identity.has_failed_write = True
             state.health.on_disk(takes_writes=False)
-            # Peers may hold the refused version. A later one under the same id would erase it.
+            # Peers may hold the refused version. A later one of the same actor would erase it.
             state.dots.take_new_actor()
         # The engine's error text must fit into the answer to a client.
         reason = event.reason[: limits.TEXT_BYTES_MAX // 2]
@@ -497,6 +502,8 @@ class MemberNode:
         # Addresses are reused: the executor drops the link if another process answers.
         greeting = [Send(peer, m.Identify(id=0)), Send(peer, m.KnownEpoch(state.ring.epoch))]
         question = self._pings.time(state.features.on_peer_up(peer))
+        # ``gossip.greet`` tells the peer this member's watermark of tombstone collection. A peer
+        # that copies a partition from here waits for that.
         effects = [*greeting, *question, *self.collector.gossip.greet(peer)]
         return effects + self.reach.on_link(peer, up=True) + self.stale_disk.on_peer_up(peer)
 
@@ -515,5 +522,7 @@ class MemberNode:
 
     def _on_other_ring(self, peer: bytes, message: m.WrongCluster) -> list[Effect]:
         """A process of another ring has answered. If a member was expected there, it is down."""
+        # ``meetings.asked`` has the links that were opened only to learn which ring is at an
+        # address. They are not those of members.
         effects = [] if peer in self.life.meetings.asked else self._on_peer_down(e.PeerDown(peer))
         return effects + self.life.on_other_ring(peer, message)

@@ -68,7 +68,9 @@ class NodeState(ProcessState):
         is_arriving: it still waits for its first partitions. That ends once it has owned one, and
             all that it does not own have ``safe_n`` owners in its region. It begins again if the
             member loses all partitions.
-        is_new: the same until those have ``n`` owners: it is ready, but may get extra copies.
+        is_new: like ``is_arriving``, but it lasts until the partitions that it does not own have as
+            many owners as are planned for its region (``placed_n``, at most ``n``). Meanwhile the
+            member may be ready, and still get further copies.
         topology_listeners: called after each change of the topology.
     """
 
@@ -148,7 +150,8 @@ class NodeState(ProcessState):
         held = filter(self.ring.holds, range(topology.partitions)) if self.node_id else ()
         self.trees.adopt(topology, held)
         self.saved_trees.load(self.dots.actor, topology.partitions)
-        # A tombstone collection among the old owners is void, so stop refusing writes for it.
+        # A round that raises a horizon among the old owners is void. So lift its fences, which
+        # refuse old writes during the round.
         self.horizons.lift_all(changed)
         for on_change in self.topology_listeners:
             on_change(changed)
@@ -157,8 +160,9 @@ class NodeState(ProcessState):
         """Drop what is known of a former member."""
         super().forget_member(peer)
         if self.ring.topology is not None:
-            # ``heard`` has the members whose tombstone watermarks are known. Those that the ring
-            # still lists as lost stay in it, because a running move may rely on their copies.
+            # ``heard`` has the members whose watermarks are known: the times below which they make
+            # no more writes. A move counts only the copies from such members. So those that the
+            # ring still lists as lost stay in it, because a running move may rely on their copies.
             self.horizons.heard.intersection_update([m.node_id for m in self.ring.topology.members])
 
     def leave_ring(self) -> None:

@@ -232,6 +232,7 @@ class RequestRouter:
         if is_read and (effects := self._read_leased(origin, message)):
             return effects
         if not is_read and kind in _WRITES_OF_KEYS:
+            # Whether read leases pay is judged by weighing these writes against the reads.
             state.leases.own_writes += len(message.names)
         fast = self.uses_fast_path and self._fast_requests.get(kind)
         if fast and (effects := fast(origin, message)):
@@ -259,7 +260,7 @@ class RequestRouter:
         fast = self.uses_fast_path and self._fast.get(kind)
         if fast and (effects := fast(peer, message)) is not None:
             has_to_store = state.dots.has_new_actor or state.hybrid.needs_ceiling
-            # ``doubtful``: horizons were dropped, because this member may have lost data below
+            # ``dropped`` has horizons that are void, because this member may have lost data below
             # them. The review deletes them from the disk before any other write. ``request`` needs
             # no such test: a coordinator that finds a record lost also takes a new actor.
             return node.review(effects) if has_to_store or state.horizons.dropped else effects
@@ -358,6 +359,8 @@ class RequestRouter:
         now = state.clock.monotonic()
         if state.health.stalled:
             return self._pending.forward(origin, request)
+        # Read leases may guarantee that the own copy of the range is current. ``list_alone``
+        # returns no effects if that copy cannot be read.
         may_list_alone = self._node.read_leases.local.may_list_alone(request)
         if may_list_alone and (own := list_alone(state, origin, request)):
             return own
@@ -373,7 +376,8 @@ class RequestRouter:
                 # The sender has reached no owner, but this member may.
                 return self._pending.forward(origin, request)
             kind = SloppyPut
-        # If this disk may be an old copy, new versions need a new id in version vectors.
+        # Until the peers have confirmed this disk, it may be an old copy. New versions then need a
+        # new actor, or they would erase the writes that the copy lacks.
         self._node.stale_disk.distrust_actor()
         state = self._state
         now = state.clock.monotonic()

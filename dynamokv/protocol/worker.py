@@ -337,10 +337,13 @@ class WorkerNode:
             return self._reply(answer.id, call, failed)
         if step is Next.FINISH:
             rest = _unwritten(call)
+            # The lookup numbers only the names that were still unwritten.
             call.written |= {rest[at]: context for at, context in lookup.found.items()}
             call.lost = False
             call.lookup = None
             if not _unwritten(call):
+                # All names were found, so ``answer`` is the ``PutDone`` of the lookup's barrier. It
+                # becomes the put's reply, with the contexts that were found.
                 done = answer._replace(contexts=[], hinted=[])
                 return self._reply(answer.id, call, _with_written(done, call.written))
         call.sent = False
@@ -429,7 +432,8 @@ class WorkerNode:
         """End a call with this answer, whose id becomes the call's ticket."""
         del self._calls[id]
         if call.is_uncertain and type(message) is m.Failed and m.Cause.INDEXED not in message.cause:
-            # Whatever this member says, the lost one may have applied the write.
+            # Whatever this member says, the lost one may have applied the write. The exception is
+            # ``INDEXED``, a refusal by a bucket's fence, which proves that no attempt was applied.
             message = message._replace(code=code_if_applied(call.request, message.code))
         return [e.Reply(call.ticket, message._replace(id=call.ticket))]
 
@@ -454,7 +458,8 @@ def _unwritten_part(call: _Call) -> m.PutRequest:
 
 
 def _with_written(done: m.PutDone, written: dict[int, bytes]) -> m.PutDone:
-    """The reply of a write some of whose names were found to be written already."""
+    """The reply to a whole put. ``done`` answers only the names that were repeated, and ``written``
+    has the contexts of the others by position. Their error code is 0, which means none."""
     contexts = [*done.contexts]
     errors = [*done.errors]
     for at in sorted(written):

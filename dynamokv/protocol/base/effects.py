@@ -30,11 +30,12 @@ from dynamokv.wire.messages.read_leases import LeaseGranted
 from dynamokv.wire.messages.votes import RingPrepare, VoteAnswer
 
 LOCAL = b""
-"""The origin of requests made by this process."""
+"""The ``peer`` of requests made by this process. It is empty, so ``not origin.peer`` tells them."""
 
 
 class Origin(NamedTuple):
-    """Where a request came from: ``LOCAL`` or a peer, and the sender's id for it."""
+    """Where a request came from: ``LOCAL`` or a peer, and the sender's id for it. The id of a
+    local request is its ticket."""
 
     peer: bytes
     id: int
@@ -232,7 +233,8 @@ class TableBuilt(NamedTuple):
 
 class TableInstalled(NamedTuple):
     """The result of ``InstallTable``. If it is not ``done`` and there is no error, the store asks
-    for a later attempt. ``staged``: keys of its ranges whose writes wait for the next batch."""
+    for a later attempt. ``staged``: the keys in its ranges with a write that is still queued. Such
+    a write was made without the table's row, and would overwrite it."""
 
     done: bool
     staged: Sequence[bytes] = ()
@@ -540,7 +542,8 @@ class DropRange(NamedTuple):
 
 
 class ReadBlock(NamedTuple):
-    """Encode the first visible rows with start <= key < end as a block, for this request."""
+    """Encode the first visible rows with start <= key < end as a block of about ``size_bytes``.
+    ``peer`` and ``id`` name the request that asks for it, and come back in ``BlockRead``."""
 
     peer: bytes
     id: int
@@ -550,7 +553,11 @@ class ReadBlock(NamedTuple):
 
 
 class BuildTable(NamedTuple):
-    """Check these blocks, which are in key order, and make a table of them that is not visible."""
+    """Check these blocks, which are in key order, and make a table of them that is not visible.
+
+    Each block gets a summary. That has the block's Merkle tree, hashed with ``tree_seed``, and says
+    whether any of its vector clocks names ``actor``, which is this member's.
+    """
 
     blocks: tuple[Block, ...]
     tree_seed: int

@@ -70,7 +70,8 @@ class PeerFeatures:
         refused: the connected members that are too old for the ring, and why. They count as down.
         waives_rollback: this joining member ignores its setting ``rollback_to``, by which it would
             name an earlier release's level, because the ring has refused that level.
-        question: the message that asks for a level.
+        question: the message that asks for a level. It is a request for the topology with the
+            reserved id ``ASKS_FEATURES``, so that every release can read it.
         topology_request: the message that asks for the topology, and names this process's level.
     """
 
@@ -142,7 +143,8 @@ def needed_level(record: RingRecord | None) -> tuple[int, str]:
     ``record`` is the ring's topology."""
     if record is None:
         return 0, ""
-    # The agreed level is permanent, and above the other two, which count only while they are used.
+    # ``record.level`` never falls, and is above the levels of regions and of clears. Without it,
+    # each of those two is needed only while the ring has regions, or a cleared cache.
     if record.level:
         return record.level, f"enabled the features of {release_with(record.level)}"
     return max(

@@ -22,10 +22,12 @@ class Peers:
         link_has_failed: asks the transport whether a link is neither up nor being connected.
         up: linked members that the failure detector trusts. Requests are sent to these.
         slow: members of ``up`` that are asked last where there is a choice.
-        late: those whose answers were late since the failure detector last checked.
-        full: those whose disks refuse writes, this one included. Others count them as slow.
+        late: those whose answers were late since the failure detector last checked. The dict
+            serves as an ordered set.
+        full: those whose disks refuse writes, this one included. Their peers count them as slow.
         stalled: those whose disks do not answer, this one included.
-        withdrawn: those of them that are not asked meanwhile. They also count as ``full``.
+        withdrawn: the stalled members that are not asked, because the other owners can do without
+            them. They also count as ``full``.
         stopping: those that have announced their shutdown, and the time by which it should be over.
         in_doubt: those that have said that they may have lost writes.
         unheard: those that have yet to say how far this member had written before its restart.

@@ -18,8 +18,8 @@ class Pings:
     def __init__(self, state: ProcessState) -> None:
         self._state = state
         self._asked: dict[bytes, list[float]] = {}
-        self._turn = 0
-        self._calls = state.requests.last_id
+        self._turn = 0  # selects the member that ``upkeep`` pings next
+        self._calls = state.requests.last_id  # the argument of the last ``upkeep``
 
     def time(self, questions: list[Effect]) -> list[Effect]:
         """Note that these questions are sent now, and return them."""

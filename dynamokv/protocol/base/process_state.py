@@ -78,7 +78,7 @@ class Settings(NamedTuple):
     credit_bytes: int = limits.CREDIT_BYTES
     queue_scale: float = 1.0  # shrinks the byte limits of waiting calls, messages and watched keys
     background_bytes_per_second: int | None = None
-    tree_check_interval: float | None = None
+    tree_check_interval: float | None = None  # seconds between the scrubs of two partitions
     hint_bytes: int = limits.HINT_BYTES
     hint_bytes_per_target: int = limits.HINT_BYTES_PER_TARGET
     scan_page_items: int = limits.SCAN_PAGE_ITEMS
@@ -332,7 +332,8 @@ class ProcessState:
         return level not in self.ring.regional and not (self.features.strict and level in SLOPPY)
 
     def read_here(self, name: bytes) -> bytes | None:
-        """The record in the own replica. A process without a store has none."""
+        """The record in the own replica, or ``None`` if another owner has to answer. That is always
+        so in a process without a store."""
         return None
 
     def can_store(self) -> bool:

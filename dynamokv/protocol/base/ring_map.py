@@ -156,6 +156,8 @@ class RingMap:
 
     def locate(self, name: bytes) -> tuple[bytes, tuple[NodeId, ...]]:
         """The row key of a name, and its owners."""
+        # The items of an ordered bucket are hashed without their sort keys, so that those with one
+        # partition key stay together. Only a name that contains ``ITEM_BYTE`` can be an item's.
         hashed = hashed_part(name) if ITEM_BYTE in name else name
         partition = position_of(hashed, self.seed) >> self.shift
         return self.prefixes[partition] + name, self.requested[partition]
@@ -250,7 +252,8 @@ class RingMap:
 
     def agrees(self, partition: int, epoch: int) -> bool:
         """Whether a peer whose topology has this epoch names the same owners of a partition, as far
-        as this node can tell."""
+        as this node can tell. ``topology.versions`` has the epoch at which they last changed, and
+        nothing is known of an epoch after this node's own."""
         topology = self.topology
         if topology is None or partition >= topology.partitions:
             return False
@@ -278,7 +281,8 @@ def _departing(topology: RingRecord) -> frozenset[NodeId]:
 
 
 def _stages(topology: RingRecord) -> list[tuple[int, int, int]]:
-    """For each partition, what identifies its owners and its move."""
+    """For each partition, what identifies its owners and its move: the partition's version, the
+    epoch at which the move began, and the move's phase. The last two are 0 without a move."""
     return [
         (version, 0, 0) if move is None else (version, move.began, move.phase)
         for version, move in zip(topology.versions, topology.moves, strict=True)

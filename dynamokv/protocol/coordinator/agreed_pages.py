@@ -100,7 +100,7 @@ class Comparison:
             return True
 
     def fingerprints(self) -> list[bytes]:
-        """For each partition, the fingerprint on which the owners agree."""
+        """For each partition, the fingerprint on which the owners agree, or else ``UNKNOWN``."""
         return [
             UNKNOWN if partition in self._differing else _fingerprint(self._state, root)
             for partition, root in self._roots.items()
@@ -109,8 +109,8 @@ class Comparison:
 
 def read(state: NodeState, scan: Scan, content: int | None) -> tuple[Scanned, int]:
     """The first rows of partitions that have a tree, and the number of deleted rows that were left
-    out. ``content`` says whether a backup wants values, and is None for a listing of keys. Raises
-    ``StorageError``."""
+    out. ``content`` is ``RECORDS`` if a backup wants the values too, and None for a listing of
+    keys. Raises ``StorageError``."""
     filled = filter(state.trees.rows, scan.partitions)  # A tree knows if its partition is empty.
     pages = state.load.background_rate.part_of(PAGES_AT_ONCE)
     whole = content == Content.RECORDS

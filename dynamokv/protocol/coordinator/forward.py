@@ -154,7 +154,12 @@ class ForwardOp(PendingOperation[ProcessState]):
         hedge_at: float = 0,
         down: Sequence[NodeId] = (),
     ) -> Self:
-        """Continue a request that a fast path has sent to ``first``, one of these owners."""
+        """Continue a request that a fast path has sent to ``first``, one of these owners.
+
+        ``epoch`` and ``version`` are those of the ring when it was sent. ``hedge_at`` is the time
+        at which the next owner is asked too, or 0 for never. ``down`` are the owners that an error
+        message is to name as down.
+        """
         it = cls(id, origin, request, began)
         at = owners.index(first)
         it.epoch = epoch
@@ -196,7 +201,8 @@ class ForwardOp(PendingOperation[ProcessState]):
         self.starts += 1
         state.load.retries.earn()  # Each request adds to the budget for retries.
         if not owners:
-            # The sender groups the names again: no owner has done anything yet.
+            # The keys of a batch no longer share their owners. ``REGROUP`` tells the sender to
+            # split it anew: no owner has done anything yet.
             return self._end(state, FailedCode.REGROUP, "the keys have different owners now")
         if self.starts > limits.RESTARTS_MAX:
             text = "the ring's topology changed too often during the request: retry the call"
@@ -460,7 +466,8 @@ class ForwardOp(PendingOperation[ProcessState]):
     ) -> list[Effect]:
         self.done = self.has_failed = True
         request = self.request
-        # A refusal because of a bucket's indexes proves that no attempt was applied.
+        # ``INDEXED`` means that a bucket's fence has refused a writer who does not know its stored
+        # indexes. That proves that no attempt was applied.
         is_unapplied = refusal is not None and m.Cause.INDEXED in refusal.cause
         is_repeat = is_repeated_write(request) or (self.has_lost_attempt and is_write(request))
         if is_repeat and not is_unapplied:

@@ -87,6 +87,8 @@ class GetOp(QuorumOperation[NodeState]):
         self.stage = COLLECT
         self.waiting = []
         now = state.clock.monotonic()
+        # A member that has just started may be on an old copy of its disk, so it must not answer
+        # alone yet.
         if quorum.needed == 1 and own_copy.fail_if_just_started(state, quorum):
             return self._postpone(now)
         peers: list[NodeId] = []
@@ -174,6 +176,7 @@ class GetOp(QuorumOperation[NodeState]):
         self.backoff *= 2
         self.turn = now + self.backoff * (1 + state.rng.random())
         state.peers.late.update(dict.fromkeys(self.waiting))  # for the failure detector
+        # How many spare owners R needs if none of the late ones answers.
         missing = self.quorum.missing((), self.spare) if self.stage is COLLECT else 0
         hedges = state.load.hedging.budget.spend(min(missing, len(self.spare)))
         self.hedges += hedges

@@ -94,8 +94,9 @@ class LostPutLookup:
         self._names = [*dict.fromkeys(put.names)]  # A put may repeat a name, and a read must not.
         self._began = began
         self._began_ms = began_ms
-        # A member that does not own the keys forwards the put. Its dot then has the time of another
-        # host, whose clock may be behind.
+        # ``_since_ms`` is the earliest wall-clock time that the put's dot can have. A member that
+        # does not own the keys forwards the put. Its dot then has the time of another host, whose
+        # clock may be behind.
         is_owner = member in state.ring.locate(put.names[0])[1]
         self._since_ms = began_ms - (0 if is_owner else limits.CLOCK_DRIFT_MAX_MS)
         self._earlier = _covered_by(earlier)
@@ -197,7 +198,8 @@ class LostPutLookup:
         return Next.ASK
 
     def _context_if_applied(self, at: int, record: bytes, seal: bytes) -> bytes:
-        """The context for the caller, if the record holds the put, and nothing that it replaces."""
+        """The context for the caller, if the record holds the put, and nothing that the put
+        replaces. Otherwise it is empty."""
         token = self._token(at)
         versions = records.decode(record).versions
         seen = _covered_by([token])

@@ -135,14 +135,15 @@ def make(
         # The usual case: the writer has seen just what is here, so it replaces all of that.
         [made] = make_plain(state, request, [key], [value], [held])
     else:
-        # A head of exactly this length may have been cut off.
+        # ``held`` is only the head. At exactly this length, the record may go on beyond it.
         if held and len(held) == limits.ROW_HEAD_BYTES and key not in earlier:
             held = state.store.read_for_write(key)  # Some of its values may stay.
         made = _make_over(state, request, key, value, token, held, actor=None)
         if type(made) is NewVersion and made.record[ENTRY_COUNT] > SHORT:
-            # The version vector has many entries.
+            # The encoded number of entries says that the version vector is long.
             record = with_floor(state, key, made.record)
-            is_whole = not own_dot(made.token)  # The writer gets the record's context: prune both.
+            # A token without a dot of its own is the record's context, so it is shortened too.
+            is_whole = not own_dot(made.token)
             made = NewVersion(record, _token_for(state, key, record) if is_whole else made.token)
     if type(made) is NewVersion:
         earlier[key] = made.record
@@ -172,7 +173,8 @@ def _make_counter(
     held: bytes | None,
     fallback: Actor | None,
 ) -> NewVersion | PutError:
-    """``_make_over`` for the change of a counter that ``token`` names. It returns no context."""
+    """Apply the change that ``token`` names to the counter's record ``held``. The writer gets no
+    context back. ``fallback`` is the actor id of a fallback member, and ``None`` at an owner."""
     if not counters.is_counter_row(key):
         return PutError.CONTEXT
     wall_ms = state.clock.wall_ms()
@@ -204,7 +206,8 @@ def _make_counter(
         write.increment(number, wall_ms, expires_ms)
     else:
         write.reset(read, number if token[:1] == counters.ASSIGN else None, expires_ms)
-    # ``sibling_cap`` does not apply, because nothing is folded while any member is down.
+    # ``sibling_cap`` does not apply. While any member is down, the horizon stands still, so old
+    # shares are not summed up, and a counter may need many versions.
     if len(write.state.versions) > max(CONTEXT_ENTRIES_MAX, len(versions)):
         return PutError.SIBLINGS
     record = records.encode(write.state)
@@ -233,7 +236,9 @@ def _make_over(
     own = own_dot(token)
     key_state = records.decode(held) if held else EMPTY
     if own and len(key_state.context) > CONTEXT_ENTRIES_MAX and not covers(key_state.context, own):
-        return PutError.SIBLINGS  # The cure is the same: the context of a read needs no dot entry.
+        # That dot would add an entry to a context that is too long already. The error for too many
+        # siblings has the right cure: to put with the token of a read, which has no such dot.
+        return PutError.SIBLINGS
     claimed = join_contexts(seen, {own.actor: own.time}) if own else seen
     if actor is None:
         _check_amnesia(state, key, claimed, key_state.context)
@@ -251,8 +256,8 @@ def _make_over(
     if is_too_large and siblings > max(1, len(key_state.versions)):
         return PutError.SIBLINGS
     if siblings == 1:
-        # The write has replaced all that the context covers. Unlike a dot apart, a context adds no
-        # entry if the next coordinator lacks the write.
+        # No sibling is left, so the writer may have the record's whole context. A token with a
+        # separate dot would add an entry to the context at a next coordinator that lacks the write.
         return NewVersion(record, _token_for(state, key, record))
     return NewVersion(record, token_after(token, dot, key, context_key))
 

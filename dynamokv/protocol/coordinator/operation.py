@@ -33,7 +33,7 @@ class PendingOperation(Coordinated, Generic[State]):
             different question, so that late answers to the earlier one are ignored.
         origin: who waits for the reply: a peer, or the application in this process.
         turn: when ``on_timer`` is called next, if that is before the deadline.
-        epoch: the version of the ring's topology under which it chose its owners; 0 before that.
+        epoch: that of the topology under which it chose its owners; 0 before that.
         is_light: its steps never cause background work, such as repair. So the node may pass it an
             answer without checking for such work afterwards.
         replied: the client has its answer; what is left runs in the background.

@@ -59,7 +59,8 @@ class PendingRequests(Generic[State]):
 
     Attributes:
         operations: by request id, in ascending order.
-        by_ticket: the request ids of the application's own requests.
+        by_ticket: the request ids of the application's own requests. The ``origin`` of such a
+            request has an empty ``peer``, and the ticket as its ``id``.
         timers: a heap of times and request ids, with ``_NEVER`` as a sentinel. The entry of a
             request that has ended is removed when it reaches the top.
         retries: the calls that have failed for lack of owners, and wait for another attempt.
@@ -76,11 +77,12 @@ class PendingRequests(Generic[State]):
         self.retries = Retries(state)
         self.timers = [_NEVER]
         self.outdated: dict[int, int] = {}
+        # A fast operation has a timer only if its ``turn`` is no later than this time.
         self._swept_until = -inf
-        self._members: frozenset[NodeId] = frozenset()
+        self._members: frozenset[NodeId] = frozenset()  # those of the last topology
         # Ids start at a random number, so that late replies to an earlier run of this process match
-        # no request. The number also serves as ``life``, the id of this run, by which peers notice
-        # a restart.
+        # no request. The number also serves as the id of this run, by which peers notice a
+        # restart.
         first_id = int.from_bytes(state.rng.randbytes(6)) + 1
         state.requests.last_id = first_id
         state.load.queue_delay.run_id = first_id
@@ -241,6 +243,7 @@ class PendingRequests(Generic[State]):
         self.state.load.credit.forget(peer)
         self.state.load.answer_times.forget(peer)
         self.state.unacknowledged.on_peer_down(peer)
+        # ``stopping`` has the peers that have announced their shutdown.
         has_stopped = self.state.peers.stopping.pop(NodeId(peer), None)
         why = NotAsked.STOPPED if has_stopped else "connection lost"
         effects: list[Effect] = []

@@ -210,6 +210,7 @@ class PutOp(QuorumPut):
         self.stage = INVALIDATE
         self.must_invalidate = False
         self.fallbacks.take_deferred()  # Drop the hints that were held back: W is reached.
+        # The count starts anew, and the other owners that had acknowledged must answer again.
         asked = self.quorum.count_again(state.node_id)
         head = self._head(state)  # request id, ring version and time left
         return [Send(owner, Invalidate(*head, *self.writes.part(owner))) for owner in asked]

@@ -100,12 +100,15 @@ class QuorumPut(QuorumOperation[NodeState]):
         writes = WriteSet(keys, make_all(state, self.request, keys), self.request.contexts)
         if writes.errors:
             count_refusals(state, writes.errors)
-        if self.request.contexts:  # The records may keep siblings, whose memory is limited.
+        # With contexts, the records may keep siblings. The table of pending requests charges their
+        # size, ``stored_bytes``, to the limit on large records.
+        if self.request.contexts:
             self.stored_bytes = sum(map(len, writes.records)) - sum(map(len, self.request.values))
         return writes
 
     def _refuse(self, state: NodeState) -> list[Effect]:
-        """End a put that has made no version: each key has its error, or the batch is too large."""
+        """End a put that has made no version: each key has its error, or the batch is too large.
+        ``SPLIT_BATCH`` makes the sender repeat the keys one by one."""
         if self.writes.errors:
             return self._reply(state)
         return self._end(SPLIT_BATCH, "the keys keep too large siblings for one batch")
@@ -124,6 +127,7 @@ class QuorumPut(QuorumOperation[NodeState]):
 
     def _message(self, state: NodeState, keys: list[bytes], records: list[bytes]) -> Replicate:
         """The message that asks an owner to store these records."""
+        # The purpose tells the owners whether only reads in this region have to see the write.
         purpose = visibility.purpose_of(state.ring, self.request.level, self.owner_sets)
         return Replicate(*self._head(state), keys, records, purpose)
 

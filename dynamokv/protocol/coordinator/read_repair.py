@@ -61,6 +61,8 @@ def repair(
 
 
 def _repair_here(state: NodeState, stale: list[tuple[bytes, bytes]]) -> list[Effect]:
+    """Merge these records into the own copy. One is skipped if its merge would have to wait for the
+    disk (``can_merge``), or changes nothing."""
     rows = []
     for key, whole in stale:
         if whole == state.reader.staged.get(key):

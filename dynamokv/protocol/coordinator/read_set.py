@@ -74,7 +74,8 @@ class ReadSet:
         return True
 
     def add_local(self, node_id: NodeId, local: list[bytes], raised: int) -> None:
-        """Count the local copy, and note how often a horizon had been ``raised`` at its read."""
+        """Count the local copy. ``raised`` is the number of horizons that this node had adopted
+        when it read the copy, by which ``must_reread`` notices a later one."""
         self.local = self.answers[node_id] = local
         self._raised = raised
         self._merged = None

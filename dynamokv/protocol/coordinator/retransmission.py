@@ -87,5 +87,6 @@ class Retransmission(Mechanism):
 def _may_repeat(message: Any, id: int) -> bool:
     """Whether this is a question of the present attempt, which does no harm twice."""
     is_current = type(message) in _QUESTIONS and message.id == id
-    # Replicas may get anything twice. But a coordinator could apply a forwarded write twice.
+    # ``_TO_REPLICAS`` are the messages from a coordinator to the owners, which may get them twice.
+    # Any other question is a forwarded request, and its coordinator could apply a write twice.
     return is_current and (type(message) in _TO_REPLICAS or not is_write(message))

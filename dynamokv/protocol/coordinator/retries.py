@@ -81,7 +81,7 @@ def next_attempt(state: ProcessState, request: Any, deadline: float, *, has_wait
 
 def with_advice(state: ProcessState, request: Any, failure: m.Failed) -> m.Failed:
     """This failure, with the cure if most owners of the request are down, and not expected back."""
-    is_new = m.Cause.OWNERS_LOST not in failure.cause
+    is_new = m.Cause.OWNERS_LOST not in failure.cause  # That cause marks one that has the cure.
     is_lost = failure.code in NOT_SERVED and any(
         2 * len(state.peers.up.intersection(owners)) <= len(owners)
         for owners in map(state.ring.owners_of, _partitions_of(state, request))
@@ -106,6 +106,7 @@ def _needs_of(state: ProcessState, request: Any) -> list[Group]:
 def _partitions_of(state: ProcessState, request: Any) -> Iterable[int]:
     """The partitions that a request of any type reads or writes."""
     if type(request) in (m.Scan, m.ReadPage):
+        # A page covers the partitions from that of its first key up to ``until``, exclusive.
         return range(partition_of(request.start), min(request.until, len(state.ring.owners)))
     if type(request) in (RaiseLevel, FenceRequest):
         partitions: Iterable[int] = request.partitions
@@ -116,7 +117,8 @@ def _partitions_of(state: ProcessState, request: Any) -> Iterable[int]:
 
 def is_shared(origin: Origin) -> bool:
     """Whether several calls of this process share a request, so that it may be answered in parts.
-    The runtime gives such a request a ticket of its own, below -1."""
+    The tickets of calls are positive. The runtime gives a shared request one of its own, counting
+    down from -2."""
     return origin.peer == LOCAL and BACKGROUND_TICKETS < origin.id < -1
 
 
@@ -142,7 +144,9 @@ class Retries:
         self.due = inf
         self._state = state
         self._closed_at = inf  # the last request id before ``close``
-        self._failing_since = self._failing_until = -inf  # of repeated atomic writes
+        # When the present series of failing atomic writes began, and until when a further failure
+        # counts as part of it.
+        self._failing_since = self._failing_until = -inf
         # By ticket, the original deadline of each call that has waited at least once.
         self._deadlines: OrderedDict[int, float] = OrderedDict()
 
@@ -192,8 +196,8 @@ class Retries:
         if call.failure.code == m.FailedCode.REPEAT:
             turn = max(turn, min(self._backed_off(now), call.deadline - LAST_ATTEMPT_SECONDS))
         self.waiting[ticket] = call._replace(deadline=deadlines.setdefault(ticket, call.deadline))
-        # Resetting ``idle_until`` makes the node work out anew when it has to wake up.
         self.due = min(self.due, turn)
+        # Resetting ``idle_until`` makes the node work out anew when it has to wake up.
         state.deadlines.idle_until = -inf
         state.load.admission.enter(call.id, now, message_bytes(call.request), reads=False)
         return []

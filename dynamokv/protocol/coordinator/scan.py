@@ -95,7 +95,7 @@ class _Page:
     Attributes:
         origin: who waits for the reply: a peer, or the application in this process (``LOCAL``).
         scan: the range of the page, as the request that asks an owner for its own rows. Its
-            ``partitions`` go from that of the key ``start`` up to ``until``.
+            ``partitions`` go from that of the key ``start`` up to ``until``, exclusive.
         content: what a ``ReadPage`` asks for; None for a ``Scan``.
         is_unanimous: all owners have to answer.
         may_compare: no attempt has been made yet, and the page may come from one copy.
@@ -109,7 +109,8 @@ class _Page:
         quorum: the owners of this attempt.
         waiting: the chosen owners that have not answered. If this node is one of them, it stays
             in the list, because it reads its own rows last.
-        answers: by owner, the rows that it has sent, and the key ``following`` them.
+        answers: by owner, the rows that it has sent, and the key at which the rest begins
+            (``following``).
         failed: owners that did not answer an earlier attempt; they are asked last.
     """
 
@@ -208,7 +209,7 @@ class Scans(Mechanism):
         self._cancel_attempt(page)
         if now >= page.deadline:
             text = "a page of the key listing was not complete before the timeout"
-            if not page.id:
+            if not page.id:  # No attempt has begun.
                 text += ": it waited for other background work; raise background_bytes_per_second"
             return self._fail(page, FailedCode.READ_FAILED, text)
         if not self._pay_for_attempt(page, now):
@@ -337,6 +338,8 @@ class Scans(Mechanism):
             found = page.comparison.fingerprints() if page.comparison else unknown
             nothing = Scanned(0, following=partition_range(page.scan.until)[0], keys=[], records=[])
             return self._reply(page, nothing, found, cost=0)
+        # A scan shows only durable rows. So it may lack a Paxos proposal that this node has
+        # accepted under an earlier ring, and is still writing. The build of an index must see it.
         if page.is_unanimous and may_miss_proposals(state, page.scan, page.version):
             self._retry(page, state.node_id)
             return []
@@ -366,6 +369,7 @@ class Scans(Mechanism):
             self._retry(page, state.node_id)
             return []
         fingerprints = agreed_pages.fingerprints_of(state, scan, own) if page.content else []
+        # To skip ``SKIPPED_PER_ROW`` deleted rows takes about as long as to send one row.
         steps = len(own.keys) + skipped // SKIPPED_PER_ROW + len(scan.partitions)
         value_bytes = sum(map(len, own.records)) if page.content == Content.RECORDS else 0
         # It costs half as much as a merged page, for which two owners read the rows.
@@ -432,6 +436,7 @@ class Scans(Mechanism):
                 state.counters["poison_records"] += 1
                 self._retry(page, owner)
                 return []
+        # Atomic keys on which the owners differ get a made-up sibling, so the caller reads them.
         merged |= undecided_rows.marked(state, merged, answers, for_backup=page.content is not None)
         keys = sorted(merged)
         cost = min(PAGE_BYTES, _cost_of(len(keys) + len(page.scan.partitions)))

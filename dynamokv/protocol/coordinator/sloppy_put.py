@@ -134,13 +134,14 @@ class SloppyPut(PutOp):
         """Create the new versions as a fallback member, and spread them."""
         request = self.request
         if request.repeats_a_name:  # Here, a key's second write could not build on its first.
-            return self._end(SPLIT_BATCH, ONE_BY_ONE)
+            return self._end(SPLIT_BATCH, ONE_BY_ONE)  # The sender repeats the keys one by one.
         tokens = request.contexts or [b""] * len(keys)
         for key, token in zip(keys, tokens, strict=True):
             if why := self._why_owner_needed(state, key, token):
                 return self._end(FailedCode.NO_COPY, within_region(state.ring, request.level, why))
         made = map(partial(make_as_fallback, state, request), keys, request.values, tokens)
-        self.writes = WriteSet(keys, unless_too_large(state, keys, made), given=None)  # no reissue
+        # ``given=None``: the put is never made again to replace siblings that an owner reports.
+        self.writes = WriteSet(keys, unless_too_large(state, keys, made), given=None)
         count_refusals(state, self.writes.errors)
         return self._spread(state) if self.writes.keys else self._refuse(state)
 

@@ -174,6 +174,7 @@ class TouchOp(PendingOperation[NodeState]):
         return passed
 
     def _extend(self, state: NodeState, read: GetDone) -> list[Effect]:
+        """The get has replied. Write its record back, if the touch extends an expiry in it."""
         request = self.request
         wall_ms = state.clock.wall_ms()
         (found,) = read.records

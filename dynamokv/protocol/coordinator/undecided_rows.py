@@ -51,6 +51,7 @@ def marked(
             if _differ(merged[key], copies.get(key, records.ABSENT))
             and member in state.ring.owners_of(partition_of(key))
         )
+    # In a listing, the time 1 makes the mark the oldest sibling. An expiry of 0 means never.
     time = state.clock.wall_ms() if for_backup else 1
     expires_ms = 0 if for_backup else records.LONG_AGO_MS
     mark = Version(Dot(_NOBODY, time), b"", tombstone=False, expires_ms=expires_ms)

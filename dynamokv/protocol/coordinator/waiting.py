@@ -38,7 +38,8 @@ def start_in_turn(
     origin = operation.origin
     request = operation.request
     large = state.load.large_records
-    # It need not wait if it has waited already, or is the member's own background request.
+    # It need not wait if it has waited already: ``turns`` then has its reservation. Nor does the
+    # member's own background request, whose ticket is below ``BACKGROUND_TICKETS``.
     operation.is_paced = origin in large.turns or origin.id < BACKGROUND_TICKETS
     if not operation.is_paced:
         keys = state.ring.locate_all(request.names)[0]
@@ -52,7 +53,8 @@ def start_in_turn(
 
 
 def refuse_barrier(state: NodeState, peer: bytes, write: Replicate) -> list[Effect]:
-    """The refusal of a peer's barrier that would overtake a merge. It is sent again."""
+    """The refusal of a peer's barrier that would overtake a merge, after which the worker sends
+    another. No effects for any other write. ``merges`` counts the merges that have paused."""
     if not (state.load.large_records.merges and _is_barrier(write.keys)):
         return []
     return refuse(peer, write.id, RefusedReason.NOT_READY, "earlier writes wait for memory")

@@ -94,7 +94,8 @@ class AtomicRouting:
         general, origin = self._general, Origin(peer, message.id)
         request = request_of(message) if isinstance(message, Submit) else message
         if state.load.queue_delay.late_since is not None:
-            return general.begin(origin, request)  # messages queue up: it may have to shed load
+            # Incoming messages have been waiting long, and only the general path sheds load.
+            return general.begin(origin, request)
         if state.round_trips.distances and passes_on(state, peer, request.names[0]):
             # The peer has chosen this member as its nearest owner, and the coordinator is far away.
             return general.begin(origin, request, self.submit_for)
@@ -113,7 +114,8 @@ class AtomicRouting:
         return None if is_overloaded else self.start(origin, request)
 
     def _is_best_route(self, first: NodeId, owners: Owners, others: Owners) -> bool:
-        """Whether the general path would certainly choose the first owner, too."""
+        """Whether the general path would certainly choose the first owner, too. ``others`` is empty
+        unless this member is an owner, and all owners are healthy."""
         state, peers = self._state, self._state.peers
         are_up = state.health.writable and peers.up.issuperset(owners)
         if not are_up or peers.slow or peers.stopping:

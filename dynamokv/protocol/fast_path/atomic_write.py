@@ -102,6 +102,7 @@ def coordinate_for(
         return None
     ballots, keys, made, outcomes = proposed
     # The Accept carries the outcomes of the calls, from which the submitter makes its reply.
+    # ``brief`` encodes one, without the value if that is just what the call has written.
     accept = SubmittedAccept(
         id=id,
         version=state.ring.version,

@@ -76,8 +76,8 @@ class FastGet(FastRead):
 
     Attributes:
         keys, found: the row keys, and this member's records, as many as fit into one answer.
-        version: the version of the topology when they were read.
-        collections: the value then of a counter that rises when tombstone collection advances.
+        version: the version of the ring when they were read.
+        collections: how many horizons this member had adopted by then (``horizons.raised``).
         hedge_delay: seconds after which a further owner is asked.
     """
 

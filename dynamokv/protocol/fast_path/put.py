@@ -72,8 +72,8 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         # that both paths make the same versions.
         clock = state.hybrid.last, state.hybrid.needs_ceiling
         put.versions, put.keeps_siblings = make_all(state, request, keys), all(request.contexts)
-        # Siblings that an owner reports need no further round if each key has a context. But for
-        # the increment of a counter, they decide its expiry.
+        # Siblings that an owner reports need no further round if each key has a context. But an
+        # increment, whose context is ``INCREMENT``, may get another expiry from them.
         put.keeps_siblings &= request.contexts[0] != INCREMENT
         if NewVersion not in map(type, put.versions):
             state.hybrid.take_back(clock)
@@ -81,7 +81,7 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     else:
         put.versions = make_plain(state, request, keys, request.values)
     errors: list[int] = []
-    if request.contexts[1:]:  # Some keys may be refused, or repeated. ``WriteSet`` drops those.
+    if request.contexts[1:]:  # With several, ``WriteSet`` drops refused and repeated keys.
         writes = WriteSet(keys, put.versions, request.contexts)
         keys, records, contexts = writes.keys, writes.records, writes.contexts
         count_refusals(state, errors := writes.errors)

@@ -35,7 +35,8 @@ Owners: TypeAlias = tuple[NodeId, ...]
 MAJORITY: Final = 2
 
 LEVELS: Final = MAJORITIES | {MAJORITY}
-"""The consistency levels that mean ``MAJORITY``."""
+"""The consistency levels that need two answers here: the named ones that ask for a majority, such
+as ``QUORUM``, and the level that is given as the number 2."""
 
 OWNER_COUNTS: Final = (2, 3)
 """The numbers of owners of which ``MAJORITY`` is a majority."""

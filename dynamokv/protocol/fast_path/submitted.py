@@ -74,8 +74,8 @@ class FastSubmission(FastWrite):
         self.coordinator, self.version, self.yes = coordinator, state.ring.version, []
         state.load.retries.earn()  # each request pays for a fraction of a retry
         submit = Send(coordinator, submit_of(id, self.version, self.request))
-        # ``untold`` has the notices of ended writes that wait for a message to a lease holder. The
-        # coordinator's travel in the same frame.
+        # ``untold`` has the notices of ended writes that wait for a message to a lease holder.
+        # Those that are meant for the coordinator travel in the frame of this one.
         notices = state.sent_with_write((coordinator,)) if state.leases.untold else ()
         return [submit, *notices]
 

@@ -74,7 +74,7 @@ class RecentAnswers:
         outlier: seconds after which a read of a lagging peer is hedged. ``load_control.py`` and
             ``coordinator/routing.py`` use it.
         tail: their 99th percentile; 0 until it is known. A forwarded get is hedged after it.
-        due: answers until the next computation.
+        due: the number of answers until these are computed again.
     """
 
     __slots__ = ("_listener", "due", "late", "outlier", "samples", "tail", "usual")

@@ -119,8 +119,10 @@ class BackgroundRate:
 
     Attributes:
         share: the rate now, as a multiple of the base rate.
-        pace: decides the floor, with ``is_streaming``: partitions come to this node as streams.
-        has_deadline: a member that leaves is about to be stopped.
+        pace: how urgent the work is, which decides the floor.
+        is_streaming: partitions come to this node as streams, which raises the ``PATIENT`` floor.
+        has_deadline: a member that leaves is about to be stopped. The code that moves partitions
+            sets this, and the two above.
         hindered: number of decisions that lowered the rate.
         hinders_peer: since the last decision, an owner has asked this node to copy more slowly.
     """
@@ -218,6 +220,7 @@ class BackgroundRate:
         if now < self._decided_at + DECISION_SECONDS:
             return False
         self._refill(now)
+        # The rate that background work has used since the last decision, as a share.
         used = self._spent / (now - self._decided_at) / self._base_rate
         fills_loop = used > 1 and min(lag, self._lag) > LASTING_LAG_SECONDS
         is_hindered = self._requests_are_slow(used) or lag > LAG_SECONDS or fills_loop
@@ -312,7 +315,8 @@ class BackgroundRate:
         self._spent += cost
 
     def take(self, now: float, size_bytes: int, rows: int = 0) -> bool:
-        """Take tokens for work that does not queue, if there are any."""
+        """Take tokens for work that does not queue, such as a read repair or a page of a listing.
+        Returns whether there were any, so that the work may be done."""
         self._refill(now)
         others_wait = any(until > now for until in self._queue.values())
         if (self._repair_tokens if others_wait else self._tokens) <= 0:

@@ -35,7 +35,8 @@ IN_FLIGHT_PARTS: Final = 8
 was read, decoded, in the log, and in a frame for each owner."""
 
 BOUND_BYTES_MIN: Final = 2 * MiB
-"""A restore does not split its batches, which have half of this beside their largest record."""
+"""The smallest bound. The restore of a backup does not split a refused batch, so its batches must
+always fit. Without its largest record, which is not counted, each has at most half of this."""
 
 
 class LargeRecords:

@@ -23,7 +23,8 @@ class LoadControl:
     """The load control of one member or client. The arguments are its settings.
 
     Attributes:
-        has_rate_limits: the runtime sets it if it limits the rate of calls to this member.
+        has_rate_limits: the runtime sets it if it limits the rate of calls to this member. The
+            member then lends no copies under its read leases.
         round_trips: how far away each member is. Its ``distances`` is empty in a local network.
         admission: bounds the requests in flight, by count and by bytes. Its ``trailing`` reads
             have replied, and only wait for further answers to repair.

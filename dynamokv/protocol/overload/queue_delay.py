@@ -57,7 +57,8 @@ class _Sender:
         offset_ms: the smallest difference in this window and the one before: that without a queue.
         age_ms: how long the last frame has waited.
         least_ms, ends: the smallest difference in the present window, and the end of the window.
-        steady: the range of the differences of the latest late frames, and since when it holds.
+        steady: the least and the greatest difference of the latest late frames, and since when they
+            have been within ``STEADY_MS`` of each other. ``None`` after a frame that was not late.
     """
 
     __slots__ = ("age_ms", "ends", "least_ms", "offset_ms", "run_id", "steady")
@@ -118,6 +119,7 @@ class QueueDelay:
             # be gone.
             self.late_since = None
             return
+        # A new window begins, so the offset is now that of the last window alone.
         if now >= sender.ends:
             sender.offset_ms = sender.least_ms + (now - sender.ends) * DRIFT_MS_PER_SECOND
             sender.least_ms = inf
@@ -126,6 +128,8 @@ class QueueDelay:
             sender.least_ms = difference_ms
             sender.offset_ms = min(sender.offset_ms, difference_ms)
         sender.age_ms = difference_ms - sender.offset_ms
+        # A frame that has not waited long ends the period of late frames. A late one starts that
+        # period, and starts it anew if no frame is queued behind it.
         if sender.age_ms < _LATE_MS or not sender.note_late_frame(difference_ms, now):
             self.late_since = sender.steady = None
         elif self.late_since is None or not self.more_waits():
@@ -155,7 +159,8 @@ class QueueDelay:
         self._senders.pop(peer, None)
 
     def passed_on(self, peer: bytes, sender: bytes) -> None:
-        """A peer's last frame has a request of another sender, which has waited as long."""
+        """The last frame of ``peer`` carries a write on behalf of ``sender``. Let ``is_over`` judge
+        that sender's request by the time for which this frame has waited."""
         if sender in self._senders and peer in self._senders:
             self._senders[sender].age_ms = self._senders[peer].age_ms
 
