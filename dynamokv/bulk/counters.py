@@ -47,6 +47,7 @@ def imported(count: Any, expires_ms: int) -> bytes:
         raise ValueError(f"the value of a counter must be an integer, not {reprlib.repr(count)}")
     if count.bit_length() > COUNT_BITS:
         raise ValueError(f"the value of a counter may have at most {COUNT_BITS} bits")
+    # One sibling that holds the whole count. Its times, 1 and 0, are placeholders.
     return single_version(1, FoldedShares(0, count).encode(), expires_ms)
 
 
@@ -60,7 +61,8 @@ class CounterWrites:
         self._differing = 0
 
     def choose(self, saved: dict[bytes, Count | None], own: set[bytes]) -> Call[list[bytes]]:
-        """The names to write. ``own`` are those that this import has written before."""
+        """The names to write. ``saved`` has None for a counter that is to be deleted. ``own`` are
+        those that this import has written before."""
         found = yield from self._store.read_records(list(saved), Consistency.QUORUM)
         wall_ms = self._store.clock.wall_ms()
         chosen = []

@@ -146,10 +146,11 @@ class RingIndexes:
         """Leave out an item whose write has raised this error, unless no index is the cause."""
         bucket = shown(split_name(name)[0])
         reason = str(error)
+        # A bucket that has never had a stored index has a catalog of version 0.
         if not (catalog := (yield from load(self._scope_of(bucket)))).version:
             raise error
         for it in living(catalog):
-            if not it.definition:
+            if not it.definition:  # only an index by fields has one
                 self.lacks_function = reason = (
                     f"{_subject(bucket, it.name)} is by a function, which only the application "
                     "has: drop it with `dynamokv index drop`, repeat this, and let the application "

@@ -122,7 +122,8 @@ class RingRows:
         return self._store.topology().partitions
 
     def keep_alive(self) -> None:
-        """To be called now and then during long work that reads no rows."""
+        """To be called now and then during long work that reads no rows. A subclass renews its
+        snapshot here."""
 
     def has_atomic_rows(self, prefix: bytes, without: Container[int] = ()) -> bool:
         """Whether an atomic key other than a lock has this prefix, outside the partitions
@@ -272,7 +273,8 @@ class RingRows:
 
 
 def _fingerprints_in(start: bytes, page: m.Scanned | m.Page) -> list[tuple[int, bytes]]:
-    """Each partition that a page covers, wholly or in part, with its fingerprint."""
+    """Each partition that a page covers, wholly or in part, with its fingerprint. The page reaches
+    from ``start`` to just before ``following``, where the next one begins."""
     first = partition_of(start)
     last = partition_of(page.following)
     ends_within_last = page.following > partition_range(last)[0]
@@ -288,7 +290,7 @@ def read_atomic(scope: Scope, names: list[bytes]) -> Call[dict[bytes, bytes]]:
 
 
 def _record_of(done: m.AtomicDone) -> bytes:
-    if not done.applied:
+    if not done.applied:  # for a read, this says that the key has no value
         return records.ABSENT
     return single_version(done.version, done.content, done.expires_ms)
 

@@ -551,7 +551,8 @@ def _write_key(
     overwrite: bool,
 ) -> Call[tuple[bool, float]]:
     """``_write_atomic`` for one key. ``saved.dot.time`` is its version in the backup. A write of
-    the application that comes in between is kept. ``sizes`` gets that of the ring's value."""
+    the application that comes in between is kept. ``sizes`` gets the size of the ring's value. For
+    a read, ``applied`` says that the key has a value."""
     found = yield from ask_atomic(scope, name, Action.READ)
     sizes.append(len(found.content))
     if found.applied and (index := index_of(name)):
@@ -584,6 +585,7 @@ def _has_value(record: bytes, wall_ms: int) -> bool:
     if _simple_value(record) is not None:
         return True
     if found := sets.set_of(record, wall_ms):
+        # ``adds`` has the items of the set, and ``others`` the live siblings that are no sets.
         return bool(found.state.adds or found.others)
     return bool(record and records.live_values(record, wall_ms))
 

@@ -92,4 +92,5 @@ def imported(found: Any, serializer: Serializer) -> bytes:
 
 
 def _value_of(items: list[bytes], seen: Context) -> bytes:
+    # An empty set that has seen these dots, with the items as one new add under a random id.
     return stored.encode(SetState({}, seen, []).adding(os.urandom(stored.ID_BYTES), items))

@@ -195,7 +195,8 @@ class RingSnapshot:
     def _heads_of(
         self, member: NodeId, prefix: bytes, without: Container[int]
     ) -> Iterator[tuple[bytes, bytes]]:
-        """One member's row keys and heads, in the partitions for which it is a source."""
+        """One member's row keys and heads, in the partitions for which it is a source. A page
+        says in ``following`` where the next one begins; that is empty after the last."""
         own = [at for at, it in enumerate(self._sources) if member in it and at not in without]
         start = row_key(0, prefix)
         while own := [it for it in own if it >= partition_of(start)]:

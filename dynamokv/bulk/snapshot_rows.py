@@ -101,7 +101,8 @@ class SnapshotRows(RingRows):
         return {key[ROW_PREFIX_BYTES:]: registers for key, registers in found.items()}
 
     def _without_failed_writes(self, copies: dict[bytes, list[Register]]) -> dict[bytes, Register]:
-        """The first register of each key, or an earlier one that is still its present value."""
+        """The register of each key with the highest ballot, which comes first in ``copies``. But if
+        another source has an earlier one that is still the key's present value, then that one."""
         found = {name: registers[0] for name, registers in copies.items()}
         earlier = [
             (name, it)

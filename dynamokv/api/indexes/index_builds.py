@@ -214,6 +214,7 @@ class IndexBuild(IndexCheck):
         self._pages = ReadAhead([(start, partitions)], self._request)
 
     def _request(self, start: bytes, until: int) -> m.ReadPage:
+        """Asks all owners for a page of rows from ``start`` on, in partitions below ``until``."""
         items = self._items
         return m.ReadPage(
             id=0,
@@ -249,6 +250,8 @@ class IndexBuild(IndexCheck):
                 item = row[ROW_PREFIX_BYTES:]
                 value = records.only_value(record)  # None if the owners have different ones
                 heads[row] = records.without_values(record)
+                # ``latest`` is the register: the version, the content and the expiry of the atomic
+                # key.
                 agreed = value and latest(record)
                 if agreed and agreed.content[:2] != INTENT and not 0 < agreed.expires_ms <= wall_ms:
                     states[item] = KeyCopy(agreed.version, agreed.content, agreed.expires_ms)
@@ -288,8 +291,9 @@ class IndexBuild(IndexCheck):
         states: dict[bytes, KeyCopy],
         heads: dict[bytes, bytes],
     ) -> Call[None]:
-        """Write the ``wanted`` entries where none exists. Then examine the items whose entry
-        differs, and the new entries of the items that have changed since the listing."""
+        """Write the ``wanted`` entries where none exists (``expected=0``). Then examine the items
+        whose entry differs, and the new entries of the items that have changed since the
+        listing."""
         added = dict[bytes, list[bytes]]()
         doubtful = dict[bytes, None]()
 

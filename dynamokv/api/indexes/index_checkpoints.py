@@ -36,8 +36,9 @@ class BuildCheckpoint(NamedTuple):
 
     Attributes:
         position: the row before which all items have their entries; empty at the start.
-        counts, left_out: the numbers of items and faults up to there, and the items that cannot
-            be indexed.
+        counts: up to there, the numbers of items, of missing entries, of stale entries, and of
+            items that cannot be indexed.
+        left_out: by storage name, why the first of those items cannot be indexed.
         adding: the entries that the next step adds. Some may be stale if its builder dies.
         saved_ms: the time of its builder; 0 if that has stopped.
     """

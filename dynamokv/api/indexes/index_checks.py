@@ -51,6 +51,7 @@ REASON_LENGTH_MAX: Final = 400
 """The odd items that a report names, and the characters of each reason. All items may be odd."""
 
 ItemKeys: TypeAlias = tuple[Key | None, Key]
+"""The partition key of an item, or None for a plain key, and its own key."""
 Progress: TypeAlias = Callable[["IndexReport"], object] | None
 
 
@@ -247,6 +248,7 @@ class IndexCheck:
         try:
             is_stale = entry not in entries.entries_of(item, content)
         except errors.UsageError:
+            # The item is odd. ``key`` is the index's function, which may fail only in this process.
             is_stale = entries.index.key is None
         return _Finding("stale", {entry: NO_ENTRY}) if is_stale else None
 

@@ -54,7 +54,8 @@ _FIELDS_NEED_CBOR: Final = (
 )
 
 NO_ENTRY: Final = KeyCopy(version=1)
-"""The state of a deleted entry."""
+"""The state of a deleted entry: it has no content. As in ``pointer_to``, the version is only
+provisional, and the commit gives the real one."""
 
 
 class IndexEntries:
@@ -71,7 +72,8 @@ class IndexEntries:
         self.items = whole_bucket(items)
         self.is_unique = index.unique
         self.scope, self.stem = place_of_entries(items, index.name)
-        # The settings that decode an item: plain CBOR for fields, the bucket's own for a function.
+        # The settings that decode an item: plain CBOR for an index by fields, and the bucket's own
+        # for one by a function, which is ``index.key``.
         self._values = self.scope if index.key is None else self.items
 
     def under(self, partition_key: SortKeyPart) -> Scope:
@@ -233,6 +235,7 @@ def warn_if_overruled(declared: Index | None, stored: StoredIndex, scope: Scope)
     if declared is None or not (stored.field or stored.each):
         return
     own = declared.name, declared.field, declared.each, declared.sort_by, declared.unique
+    # The first fields of a ``StoredIndex`` are its definition, in this order.
     if own != stored[: len(own)] and note_if_first(scope, (stored.name, "overruled")):
         get_logger("dynamokv.indexes").warning(
             "the bucket %r stores %s, which counts in place of the declared %s: remove the "

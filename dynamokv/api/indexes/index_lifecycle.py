@@ -205,8 +205,9 @@ class _IndexChange:
         before = yield from self._repaired_catalog()
         catalog = yield from self._change(lambda it: it.with_dropping(self._name))
         if (stored := catalog.named(self._name)) is not None:
-            # Writers that declare an unknown name learn of its drop only by the fence.
-            # So such a name counts as still dropping, which makes ``_finish_drop`` raise that.
+            # Writers that declare an unknown name learn of its drop only by the fence. The catalog
+            # notes such a name as dropped at once. Without ``was_declared``, it counts as still
+            # dropping, so that ``_finish_drop`` raises the fence.
             index = stored if before.named(self._name) else stored._replace(was_declared=False)
             catalog = yield from self._finish_drop(catalog, index, progress)
         yield from self._persist(partial(self._lift_unused, catalog))
@@ -234,6 +235,7 @@ class _IndexChange:
                 raise
 
     def _lift_unused(self, catalog: IndexCatalog) -> Call[None]:
+        """Lift the fence if the bucket has had indexes, and all of them are dropped."""
         if catalog.version and not catalog.stored:
             yield from lift_fence(self._session, self._scope, catalog.version)
 

@@ -160,9 +160,10 @@ class QueryPages(AtomicRangePages):
             upkeep.note(self._catalog)  # for the handle's later writes and queries
             if self._stored == before:
                 self._has_begun = True
+                # ``_take`` cuts the page to what is left of the caller's limit.
                 wanted = self._take(sorted(page, reverse=self._reverse))
                 return [_match(key, *page[key]) for key in wanted]
-            self._start, self._stop, self.over = rest  # it was not the index we thought
+            self._start, self._stop, self.over = rest  # the index changed: repeat the page
 
     @property
     def _stored(self) -> StoredIndex | None:

@@ -132,6 +132,7 @@ class IndexUpkeep:
 
     def __init__(self, scope: Scope) -> None:
         self._scope = scope
+        # The bucket's own prefix, a length byte and its name, without any partition key.
         self._prefix = scope.prefix[: scope.prefix[0] - TO_PREFIX_BYTES]
         self.recall()
 
@@ -193,7 +194,8 @@ class IndexUpkeep:
         return kept
 
     def learn(self, refused_version: int, until: float) -> Call[None]:
-        """After the fence has refused a write that named this version of the catalog."""
+        """Load the catalog, after the fence has refused a write that named this version of it.
+        ``until`` is the write's deadline, in monotonic seconds."""
         self.recall()
         if self.known.version not in (0, refused_version):
             return  # another call has learnt meanwhile
@@ -254,6 +256,7 @@ class IndexUpkeep:
 
 
 _UNFIT: Final = (*HEAD_KINDS, evictable.VALUE)
+"""The first bytes of contents that no index takes: values in parts, and evictable ones."""
 
 
 def _unfit(item: bytes, content: bytes) -> errors.UsageError:

@@ -63,7 +63,8 @@ class IndexedWrite:
         self._upkeep = IndexUpkeep(scope)
 
     def run(self, request: AtomicRequest, was_refused: bool) -> Call[AtomicDone | None]:
-        """The answer; None if the request has to be sent as a plain one."""
+        """The answer; None if the request has to be sent as a plain one. ``was_refused``: the fence
+        has just refused it as such."""
         upkeep = self._upkeep
         self._pending.is_indexed = True
         self.has_run = True
@@ -93,6 +94,7 @@ class IndexedWrite:
     def _wait_for_turn(self, name: bytes) -> Call[None]:
         scope = self._scope
         self._has_turn = True
+        # ``latest`` has an entry for each key of which this thread has a write under way.
         if len(scope.pending.latest) > limits.TRANSACTIONS_AT_ONCE:
             yield IN_GROUPS
             if self._timeout is None:
@@ -165,7 +167,8 @@ class IndexedWrite:
             raise errors.Unavailable(*error.args) from None
         if not found.applied:
             return None
-        # The number that the key remembers says that the condition of that write did not hold.
+        # The key keeps a number with each token: an increment's result, or ``REFUSED`` if the
+        # condition of that write did not hold.
         if integer_in(found.content) == REFUSED:
             return found._replace(applied=False, version=0, content=b"")
         is_increment = request.action == Action.INCREMENT

@@ -76,6 +76,8 @@ class QueryHints:
 
     def _use_looks(self, count: int) -> bool:
         """Use up this many of the ``LOOKS``. False if none was left."""
+        # ``note_if_first`` is true once for each number in this process, so it counts across
+        # queries.
         unused = (it for it in range(LOOKS) if note_if_first(self._bucket, (self._shape, it)))
         return bool([*islice(unused, count)])
 

@@ -46,6 +46,7 @@ HERE_BYTES_MAX: Final = 64 * 1024
 """Loading a larger value may hold up an event loop for milliseconds."""
 
 NOT_HERE: Final = object()
+"""The result of ``look_up_here`` if the caller has to use ``look_up``."""
 
 _HEAD: Any = object()
 _MISSING: Any = object()
@@ -168,6 +169,7 @@ class LargeBucket(AtomicBucket[Any]):
         request: Key | None = None,
         timeout: Duration | None = None,
     ) -> bool:
+        # Version 0 means that the key must have no value.
         done = self._run(self._write(key, value, 0, ttl, request, timeout))
         if done.applied or done.content[:1] not in HEAD_KINDS or key in self:
             return done.applied
@@ -289,7 +291,8 @@ class LargeBucket(AtomicBucket[Any]):
     def _if_free(
         self, key: Key, timeout: Duration | None, write: Call[m.AtomicDone]
     ) -> Call[m.AtomicDone]:
-        """The parts of an ``add`` that is bound to fail would evict other entries."""
+        """Run the write of an ``add`` only if the key has no value, which a read shows as not
+        ``applied``. The parts of an ``add`` that is bound to fail would evict other entries."""
         found = yield from calls.ask(self._scope, key, timeout, Action.READ)
         return found._replace(applied=False) if found.applied else (yield from write)
 

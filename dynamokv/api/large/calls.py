@@ -11,7 +11,8 @@ A *sweep* lists labels, and deletes the parts of the entries that were replaced.
 
     parts -> lease -> pending label -> extend the parts -> head -> label -> end the lease -> sweep
 
-An entry that expires soon needs no lease, pending label or extension.
+An entry that expires soon needs no lease, pending label or extension. A pending label has a
+negative number of parts. In the answer to a read, ``applied`` says that the key has a value.
 
 Rules:
     - Parts never change. So a reader gets the whole value of one write, or misses a part. It then
@@ -155,7 +156,7 @@ class LargeEntries:
             for group in _groups(named):
                 sent += [name for name, _ in group]
                 yield from self._put_parts(group, seconds)
-            if needs_lease := seconds != lifetime:
+            if needs_lease := seconds != lifetime:  # the parts have yet to get their full time
                 sent += [self.label_name(key, head), _lease_name(token)]
                 yield from self._prepare(key, head, lifetime)
             has_head = True

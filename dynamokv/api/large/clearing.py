@@ -44,8 +44,8 @@ FEW_LARGE: Final = 16
 """The most large entries of a small cache. Deleting one takes several round trips."""
 
 TIDYING_STEPS: Final = 8 * FEW_LARGE
-"""Round trips that its call spends on them. The bucket may have many more, of other functions or
-from before an earlier clear."""
+"""The round trips that the clear of a small cache spends on deleting parts. The bucket may have
+many more large entries, of other cached functions or from before an earlier clear."""
 
 
 def clear_cache(
@@ -80,7 +80,11 @@ def _needs_mark(pages: Pages, keys: int, large: LargeEntries) -> Call[bool]:
 
 
 def mark_cleared(scope: Scope, prefix: bytes = b"", lengths: Sequence[int] = ()) -> Call[bool]:
-    """Clear these keys by a mark. False if the ring can make none now; then nothing has changed."""
+    """Clear these keys by a mark. False if the ring can make none now; then nothing has changed.
+
+    The first request, with ``after=0``, only fetches a version. The next ones name it, and ask for
+    a mark that is later. So a request that is repeated clears nothing again.
+    """
     request = ClearRequest(
         id=0,
         version=0,

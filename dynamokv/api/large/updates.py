@@ -68,7 +68,8 @@ def _content(bucket: LargeBucket, value: Any) -> bytes:
 
 
 class _LargeAttempts(Attempts):
-    """Attempts that see whole values in place of heads."""
+    """Attempts that see whole values in place of heads. The base class repeats a read and a
+    conditional write until one succeeds, and sends both through ``_ask``."""
 
     def __init__(self, bucket: LargeBucket, key: Key) -> None:
         super().__init__(bucket._session, bucket._scope, key, None)

@@ -44,7 +44,8 @@ _HARMLESS: Final = (Action.READ, Action.TOUCH, Action.RELEASE)
 """Requests that may be applied twice, and need no token."""
 
 _UNCERTAIN: Final = (m.FailedCode.REPEAT, m.FailedCode.INDETERMINATE)
-"""Codes of a batch that had writes as well."""
+"""The failures after which a write may have been applied. A read gets them if it has shared a batch
+with writes."""
 
 
 class FenceRefusal(errors.UsageError):
@@ -130,8 +131,8 @@ def ask(
 def _wait_for_holder(
     scope: Scope, request: m.AtomicRequest, refusal: m.Failed, until: float
 ) -> Call[m.AtomicDone | m.Failed]:
-    """Wait for the transaction that holds the key. Returns the answer to a read, or a failure. For
-    a write that is ``REGROUP``, so that ``ask`` sends it again."""
+    """Wait for the transaction that holds the key. Returns the answer to a read, or a failure. Once
+    the key is free, a write gets the failure ``REGROUP``, so that ``ask`` sends it again."""
     from dynamokv.api.plumbing.held_keys import HeldKeys  # few applications need it
 
     keys = HeldKeys(ask, scope, until)

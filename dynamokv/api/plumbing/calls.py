@@ -76,7 +76,7 @@ LEASED_LEVELS: Final = frozenset({ONE, Consistency.QUORUM})
 """The levels that a copy under read leases serves in a ring of any size."""
 
 RING_DEPENDENT_LEVELS: Final = REGIONAL | SLOPPY
-"""The levels that it serves in some rings (``CallingProcess.reads_locally_at``)."""
+"""The levels that such a copy serves only in some rings (``CallingProcess.reads_locally_at``)."""
 
 
 NO_ATOMIC_COPIES: Final = (
@@ -393,9 +393,11 @@ def read_here(
     if scope.resolver is keep_all:
         return None
     name = scope.name(key)
+    # ``SINGLES`` are the levels that one owner can serve alone.
     if level in SINGLES and (record := session.read_here(name)) is not None:
         return record
     copy = session.copy_of(name)
+    # A copy is the checksum of the record's context, followed by the record.
     return None if copy is None else copy[SEAL_BYTES:]
 
 

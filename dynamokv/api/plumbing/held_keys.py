@@ -51,7 +51,8 @@ forgotten."""
 _NAME_BYTES_MAX: Final = 1 + limits.BUCKET_NAME_BYTES_MAX + limits.KEY_BYTES_MAX
 
 _seen: Final[WeakKeyDictionary[Clock, dict[bytes, float]]] = WeakKeyDictionary()
-"""By clock, because each simulated process has its own."""
+"""When this process first met each attempt, by its id. There is a table for each clock, because
+each simulated process has its own."""
 
 
 def is_held(error: errors.DynamoKVError) -> bool:

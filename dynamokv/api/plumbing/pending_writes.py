@@ -20,6 +20,7 @@ class PendingWrite:
     Attributes:
         earlier: the write of the same key that was under way when this one began.
         is_indexed: it takes turns, or is about to. Later writes must not be sent past it.
+        is_over: its call has ended, with whatever outcome.
         turn: its ``TransactionTurn``, once it is in the key's queue.
     """
 

@@ -27,6 +27,7 @@ def _error_by_code(failed: m.Failed) -> errors.DynamoKVError:
     if failed.code == m.FailedCode.OVERLOADED:
         return errors.Overloaded(failed.detail)
     if failed.code == m.FailedCode.RATE_LIMITED:
+        # The text of this refusal is the seconds until the call is allowed.
         return errors.RateLimited(float(failed.detail))
     if failed.code == m.FailedCode.USAGE:
         return errors.UsageError(failed.detail)
@@ -69,6 +70,8 @@ def put_error(code: int, name: bytes = b"", context: bytes = b"") -> errors.Usag
             "(siblings), so nothing was written: read() the key, merge .values, and put() the "
             "result with the new .context"
         )
+    # ``NOTHING_SEEN`` is sent for the caller's ``REPLACE_NOTHING``. Only earlier releases refuse
+    # it.
     if context == NOTHING_SEEN:
         return errors.UpgradeRequired(
             "the key's coordinator runs a release without REPLACE_NOTHING, so nothing was written: "

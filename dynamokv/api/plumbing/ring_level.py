@@ -92,6 +92,7 @@ def has_transactions(session: Access) -> bool:
 
 def require_transactions(session: Access, scope: Scope, budget_ms: int) -> Call[None]:
     """Let the ring take transactions and atomic items. That closes the way back to 0.6.0."""
+    # The turnstile is true while earlier tasks wait in it, which this one must not overtake.
     if session.turnstile or not has_transactions(session):
         gate = _raise_level(session, scope._replace(budget_ms=budget_ms), _TRANSACTIONS)
         # Tasks leave the gate in the order of their arrival, so that their writes keep it.

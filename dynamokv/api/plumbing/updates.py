@@ -61,7 +61,8 @@ def update(
     renew: bool | None,
     timeout: Duration | None,
 ) -> Call[Receipt]:
-    """The receipt of the write, or of the read when nothing is written."""
+    """The receipt of the write, or of the read when nothing is written. ``renew`` says whether the
+    write sets a new expiry, or keeps the old one. With None, it sets one if it has a ``ttl``."""
     now = options.scope.clock.monotonic
     seconds = options.budget_ms / 1000
     deadline = inf if timeout is None else now() + seconds

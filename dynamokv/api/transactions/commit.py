@@ -62,8 +62,8 @@ _NAME_OVERHEAD: Final = 3
 _NO_COPY: Final = KeyCopy()
 
 _CATALOGS: Final = atomic_name(CATALOG_BUCKET, b"")
-"""A catalog of indexes is never deleted, so a missing one needs no hold. Repairs would compete for
-that."""
+"""A catalog of indexes is never deleted, so a missing one needs no hold. Repairs of indexes
+would compete for that hold."""
 
 _NO_VERDICT: Final = (errors.QuorumError, errors.Overloaded, errors.HandleError)
 """Exceptions of the function that say nothing about what it has read."""
@@ -82,7 +82,8 @@ def run_transaction(
     until: float | None = None,
 ) -> Call[Any]:
     """Repeat the body until an attempt commits, and return its result. ``until`` is the deadline,
-    if part of the budget is spent; for ``is_upgraded``, see ``Commit.run``."""
+    if part of the budget is spent. With a ``turn``, it queues at the key where it first loses.
+    ``is_upgraded``: the ring is known to have the level of release 0.8."""
     now = scope.clock.monotonic
     patience_ms = PATIENCE_MS
     lost = 0
@@ -179,6 +180,7 @@ class Commit:
             return (yield from self._are_unchanged(checked))
         if is_upgraded:
             self._intent_bytes_max = limits.INTENT_BYTES_MAX
+            # A write with a ``request`` id names its ``primary``, and needs a commit for its token.
             if len(held) == 1 and not checked and not self._space.primary:
                 return (yield from self._commit_alone(held.pop()))
         # The index entries with a ttl, which are held last.

@@ -95,7 +95,8 @@ class PrivateSession(Access):
 
     def _answer(self, scope: Scope, request: AtomicRequest) -> Call[AtomicDone]:
         """The call that answers a request of this bucket from the workspace."""
-        # Any action but ``READ``, which is 0, may have to change index entries.
+        # Any action but ``READ``, which is 0, may have to change index entries, if the bucket
+        # object declares ``indexes``, or the handle has cached any bucket's catalog of stored ones.
         if request.action and (scope.indexes or scope.catalogs):
             return self._answer_with_indexes(scope, request)
         return self._space.run(partial(self._step, scope, request, None))

@@ -30,6 +30,8 @@ class KeyCopy(NamedTuple):
     """The state of a key. The version of a write is provisional.
 
     Attributes:
+        version, content: those of its value. The content is empty if it has none.
+        expires_ms: the wall time at which it expires; 0 for never.
         ttl_ms: set by this attempt. It counts from the hold, so ``expires_ms`` is an estimate.
     """
 
@@ -120,11 +122,13 @@ class Workspace:
 
     def is_outdated_by(self, request: AtomicRequest) -> bool:
         """Whether this request to the ring would change a key that the attempt has read."""
+        # The actions above ``HOLD``, commits and releases, only finish what a hold has announced.
         if (read := self.reads.get(request.names[0])) is None or request.action > Action.HOLD:
             return False
         if request.action == Action.HOLD:
             intent = intent_in(request.content)
             assert intent is not None
+            # ``new`` is None in the intent of a key whose value stays as it is.
             return intent.new is not None or intent.new_expires_ms != intent.old_expires_ms
         try:
             return self._decided(read, request)[1] not in (None, read)

@@ -81,9 +81,10 @@ _NAMES: Final = attrgetter("names")
 _SEALED: Final = attrgetter("sealed")
 
 _NOT_TOGETHER: Final = (m.FailedCode.REGROUP, m.FailedCode.RATE_LIMITED, m.FailedCode.NO_COPY)
-"""Nothing was done, and a single call may succeed."""
+"""The failures of a batch after which nothing was done, and each call may succeed alone."""
 
 _NOT_READ: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
+"""The failures of a batch of gets that one unreadable key may cause. Each get is repeated alone."""
 
 
 class _Batch:
@@ -241,9 +242,11 @@ class Batcher:
         ring = self._state.ring
         row, owners = ring.locate(request.names[0])
         owner = ring.owners[partition_of(row)][0]
-        # A contended key may take long, so these calls wait only for their own coordinator.
+        # A contended key may take long, so these calls wait only for their own coordinator: the
+        # partition's first owner.
         route = owner, owners
-        # The steps of transactions travel apart, because one read costs a batch the Prepare phase.
+        # The steps of transactions, which are the actions from ``HOLD`` on, travel apart. One read
+        # among them would make the whole batch run the Prepare phase of Paxos.
         is_transaction_step = request.action >= atomic.HOLD
         options = owner, request.budget_ms, is_transaction_step
         kind = route, options
@@ -418,6 +421,8 @@ class Batcher:
                 # The answer was cut at its size limit: request the rest of the keys.
                 self._begin(caller, request._replace(budget_ms=max(1, self._left_ms(batch))))
                 continue
+            # The fields of a ``GetDone``. ``seals`` is empty unless a caller has asked for
+            # contexts.
             done = (caller, epoch, needed, replicas, [records[at]], seals and [seals[at]])
             self._answer(caller, tuple.__new__(m.GetDone, done))  # keywords cost 1 µs a key
 

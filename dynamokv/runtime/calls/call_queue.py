@@ -484,12 +484,14 @@ class CallQueue:
 
     def _needs_no_less(self, level: int, lane: _CallLane) -> bool:
         """Whether a call at this level needs at least as many answers as those of the lane."""
+        # The ring's number of copies, or the configured one until the topology is known.
         n = (self._state.ring.topology or self._state.settings).n
         return replicas_needed(level, n) >= replicas_needed(lane.level, n)
 
     def _may_replace(self, last: _Place, lane: _CallLane, until: float) -> bool:
-        """Whether a put without a context takes the place of this write of its key. A member of an
-        earlier release would refuse the context that the replaced put gets."""
+        """Whether a put without a context takes the place of this write of its key. ``until`` is
+        the put's deadline. All members must know the context ``NOTHING_SEEN``, which the replaced
+        put gets: one of an earlier release would refuse it."""
         if last.calls and until < next(reversed(last.calls.values()))[2]:
             return False
         is_alike = last.is_blind and last.lane is lane

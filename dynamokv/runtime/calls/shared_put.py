@@ -40,6 +40,7 @@ class SharedPut:
             [value] = put.values
             [context] = put.contexts or (b"",)
             at = positions.get(name)
+            # An increment has ``INCREMENT`` in place of a context, and its amount as the value.
             if at is None or (context and context != counters.INCREMENT):
                 at = positions[name] = len(names)
                 names.append(name)
@@ -49,6 +50,7 @@ class SharedPut:
                 values[at] = _sum(values[at], value) if context else value
             self._waiting.append((at, call))
             self._senders[at] = ticket
+        # A request has a context for each name, or none at all.
         given = contexts if any(contexts) else []
         self.request = calls[0][1]._replace(names=names, values=values, contexts=given)
 

@@ -46,7 +46,8 @@ CANCELLED_SECONDS: Final = 1.0
 """A cancelled write holds up its key for this long at most: a few round trips between regions."""
 
 LONG_ROUND_SECONDS: Final = 0.05
-"""A shorter round of the event loop is not worth new timers."""
+"""The deadlines of waiting writes are moved only after a round of the event loop that has taken
+longer than this. A shorter one is not worth new timers."""
 
 _SEND_AGAIN: Final = (m.FailedCode.REGROUP, m.FailedCode.REPEAT)
 """The failures that ask the sender for another attempt."""
@@ -342,7 +343,8 @@ class WriteOrder:
         elif isinstance(reply, Exception):
             write.waiter.set_exception(reply)
         elif write.request.again and m.Cause.INDEXED not in reply.cause:
-            # An earlier attempt may have been applied.
+            # An earlier attempt may have been applied, so the failure has to say so. Only a refusal
+            # because of the bucket's indexes rules out the earlier attempts too.
             write.waiter.set_result(reply._replace(code=m.FailedCode(reply.code).if_uncertain))
         else:
             write.waiter.set_result(reply)

@@ -65,7 +65,8 @@ class ColdReadGate:
         rows.on_wait = partial(state.counters.update, ["blocking_reads"])
 
     def is_cold(self, name: bytes, writes: bool) -> bool:
-        """Whether a call for this name would wait for the disk. If so, its fetch begins."""
+        """Whether a call for this name would wait for the disk. If so, its fetch begins. A call
+        that ``writes`` needs only the record's head."""
         key, owners = self._state.ring.locate(name)
         is_read_here = self._state.node_id in owners and needs.core_uses_store(self._state)
         return is_read_here and self._rows.is_cold(key, head=writes)
@@ -101,7 +102,8 @@ class ColdReadGate:
         self, waiter: WaitingMessage, fetch: DiskFetch | None, row: bytes = b"", head: bool = False
     ) -> e.WaitCondition:
         """Takes the arguments of a ``WouldBlock``. ``fetch`` is None if too many are under way: the
-        line then tries the message again after a while."""
+        line then tries the message again after a while. ``row`` is the key of the row that was
+        missed, and ``head`` says that only its head was wanted."""
         waiter.missed.append(row)
         wait = _ForRow(self._state, is_fetching=fetch is not None)
         if fetch is not None:
@@ -117,7 +119,8 @@ class ColdReadGate:
 
     def _on_fetched(self, number: int, wait: _ForRow) -> None:
         if waiter := self._line.waiters.get(number):
-            # Otherwise a batch of gets would be repeated for each of its rows.
+            # A read also waits for the fetches of its other rows. Otherwise a batch of gets would
+            # be repeated for each of them.
             if not waiter.writes and (fetch := self._rows.last_fetch(waiter.keys)):
                 fetch.waiters.append(partial(self._on_fetched, number, wait))
                 return

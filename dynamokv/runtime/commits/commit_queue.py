@@ -63,6 +63,7 @@ QUEUED_WRITE_BYTES = 1024
 """About the memory of a queued write and its answers, without the rows."""
 
 _ACKNOWLEDGEMENTS = frozenset({Send, Written})
+"""The released effects that only acknowledge a write: to a peer, or to this member's core."""
 
 
 class CommitQueue(StoreView):
@@ -115,6 +116,7 @@ class CommitQueue(StoreView):
         self._at_rest: list[Callable[[], object]] = []
         self._busy = False  # whether a job is running
         self._closed = False
+        # Whether an fsync waits for the running job, and whether a batch was written without one.
         self._flush_wanted = self._has_unsynced = False
 
     # --- 1. queue a write -------------------------------------------------------------------------
@@ -265,6 +267,7 @@ class CommitQueue(StoreView):
         """Count a batch that was applied or refused. Returns the effects to release."""
         self.commits += 1
         # ``_gaps`` caches the key ranges that have no rows, and this batch may have filled some.
+        # So the walk that is under way, its ``learner``, may add no further ones.
         self._gaps.learner = None
         if self._gaps.known:
             self._gaps.split(self.staged)
@@ -448,7 +451,12 @@ class CommitQueue(StoreView):
 
 
 class EngineFailure(str):
-    """The text of an engine's error, with the fields of ``DiskFull``."""
+    """The text of an engine's error.
+
+    Attributes:
+        no_room: the store or its disk is full.
+        at_bound: the store has reached its size limit, but the disk itself still takes writes.
+    """
 
     no_room = at_bound = False
 

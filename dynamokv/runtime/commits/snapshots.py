@@ -82,6 +82,9 @@ class Snapshot:
 
     Attributes:
         partitions, ring_version: those of this member at the pause.
+        fingerprints: by partition, its hash at the cut; ``UNKNOWN`` where there is none.
+        has_clears: the ring had clear marks at the pause. Then no fingerprint is taken.
+        asked_at: the monotonic time of the backup's last step.
         paused_until: when its pause runs out; None once it is resumed.
     """
 
@@ -213,7 +216,7 @@ class Snapshots:
             self._answer(origin, snapshot, snapshot.fingerprints)
             return
         rows = dict[bytes, bytes]()
-        following = b""
+        following = b""  # where the next page of heads begins; empty after the last
 
         def read() -> None:
             nonlocal rows, following
@@ -282,6 +285,7 @@ class Snapshots:
         room = self._state.store.room
         has_room = room is None or room.lasting_bytes <= PINNING_SHARE_MAX * room.limit_bytes
         pinning = self._open.values() if has_room else ()
+        # The core keeps the rows of these partitions, even if they move to other members.
         self._state.custody.pinned = {partition for it in pinning for partition in it.partitions}
 
     def _review(self, snapshot: Snapshot) -> bool:

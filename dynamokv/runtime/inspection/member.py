@@ -48,7 +48,13 @@ BLAMES_PER_SAMPLE: Final = 8
 
 
 class _Asker:
-    """What one ``top`` has not been told yet. ``slow_calls``: how many were logged before those."""
+    """What one ``top`` has not been told yet.
+
+    Attributes:
+        until: the loop's time at which it is forgotten, unless it asks again.
+        slow_calls: how many slow calls had been logged when it last asked.
+        counts: the sampled keys since then.
+    """
 
     def __init__(self, until: float, slow_calls: int) -> None:
         self.until = until

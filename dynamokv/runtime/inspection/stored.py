@@ -82,6 +82,7 @@ def serve(
             fetch.waiters.append(partial(serve, state, known, asked, perform))
             return
         reply = m.Failed.because(origin.id, m.FailedCode.READ_FAILED, "has a stalled disk")
+    # ``paced`` holds the answer back while background reads have to rest.
     perform(state.read_budget.paced(request.topic, [answer(origin, reply)]))
 
 
@@ -194,7 +195,8 @@ def _hints(state: NodeState, key: bytes) -> dict[bytes, float]:
 
 
 def _sizes(state: NodeState, request: Inspect) -> dict[str, Any]:
-    """The name, the bytes and the ``RowKind`` of each row, and where the next page begins."""
+    """The name, the bytes and the ``RowKind`` of each row of a page, and as ``following``, the row
+    key at which the next page begins."""
     partition = int.from_bytes(request.subject[:2])  # the subject is the row key to begin at
     first, end = row_keys.partition_range(min(partition, len(state.ring.owners)))
     if not state.ring.is_owner_of(partition):

@@ -126,6 +126,7 @@ class WaitLog:
         watch's poll, a wait, or more commits than background jobs make. Work of the disk is dated
         at the last write, so that collecting tombstones a minute later does not count."""
         runtime = self._runtime
+        # The number of calls so far: each call and each poll takes the next ticket.
         calls = runtime.calls.last_ticket - runtime.calls.polls_made
         commits = runtime.committer.commits
         level = max(0.0, self._commit_level - seconds) + commits - self._commits

@@ -66,7 +66,8 @@ class ClientRuntime(DirectRuntime):
         super().on_new_ring()
 
     async def catch_up(self) -> None:
-        """Ask a member for the topology. Only a call that goes to a former owner shows a change."""
+        """Ask a member for the topology. Otherwise a client learns of a change only when one of its
+        calls goes to a former owner."""
         core = self.core
         state = self.state
         if state.peers.up:
@@ -108,7 +109,7 @@ class ClientRuntime(DirectRuntime):
         frame = reply = None
         try:
             attempt.earn(self.state)  # each request adds to the budget for retries
-            frame = line.receive(attempt.patience)
+            frame = line.receive(attempt.patience)  # None if nothing comes in these seconds
             reply = self._success(attempt, line, frame)
         except Broken:
             pass  # the loop finds that as well
@@ -130,7 +131,7 @@ class ClientRuntime(DirectRuntime):
         if pool is None or message_bytes(attempt.request) > REQUEST_BYTES_MAX:
             return None
         # By the time of sending, the member measures how long requests wait in its queues.
-        # ``life`` is the number by which it tells this client from others.
+        # ``run_id`` is the number by which it tells this client from others.
         stamp = Stamp(self.state.load.queue_delay.run_id, int(attempt.began * 1000))
         return pool.send(frames.encode_frame(self._head, (stamp, attempt.message)))
 

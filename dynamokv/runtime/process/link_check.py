@@ -118,6 +118,7 @@ class LinkCheck:
     # --- which calls wait -------------------------------------------------------------------------
 
     def _must_wait(self, request: Any, is_behind_write: bool) -> bool:
+        """Whether a call has to wait. ``is_behind_write``: a write of its key waits already."""
         if not self._silent or (not is_behind_write and self._has_links_for(request)):
             return False
         # A call waits for half of its timeout at most.
@@ -138,6 +139,8 @@ class LinkCheck:
             return needs_no_owner(request) and bool(usable) and not awaited
         if coordinator != state.node_id:
             return coordinator in usable
+        # This member coordinates. In a sloppy quorum, usable members that are no owners count too.
+        # ``needs`` has each group of owners, with the number of answers that it has to give.
         may_fall_back = getattr(request, "sloppy", False) or needs_no_owner(request)
         spare = len(usable.difference(owners)) if may_fall_back and not awaited else 0
         needs = state.needs(getattr(request, "level", Consistency.QUORUM), owners)

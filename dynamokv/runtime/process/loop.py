@@ -117,6 +117,7 @@ class Runtime(ServedInLongRounds):
         self.table = table
         self.state = core.state
         self.closed = False
+        # Since when ``after_io`` holds messages back, and the time before which it holds none.
         self._held_since: float | None = None
         self._holds_from = -math.inf
         self.before_close: BeforeClose | None = None

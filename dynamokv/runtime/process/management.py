@@ -202,7 +202,7 @@ def change(
     """
     seconds = limits.DURATION_MS_MAX / 1000 if timeout is None else timeout
     if action is m.Management.LEAVE and not caller.state.ring.is_member(caller.state.node_id):
-        newcomers = (yield from _view(caller)).epoch  # this action has no other use for the field
+        newcomers = (yield from _view(caller)).epoch  # a leave sends its first epoch in this field
     until = caller.time() + seconds
     wanted, are_known = _members_meant(caller.state.ring.topology, action, names)
     is_change = action in _CHANGES
@@ -268,8 +268,9 @@ def _error_of(refusal: m.Failed, *, may_have_begun: bool) -> Exception:
 
 
 def _epoch_before_change(caller: Caller, n: int | None) -> Steps[int | None]:
-    """The ring's epoch, which an idle client has to ask for. None if the ring has this ``n`` beside
-    members of an earlier release, which would not understand the call, or allow a change."""
+    """The ring's epoch, which an idle client has to ask for. A member of an earlier release neither
+    understands the call nor allows a change. So with such a member, this returns None if the ring
+    has this ``n`` already, and raises otherwise."""
     view = yield from _view(caller)
     ring = caller.state.ring
     if not view.members:
@@ -284,8 +285,9 @@ def _epoch_before_change(caller: Caller, n: int | None) -> Steps[int | None]:
 def _plan_with(
     caller: Caller, zone: str | None, n: int | None
 ) -> Steps[tuple[m.Management, list[str]]]:
-    """The action for a plan, and the words that follow its members. Any member may answer a client,
-    so that names its own region and zone, as far as all members understand it."""
+    """The action for a plan, and the words that follow its members. A member of any region may
+    answer a client. So the caller names its own region and zone, as far as all members understand
+    these."""
     state = caller.state
     ring = state.ring
     may_be_unknown = (zone is not None or n is not None) and not ring.is_member(state.node_id)

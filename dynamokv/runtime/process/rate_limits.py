@@ -249,7 +249,7 @@ def _limited_part(message: Any) -> Any:
         return None if message.again or _is_exempt(message) else message
     if type(message) is not m.AtomicBatch:
         return message
-    # The first byte of an encoded call is its action.
+    # The first byte of an encoded call is its action, so the greatest call has the highest one.
     if max(message.calls)[0] < COMMIT and not any(map(is_lease_name, message.names)):
         return message
     calls = zip(message.names, message.calls, strict=True)
@@ -276,6 +276,7 @@ def _names_of(message: Any) -> Sequence[bytes]:
 
 
 def _refusal(id: int, wait: float) -> m.Failed:
+    # The text is the seconds to wait, which the caller parses for ``retry_after``.
     return m.Failed.because(id, m.FailedCode.RATE_LIMITED, f"{wait + _UNIT_SECONDS:.6f}")
 
 

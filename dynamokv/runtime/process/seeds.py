@@ -63,7 +63,8 @@ class SeedLookUps:
     def _look_up(self) -> None:
         state = self._state
         now = state.clock.monotonic()
-        # Checked at every turn: once the last member is lost, only DNS knows where the ring is.
+        # Look-ups are rare only while another member is up. That is checked at every turn, because
+        # once the last one is lost, only DNS knows where the ring is.
         is_settled = bool(state.peers.up - {state.node_id}) and not self._is_only
         if is_settled and now < self._due:
             return

@@ -223,6 +223,7 @@ class ReadTable(TableReader):
         memory[slot : slot + _SLOT.size] = _SLOT.pack(tag, checksum, start, end, self._serial)
 
     def drop(self, name: bytes) -> bool:
+        """Remove the copy of a name. Returns whether it had a slot."""
         tag = xxh3_64_intdigest(name, self._seed)
         bucket = self._index_at + tag % self._buckets * _BUCKET_BYTES
         slot = self._memory.find(_pack_tag(tag), bucket, bucket + _BUCKET_BYTES)

@@ -53,6 +53,7 @@ def _too_few_voters(record: RingRecord) -> list[str]:
         "no member could then join or be removed: upgrade all members, and run "
         "`python -m dynamokv finish-upgrade`"
     )
+    # ``odd`` rounds down to an odd number: four copies survive no more crashes than three.
     return [text] if odd(copies) > record.voters_max else []
 
 

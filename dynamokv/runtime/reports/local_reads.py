@@ -131,6 +131,7 @@ def read_leases(core: MemberNode) -> dict[str, Any]:
     loans = [
         it for it in state.leases.loans.running.values() if it.run != NEWCOMERS and it.until > now
     ]
+    # ``pauses`` has when the pause of each borrower ends, by the id of its run.
     paused = [run for run, (end, _) in state.leases.loans.pauses.items() if end > now]
     unsettled = copies.settled.unsettled if copies.partitions else {}
     return {

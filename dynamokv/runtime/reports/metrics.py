@@ -147,6 +147,7 @@ def _replication_lag(core: MemberNode) -> float:
     they arrived here, or of the oldest write that another owner still lacks."""
     state = core.state
     now_ms = state.clock.wall_ms()
+    # ``lags_ms`` has the wall time at which each recent write arrived here, and its age then.
     recent = [age for at, age in state.store.lags_ms if abs(now_ms - at) <= LAG_SECONDS * 1000]
     return max(percentile(recent, 0.99) / 1000, core.anti_entropy.lag_of())
 

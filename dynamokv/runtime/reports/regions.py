@@ -37,7 +37,8 @@ def _lag(core: MemberNode, region: RegionHealth) -> float:
     lag = core.anti_entropy.lag_of(region.name)
     if not region.is_cut_off or region.stage is Stage.WAITING:
         return lag
-    # Writes from before the cut was noticed have left no hint, and a restart forgets them.
+    # Writes from before the cut was noticed have left no hint, and a restart forgets them. So the
+    # lag is at least the time since the region's last member went missing.
     now = core.state.clock.monotonic()
     missing_since = core.life.reach.missing_since
     return max(lag, now - max(missing_since.get(member, now) for member in region.members))

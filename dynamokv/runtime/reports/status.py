@@ -56,6 +56,7 @@ def members(core: MemberNode) -> dict[str, StatusOfMember]:
     """Every member by its id."""
     if (topology := core.state.ring.topology) is None:
         return {}
+    # The members to which partitions are moving, whether they are new or not.
     moving = newcomers(topology)
     joining = set() if core.life.regrouping.is_running else _joining(topology, moving)
     # Where n exceeds the members, only a newcomer itself can tell its share from a raise of n.
@@ -122,7 +123,8 @@ def _member(
 def tree_status(state: NodeState) -> dict[str, Any]:
     """Progress of the Merkle trees: how many partitions have one (``known``) or still need one
     (``unknown``), and their rows. ``checked_ago`` and ``compared_ago`` are the seconds since the
-    last full round of checks against the store, and of comparisons with other owners."""
+    last full round of checks against the store, and of comparisons with other owners. A row is
+    ``passing`` if all its versions are tombstones or have an expiry."""
     trees = state.trees
     now = state.clock.monotonic()
     checked = trees.checked_at
@@ -207,6 +209,7 @@ def _judge(
 def _store_faults(state: NodeState, disk_error: str) -> tuple[str, str]:
     """Why the store is full, and any other error of the disk."""
     full = refusal.text if (refusal := state.health.memory_full) else ""
+    # ``at_bound``: only the size limit of the store has refused the write, and the disk works.
     if full and isinstance(disk_error, EngineFailure) and disk_error.at_bound:
         return full, ""  # The member still serves reads and deletes, so it stays ready.
     return full, disk_error

@@ -66,6 +66,7 @@ class Program:
 
     def may_go_on(self) -> bool:
         """Whether the end of the application is only a guess."""
+        # Only a worker has to guess, unless its server is known to stop, and not just to reload.
         return self.master is not None and (self.stops_to_reload or not self.is_stopping())
 
 

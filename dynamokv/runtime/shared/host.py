@@ -150,9 +150,11 @@ class Host:
         stored = life.stored_topology
         directory = self._directory
         self._returns_at = None
+        # A member that has left is missing from its own stored topology.
         if stored is None or stored.member(member.node_id):
             return
-        mark = directory.drained  # says that the member has handed over, and expires
+        # This file says that the member has handed over. It holds for ``seconds`` after it is made.
+        mark = directory.drained
         stay_out_seconds = mark.seconds if self._is_stop_due() else mark.seconds_left()
         if stay_out_seconds:
             self._returns_at = monotonic() + stay_out_seconds

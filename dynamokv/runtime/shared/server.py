@@ -239,7 +239,8 @@ class Workers(Watched):
             first = fitting(reply.records)
             reply = reply._replace(records=first, seals=reply.seals[: len(first)])
         elif type(reply) is FenceReply:
-            self.announce_topology()  # so the worker has the fence before the answer
+            # The fence of a bucket with indexes is in the topology. The worker needs that first.
+            self.announce_topology()
         send(reply)
         self._runtime.latencies.add(request, monotonic() - began)
 
@@ -283,7 +284,8 @@ class Workers(Watched):
         self._path.unlink(missing_ok=True)
 
     async def hand_over(self) -> None:
-        """Answer what was begun. The workers keep the rest for the next member."""
+        """Answer the requests that were begun, and refuse new ones. The workers keep those for the
+        process that runs the member next."""
         self._closing = True
         for route in self._level_by_route:
             self._send(route, m.Refused.closing(0))

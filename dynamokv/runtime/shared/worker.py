@@ -125,7 +125,8 @@ class WorkerRuntime(DirectRuntime):
         self.document: dict[str, Any] = {}
         self._asking: asyncio.Task[None] | None = None
         self._next_report: asyncio.TimerHandle | None = None
-        # Rate limits that this process has changed. The next member gets them, too.
+        # Rate limits that this process has changed, by their bucket and whether they are for each
+        # client. The next member gets them, too.
         self._limits: dict[tuple[str, str], m.ManageRequest] = {}
         self._limit_sent: asyncio.Future[Any] | None = None
         self._path = path = directory.direct_socket
@@ -202,7 +203,8 @@ class WorkerRuntime(DirectRuntime):
 
     async def drain(self, *, for_good: bool, is_guess: hand_over.IsGuess = bool) -> bool:
         """Let the member give its data to the others, in whichever process it runs. Returns whether
-        the ring can go on without it."""
+        the ring can go on without it. ``for_good``: the member leaves, and does not only step
+        aside. ``is_guess`` says whether the application may go on after all; by default, no."""
         await self.catch_up()
         call = asyncio.create_task(hand_over.hand_over(self, for_good=for_good, is_guess=is_guess))
         absent_seconds = 0

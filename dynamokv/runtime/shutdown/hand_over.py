@@ -23,8 +23,9 @@ IsGuess: TypeAlias = Callable[[], bool]
 
 
 def is_needed(runtime: Runtime, *, for_good: bool) -> bool:
-    """Whether ``hand_over`` may have something to do. The last member of a ring may have to wait
-    for a host that has left by mistake."""
+    """Whether ``hand_over`` may have something to do. ``for_good``: the member leaves, and will
+    not return with its disk. Even the last member of a ring may have to wait, for a host that has
+    left by mistake."""
     state = runtime.state
     record = state.ring.topology
     if record is None or not state.ring.is_member(runtime.node_id):

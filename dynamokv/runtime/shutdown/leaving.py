@@ -99,6 +99,8 @@ class MemberStop:
         self._request = DrainRequest(config.data_dir)
         self._for_good = config.leave_on_exit
         stored = member.core.life.stored_topology
+        # A member is new unless its stored topology shows that it owns partitions, or has stepped
+        # aside from them.
         established = stepped_aside(stored).union(*stored.owners) if stored else ()
         self._was_new = member.node_id not in established
         self._task: asyncio.Task[None] | None = None  # runs ``_drain`` or ``_at_shutdown``
@@ -192,6 +194,7 @@ class MemberStop:
         self._end_wait_for_join()
 
     def _end_wait_for_join(self) -> None:
+        """Let the start return if the member has left, or is new and can serve while it copies."""
         life = self._member.core.life
         if life.phase is Phase.LEFT or (self._was_new and life.could_serve):
             self._member.on_ready()
@@ -249,6 +252,7 @@ class MemberStop:
     def _is_handing_over(self) -> bool:
         """Whether a hand-over is under way, at the request of this process or of another."""
         stop = self._member.core.life.hand_over.stop
+        # ``stop`` is the core's record of a hand-over, and its ``callers`` wait for the result.
         return bool(stop and stop.callers) or (
             self._hand_over_task is not None and not self._hand_over_task.done()
         )

@@ -20,6 +20,7 @@ log = get_logger("dynamokv.runtime")
 
 def admitted_users(config: NodeConfig) -> set[int] | None:
     """The only users who may connect; None if the user does not matter, or cannot be known."""
+    # A member is private if it has no keys, no configured address, and no ``insecure``.
     if not is_private(config) or not are_users_known():
         return None
     owner = owner_of(config.data_dir) if config.data_dir else None
@@ -29,6 +30,7 @@ def admitted_users(config: NodeConfig) -> set[int] | None:
 def tell_if_open(config: NodeConfig, transport: ZeroMQTransport) -> None:
     """Log to whom the port is open. That is a warning for a member that keeps an application's
     data, unless it was asked for. A script without a log is not bothered."""
+    # With a ``gate``, the transport keeps out the other users of this machine.
     if config.has_keys or transport.gate is not None:
         return
     is_local = is_loopback(split_address(transport.address)[0])

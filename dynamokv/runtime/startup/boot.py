@@ -50,6 +50,7 @@ def remembered(engine: StorageEngine, rng: Rng) -> Remembered:
     try:
         before = _identity_row(engine)
         identity = next_identity(before, forgot=engine.forgot, rng=rng)
+        # ``next_identity`` keeps the actor only after a clean shutdown without a loss of data.
         was_clean = before is None or Identity.decode(before).actor == identity.actor
         stored = _own_row(engine, row_keys.TOPOLOGY_ROW)
         topology = read_stored(codec.decode(stored)) if stored else None
@@ -110,6 +111,7 @@ def _identity_row(engine: StorageEngine) -> bytes | None:
     """
     try:
         row = engine.get(row_keys.IDENTITY_ROW)
+        # ``set_aside`` has the names of the files that the engine has found damaged.
         if row is None and isinstance(engine, LSMEngine) and engine.set_aside:
             raise CorruptionError(
                 f"this member's id may be lost with the damaged files {', '.join(engine.set_aside)}"
@@ -135,6 +137,7 @@ def _own_row(engine: StorageEngine, key: bytes) -> bytes | None:
 
 
 def _remains(engine: StorageEngine, key: bytes) -> bytes | None:
+    """What can still be read of a damaged row, which may be an older version; None if nothing."""
     try:
         return engine.remains(key) if isinstance(engine, LSMEngine) else None
     except CorruptionError:

@@ -41,6 +41,7 @@ async def open_client(
     with resources.explained():
         table = private_table(limits.CLIENT_TABLE_BYTES) if config.read_loans else None
         core = client_core(settings, clock=SystemClock(), rng=SystemRng(), table=table)
+        # Check for the free file descriptors of a start. The event loop has its own already.
         resources.require(resources.START - resources.LOOP)
         transport = ClientTransport(loop, keyring=keys.ring if keys else None)
         forked.watch(transport)

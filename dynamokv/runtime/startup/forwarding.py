@@ -27,12 +27,14 @@ def forwarding_client(member: MemberRuntime, config: NodeConfig) -> ClientRuntim
     seeds.pop(member.address, None)
     settings = core_settings(config, seeds=tuple(seeds))
     core = client_core(settings, clock=SystemClock(), rng=SystemRng())
+    # The messages of channels go on with their numbers, by which subscribers notice gaps.
     core.state.requests.message_numbers = member.state.requests.message_numbers
     with resources.explained():
         transport = ClientTransport(member.loop, keyring=member.transport.keyring)
     forked.watch(transport)
     client = ClientRuntime(member.loop, core, transport, member.hooks, lambda _: CallObserver())
     client.begin()
+    # Give the client the topology, as if a member had announced it. ``b""`` stands for no member.
     encoded = member.core.life.gossip.topology_for(b"", FEATURE_LEVEL)
     client.executor.step(e.Received(b"", m.Announce(encoded)))
     return client

@@ -111,6 +111,7 @@ async def open_node(
         ConfigError: the address cannot be bound on this machine.
     """
     with resources.explained():
+        # Check for the free file descriptors of a start. The event loop has its own already.
         resources.require(resources.START - resources.LOOP)
         while True:
             member = await _build_member(config, timeout, hooks, make_stop, in_memory, follows_kill)
@@ -287,6 +288,7 @@ def _had_place(config: NodeConfig, known: boot.Remembered, own: own_address.OwnA
     """Whether this directory is, or was, that of the member at this address."""
     if known.topology is None:
         return bool(former_ring(config))
+    # The first stored address is the member's own. It is empty if the member has left the ring.
     return known.addresses[0] in ("", own.for_peers(config))
 
 

@@ -106,4 +106,5 @@ def _lsm_engine(config: NodeConfig, directory: Path, *, in_memory: bool) -> LSME
 
 def _is_bookkeeping(key: bytes) -> bool:
     """Whether a member needs this row to serve at all, or to collect deleted and expired rows."""
+    # The member's own rows, such as promises, horizons and its identity, begin at ``BALLOTS``.
     return key >= row_keys.BALLOTS and not key.startswith(row_keys.HINTS)

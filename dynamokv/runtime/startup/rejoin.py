@@ -34,6 +34,7 @@ async def rejoin(lost: MemberRuntime, config: NodeConfig, timeout: float) -> Mem
     succeeds or is cancelled."""
     life = lost.core.life
     # Giving way to another ring, a lost directory and a departure have their own log lines.
+    # ``successors`` are the addresses of the ring to which it has given way, if any.
     if not (life.successors or lost.lost_directory or life.phase is Phase.LEFT):
         log.warning(
             "this member was away for too long, and the ring has removed it: joining again as a "

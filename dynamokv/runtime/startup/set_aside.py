@@ -35,6 +35,8 @@ from dynamokv.storage.lsm.file_names import DAMAGED, UNNUMBERED, is_ours
 
 REMOVED: Final = "removed"
 UNFINISHED: Final = "removed.tmp"
+# Files in such a folder. ``ADDRESSES`` lists those of the ring, ``HOME`` has the address of the
+# first start afterwards, and ``REPLACES`` the id of the member to replace. The other two are empty.
 ADDRESSES: Final = "ADDRESSES"
 HANDED_OVER: Final = "HANDED_OVER"
 HOME: Final = "HOME"

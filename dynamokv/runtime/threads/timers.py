@@ -34,7 +34,7 @@ class DeadlineTimer:
     def __init__(self, loop: asyncio.AbstractEventLoop, on_due: Callable[[], None]) -> None:
         self._loop = loop
         self._on_due = on_due
-        # Each fires before the ones in front of it.
+        # The pending timers with their times, the earliest last.
         self._armed: list[tuple[float, asyncio.TimerHandle]] = []
 
     def within(self, seconds: float) -> None:

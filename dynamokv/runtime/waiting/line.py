@@ -174,6 +174,7 @@ class WaitingLine:
         self._puts = _Queues()  # puts and deletes, by name
         self._cold = _Queues()  # by row, the messages that are ``is_cold``
         self._cold_writes = _Queues()  # the writes among them
+        # The ``charged_bytes`` of the messages that are ``is_cold`` (True), and of the others.
         self._bytes_by_cold: Counter[bool] = Counter()
         self._barriers: set[int] = set()
         self._deferred = _Queues()  # by resource
@@ -221,7 +222,7 @@ class WaitingLine:
             peer, ticket = e.LOCAL, sender
         elif kind is e.Received:
             peer, ticket = sender, 0
-        else:  # ``StandIn`` names both
+        else:  # ``StandIn``: no owner took a forwarded request, so this member coordinates it
             peer, ticket = sender
         again = partial(kind, sender)
         if self.holds(peer, ticket, message, again):
@@ -374,7 +375,8 @@ class WaitingLine:
             effects = None if self._is_late(waiter) else self._deliver(waiter)
         except WouldBlock as miss:
             self._set_cold(waiter, is_cold=True)
-            # A member that has withdrawn soon forwards its own calls. Peers ask another one.
+            # If the core no longer uses its store, as on a stalled disk, only this process's calls
+            # wait on, because they are soon forwarded. A peer is refused, and asks another owner.
             if needs.core_uses_store(self._state) or waiter.peer == e.LOCAL:
                 waiter.waits.append(self.disk.fetch(waiter, miss))
                 return
@@ -440,6 +442,7 @@ class WaitingLine:
         ``why``, the member is closing."""
         message = waiter.message
         code, text = self._state.overloaded(why) if why else (m.FailedCode.UNAVAILABLE, m.CLOSING)
+        # If it is a Paxos proposal, anti-entropy soon fetches what the other owners have decided.
         catch_up_soon(self._state, message)
         if waiter.peer == e.LOCAL:
             code = code_if_applied(message, code) if is_repeated_write(message) else code

@@ -163,6 +163,7 @@ class DiskWorkingSet:
             return self._heads[key]
         if key in self._errors:
             raise copy(self._errors[key])
+        # The member's own rows begin at ``BALLOTS``. Those in ``_own_ranges`` are all in memory.
         if key >= row_keys.BALLOTS and _within(self._own_ranges, key):
             return self._own.get(key)
         if self._may_wait():
@@ -247,6 +248,9 @@ class DiskWorkingSet:
     def _fetch(
         self, keys: list[bytes], head: bool, missed: tuple[int, ...] = ()
     ) -> DiskFetch | None:
+        """Begin to read these rows, or their heads. Returns None if too many fetches are under way.
+        ``missed`` has the file offset at which a look-up has just missed, if that is known."""
+
         def finish() -> None:
             if self.added_bytes > self.added_bytes_max:
                 self.trim()

@@ -166,7 +166,8 @@ class SharedNames:
         return len(self._names)
 
     def listen(self, name: bytes, listener: Listener, hold: float = HOLD_SECONDS) -> None:
-        """Begin to report to a listener. ``hold`` is as for ``Subscriptions.add``."""
+        """Begin to report to a listener. ``hold`` is the most seconds for which the member keeps a
+        poll waiting. In a healthy ring, a confirmation is at most twice that old."""
         if name not in self._names:
             self._names[name] = self._KIND(name, self.subscriptions, self._forget)
         self._names[name].add(listener, hold)

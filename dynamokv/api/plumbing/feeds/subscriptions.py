@@ -128,7 +128,7 @@ class Subscriptions:
         self._poller = Poller(feed, scheduler.rng)
         self._last_handle = 0
         self._all: dict[int, FeedSubscription] = {}
-        self._holds: Counter[float] = Counter()
+        self._holds: Counter[float] = Counter()  # how many subscriptions ask for each hold time
         self._behind: dict[int, FeedSubscription] = {}
         # The handles that have had no record in this session.
         self._unreported: set[int] = set()
@@ -248,6 +248,7 @@ class Subscriptions:
                     self._end(subscription, error)
             if any(handle in self._all for handle in poll.handles):
                 is_limited = isinstance(error, RateLimited)
+                # The text of a rate limit's refusal is the seconds to wait.
                 self._poll_after(float(failed.detail) if is_limited else BACKOFF_SECONDS[1])
             else:
                 self._poll_after(0.0)

@@ -462,7 +462,8 @@ class RingConnection(Access):
         return copy
 
     def _allows_poll(self) -> bool:
-        """Whether a local read may poll the disk. Tasks then yield before each further read."""
+        """Whether a local read may poll the disk. The store asks this before each poll, through
+        ``busy_poll.is_allowed``. Tasks then yield before each further read."""
         if self.thread or (runtime := self._runtime) is None or not runtime.calls.runs_here():
             return False
         self._count_streaks(runtime, QUIET_STREAKS_MAX)
