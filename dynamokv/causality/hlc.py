@@ -46,7 +46,8 @@ class HybridClock:
         self.ceiling = last
         self.needs_ceiling = False
         self.drift_max_ms = drift_max_ms
-        # Returns the latest time that the wall clock is known to have shown; by default 0.
+        # Returns the latest time that the wall clock is known to have shown, even if it was set
+        # back since. A member's runtime replaces the default, ``int``, which returns 0.
         self.reached_ms: Callable[[], int] = int
 
     def tick(self, wall_ms: int, above: int = 0) -> int:

@@ -116,9 +116,11 @@ class Exchange:
     """The initiating side of an exchange.
 
     Args:
+        version: that of the ring, which each question carries.
+        new_id: returns the id for another question.
         settles: False if this side has no rows: then no write in progress can look like a
             difference, and there is nothing to wait for.
-        narrows: the peer answers ``CompareRanges``.
+        narrows: the peer's release knows ``CompareRanges``, so long pages may be narrowed down.
 
     Attributes:
         next: the step that the caller has to perform.

@@ -1,7 +1,8 @@
 """Messages of the Merkle tree exchange between two owners of a partition.
 
-Fields follow the rules of ``wire.messages``: plain tuples, unsigned 64-bit numbers, parallel lists
-of the same length. An answer repeats the ``id`` of its question.
+A tree has a root, 32 branches, and 32 leaves in each branch. Each has a hash, called a *sum*. The
+*initiating side* asks, and narrows a difference down from the root to single keys. An answer
+repeats the ``id`` of its question. ``version`` is that of the ring which the asker knows.
 
 A *cursor* is a key, or ``EDGE``. At the start of a range ``EDGE`` means the first key of the
 partition, and at its end the position after the last key.
@@ -28,7 +29,8 @@ def _has_whole_branches(sums: bytes) -> bool:
 
 @message(46, Trait.NEEDS_STORED_TOPOLOGY)
 class CompareRoots(NamedTuple):
-    """Compares the roots of many partitions at once. Answered by ``SameRoots``."""
+    """Compares the roots of many partitions at once: ``roots`` has the asker's, one for each
+    partition. Answered by ``SameRoots``."""
 
     id: int
     version: int
@@ -88,8 +90,9 @@ class CompareKeys(NamedTuple):
     """Asks which keys differ in these leaves, from ``start`` up to ``end`` (exclusive). The lists
     contain every such key of the initiating side. Answered by ``Compared``.
 
-    ``hashes`` stand for the keys, which can be long. Each exchange has its own salt, so that two
-    keys with the same hash hide a difference only in one exchange.
+    ``hashes`` stand for the keys, which can be long, and ``digests`` has the hash of each key's
+    record. Each exchange hashes the keys with its own ``salt``, so that two keys with the same hash
+    hide a difference only in one exchange.
     """
 
     id: int

@@ -54,9 +54,11 @@ def part_below(record: bytes | None, time: int) -> bytes:
 
 def gains_below(earlier: bytes | None, later: bytes | None, time: int) -> bool:
     """Whether the later record of a key has a version below this time that the earlier one lacked,
-    or that was dead below the time and has another expiry now. Their heads are enough.
+    or that had expired by this time and has another expiry now. Their heads are enough.
 
-    An eviction is no gain: it does not make a record collectable below a time that has settled.
+    An eviction, which turns a version into a tombstone with the same dot, is no gain: it does not
+    make a record collectable below a time under which the members have promised to make no more
+    writes.
     """
     before = set(_versions_below(earlier, time))
     dots = {it.dot for it in before}
@@ -65,7 +67,8 @@ def gains_below(earlier: bytes | None, later: bytes | None, time: int) -> bool:
 
 
 def _versions_below(record: bytes | None, time: int) -> tuple[Version, ...]:
-    """An expiry after the time counts as none, because a touch may extend it at any moment."""
+    """The versions written before this time, without values. An expiry after the time counts as
+    none, because a touch may extend it at any moment."""
     return tuple(
         version if time_at(version.expires_ms) <= time else version._replace(expires_ms=0)
         for version in (records.versions_without_values(record) if record else ())
@@ -76,6 +79,7 @@ def _versions_below(record: bytes | None, time: int) -> tuple[Version, ...]:
 def collectable_at(record: bytes) -> int | None:
     """The lowest horizon at which the whole record can be deleted; ``None`` if it has a value that
     does not expire. Its head is enough."""
+    # A record is *passing* if each of its versions is a tombstone or has an expiry.
     if not records.is_passing(record):
         return None
     return max(records.latest_time(record) + 1, time_at(records.last_expiry_ms(record)))

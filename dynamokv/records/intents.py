@@ -51,7 +51,10 @@ class WriteIntent(NamedTuple):
         others: in the primary's intent, the names of the other held keys.
         patience_ms: from ``began_ms``; afterwards anyone may abort the transaction.
         new: the content after a commit; None if content and version stay.
-        old, new_version, began_ms: set by the member that takes the hold.
+        new_expires_ms, old_expires_ms: when the new and the old content expire; 0 for never.
+        old, new_version, began_ms: the content before the transaction, the key's version after a
+            commit, and when the hold began. The member that takes the hold sets them.
+        is_committed: in the primary's intent, the transaction has committed.
         catalog_version: of the stored indexes that the writer has kept; 0 for none. Only a request
             has it. It is not stored, so that clients of 0.7.0 can read every intent.
     """

@@ -12,6 +12,10 @@ Layout, big-endian::
 
     values, concatenated
 
+A *dot* is the actor and time of a version. The *floor* is a time up to which the context knows the
+writes of all actors. In the functions, ``held`` is the record in the store, and ``incoming`` one
+that is to be merged into it. ``ours`` and ``theirs`` are their contexts.
+
 The *head* of a record is all that comes before its values. Most functions here are on the path of
 each request, so they slice the bytes instead of decoding them. They use these shortcuts:
 
@@ -253,6 +257,7 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     if context == dot:  # The writer is the only actor.
         # The dots of an actor sort by time, behind the actor's id.
         return time if not held or (held[4:6] == _ONE and actor < held[_CONTEXT] < dot) else 0
+    # Any other actors have to come from ``held``. ``held[4]`` is set if that has over 255 of them.
     if not held or held[4]:
         return 0
     # The context has to be the known one, with the dot in the place of its actor's entry.
@@ -471,7 +476,8 @@ def head_bytes(start: bytes) -> int:
 
 
 def size_of(head: bytes) -> int:
-    """The length of a whole record, from what a read of its head has returned."""
+    """The length of a whole record, from what a read of its head has returned. That is the whole
+    record, or for a large one only its first ``ROW_HEAD_BYTES``."""
     if len(head) != limits.ROW_HEAD_BYTES:
         return len(head)
     values_at, versions = version_heads(head)

@@ -10,7 +10,9 @@ usually has the time at which the request began), so that a retry is applied onl
               | requests u8 | requests x (token 16 bytes | version u64 | number i64)
               | content
 
-Ballots, tokens and contents are stored as messages carry them (``wire/messages/atomic.py``).
+With each token go the version that its request made, and a *number*: the result of an increment,
+which a retry returns again. Ballots compare as bytes. ``content`` is a byte for its kind and then
+the value, or nothing if the key has none.
 """
 
 from __future__ import annotations
@@ -39,8 +41,8 @@ class Register(NamedTuple):
 
     Attributes:
         ballot: under which it was written.
-        version: of the value, or of the delete. It does not change when another coordinator writes
-            the same again.
+        version: of the value, or of the delete: a time of the hybrid clock. It does not change when
+            another coordinator writes the same again.
         expires_ms: 0 for never.
         crowded_ms: no request that was crowded out of ``applied`` began later than this. So a later
             request that is not listed was certainly not applied.

@@ -3,6 +3,9 @@
 The leader passes every plan through ``admit``, whatever has caused it: a join, a leave, a removal,
 a hand-over, regrouping, or a change of ``n``.
 
+``planned`` maps partitions to their next owners (``following``). ``presence`` says which members
+are ``up``, have a ``full`` disk, or are ``exiting`` for good. The ``ledger`` tracks their room.
+
 Rules:
     - A move begins only if each new owner has room for it (``room.py``). So a change goes in steps
       that fit. The partitions with the fewest copies get the room first.
@@ -11,9 +14,10 @@ Rules:
       partitions to those. Otherwise a leave that fits would wait for ever.
     - A copy is *extra* if its partition keeps ``safe_n`` owners without it. Few partitions get
       extra copies at a time, because a partition that moves has no local reads.
-    - A move that hangs takes no place of these few, or it would block all others.
-    - Each member that is to get extra copies is always getting one. A newcomer takes a pause for
-      the end of its join.
+    - A move *hangs* if a new owner is down or full, or too few present owners work to copy from. It
+      does not count among these few, or it would block all others.
+    - Each member that is to get extra copies is always getting one, even beyond these few. A
+      newcomer to which nothing moves would conclude that its join has ended.
     - A move is never slowed if it replaces an owner that is lost, or about to stop.
 """
 
@@ -39,6 +43,7 @@ def plan_in_room(record: RingRecord, ledger: RoomLedger, presence: Presence) -> 
     """The moves of ``replan``. If a needed one finds no room, they are those of a ring whose
     members weigh what they can hold."""
     planned = yield from replan(record, presence)
+    # Other weights are tried only if a next owner lacks room for a partition of average size.
     if not any(ledger.lacks(p, planned[p]) and ledger.is_usual(p) for p in needed(record, planned)):
         return planned
     members = []
@@ -92,6 +97,8 @@ class _ExtraCopies:
         if not (takers := self._extra_takers(partition, following)):
             return True
         has_place = len(self._partitions) < self._partitions_max
+        # The move may begin within the limit, or if it counts already, or if one of its new owners
+        # is getting no extra copy so far.
         is_due = has_place or partition in self._partitions or not takers <= self._takers
         return is_due and not self._hangs(partition, takers)
 

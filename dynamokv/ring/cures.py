@@ -23,6 +23,8 @@ def with_cure(text: str, record: RingRecord | None, node_id: NodeId) -> str:
     if record is None or (member := record.member(node_id)) is None:
         return text
     home = home_of(record, node_id)  # its region
+    # ``placed_n`` is the number of copies that the region keeps, which may be less than ``n``.
+    # ``takers_of`` are its members that stay, except those in memory in a ring with disks.
     cure = ring_cure(
         record.n,
         copies=placed_n(home),

@@ -238,7 +238,8 @@ class ClearMark:
         lengths: if there are any, it covers only names whose part after the prefix has one of these
             lengths in bytes.
         epoch: of the record that brought it, in which every partition got a new version.
-        absent: the members for which it, or a mark that it has replaced, has not waited; ascending.
+        absent: the members whose confirmation was not awaited, for this mark or one that it has
+            replaced, because they were down or unfit; in ascending order.
 
     Raises:
         ValueError: a field is of another type or out of range.
@@ -330,8 +331,10 @@ FENCES_LEVEL: Final = 18
 """From this level on, buckets can have fences. Earlier releases would let any writer pass."""
 
 ERA: Final = 2**44
-"""A loss of rows raises each fence to the next multiple of this, which no catalog has reached: a
-catalog's version is such a multiple plus a time in ms. So the catalog shows as outdated."""
+"""A fence is the lowest version of a bucket's catalog of indexes that a writer must know. Such a
+version is a multiple of this number plus a time in ms. When rows are lost, indexes may lack
+entries. Each fence then rises to the next multiple, which no catalog has reached, so all show as
+outdated."""
 
 MORE_VOTERS_LEVEL: Final = 19
 """From this level on, there may be as many voters as copies. Earlier releases refuse such a
@@ -374,8 +377,8 @@ class RingRecord:
         regions: those that own data or are getting it, the oldest first; none if no member has a
             region. Members of other regions own nothing, and do not vote.
         level: the feature level that members need for what the ring has stored; 0 for any.
-        regrouping_held: an upgrade has taken the level past that of regrouping, but no operator has
-            asked for regrouping yet.
+        regrouping_held: *regrouping*, which gathers the partitions in few sets of owners, is off
+            until an operator asks for it. An upgrade sets this, because it alone must move no data.
         fences: each bucket with stored indexes, in ascending order, and the lowest version of its
             catalog that a writer must know; none in a copy for a client before 0.9.
         region_of: the region of each member.
@@ -933,6 +936,7 @@ def choose_voters(
     leaving = [member for member in able if member.state is MemberState.LEAVING]
     able = staying or leaving
     copies = max(map(len, record.owners))
+    # An even number of members stay, and they are few: add one leaving voter that still owns data.
     if staying and len(staying) % 2 == 0 and len(staying) < max(copies, limits.SAFE_COPIES):
         owning = set[NodeId]().union(*record.owners).intersection(record.voters)
         able = staying + [member for member in leaving if member.node_id in owning][:1]

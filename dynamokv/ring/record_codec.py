@@ -3,6 +3,16 @@
 The result is plain values for CBOR, which ``docs/formats/ring-record.md`` shows byte by byte. 512
 partitions and 100 members take less than 10 KB, because each change sends the record to all.
 
+A record is one list, with these fields by index. Those from 14 on exist only in later formats::
+
+    0 format        4 partitions     8 durable    12 versions    16 level
+    1 cluster_id    5 n              9 members    13 moves       17 regrouping_held
+    2 cluster       6 seed          10 voters     14 clears      18 fences
+    3 epoch         7 context_key   11 owners     15 regions
+
+A partition's version, and the epoch at which a move began, are written as *ages*: their distance
+from the record's epoch, which takes fewer bytes. Voters and owners are positions in ``members``.
+
 Rules:
     - There is one way to write each record, and ``decode`` takes no other. So records are equal if
       their encodings are. The exception is format 5 or 6 with the level of a later format, which

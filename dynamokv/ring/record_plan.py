@@ -111,9 +111,12 @@ def plan_region(
     while it can be reached, and no visitor does beside three members with disks, even if those are
     down or full. ``states``: in place of those in the record."""
     owning = {owner for owners in region.owners for owner in owners}
+    # ``takers_of`` are the residents that stay. ``welcome`` are those that may get a first
+    # partition.
     has_disks = len(takers_of(region)) >= limits.SAFE_COPIES
     welcome = up & set(residents_of(region)) if has_disks else up
     known = [it for it in region.members if it.node_id in welcome or it.node_id in owning]
+    # ``placed_n`` is ``n``, less any copies beyond the third that would make the ring less safe.
     n = placed_n(region._replace(members=tuple(known)))
     members = [
         candidate(member, durable=region.durable)._replace(down=member.node_id not in up)
@@ -193,8 +196,9 @@ def depends_on(record: RingRecord, node_id: NodeId, *, or_soon: bool = False) ->
 
 
 def stepped_aside(record: RingRecord) -> set[NodeId]:
-    """The members that have left partitions to the other member of two, and not taken them back.
-    Their way back began in the record that made the other the only owner."""
+    """The members that have left partitions to the only other member, in order to restart, and have
+    not taken them back. The record that makes the other the only owner also begins the move back.
+    So such a move, from one owner to two, began at the partition's present version."""
     return {
         node_id
         for region in regions_in(record).values()

@@ -8,6 +8,7 @@ that a quorum has acknowledged.
 unavailable member by *detours*, and then lets partitions *shrink* to fewer owners where a member is
 about to go. ``safe_n`` is the number of copies that a partition needs: ``n``, up to three. A member
 *steps aside* if it stops for a restart, and leaves its partitions to the others meanwhile.
+In the code, ``owners`` are a partition's present owners, and ``following`` its planned next ones.
 
 Rules:
     - No move is planned onto a member that is down or stops.
@@ -162,6 +163,7 @@ class Replanning:
         """Whether these are more copies, and no extra one makes a zone indispensable."""
         members = self.record.members
         is_extra = len(following) > self.safe_n
+        # ``fatal_zone`` names a zone without which these owners have no majority, if there is one.
         is_riskier = is_extra and fatal_zone(members, following) and not fatal_zone(members, owners)
         return len(following) > len(owners) and not is_riskier
 

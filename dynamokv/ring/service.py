@@ -2,6 +2,9 @@
 
 Readiness, alerts, recovery and the choice between rival rings all ask ``GroupService``. It counts
 by the rule of requests (``regions.groups_at``), so none of them can disagree with a call.
+
+A partition's *stages* are the sets of owners in each of which a request needs its level. So
+``stages[0]`` are its present owners, and a joint move adds its next owners.
 """
 
 from __future__ import annotations
@@ -23,8 +26,8 @@ class GroupService:
 
     Args:
         members: those that count in a quorum.
-        up: those that can be reached, if they are others. They decide whether the casting vote
-            applies.
+        up: those that can be reached; by default ``members``. They matter if the first region has
+            exactly half of a partition's owners: those are a quorum only while no other is up.
     """
 
     def __init__(

@@ -22,7 +22,9 @@ def exactly(length: int) -> Bounds:
 
 
 Duration: TypeAlias = Annotated[int, Bounds(most=limits.DURATION_MS_MAX)]
+"""Milliseconds."""
 Level: TypeAlias = Annotated[int, Bounds(most=int(Consistency.ALL))]
+"""A consistency level: the number of a ``Consistency``, or a number of replicas."""
 PartitionNumber: TypeAlias = Annotated[int, Bounds(most=limits.PARTITIONS_MAX)]
 
 Bulk: TypeAlias = Annotated[int, Bounds(is_data=True)]
@@ -41,8 +43,10 @@ AnyName: TypeAlias = Annotated[bytes, Bounds(test=keys.is_any_name)]
 
 RowKeys: TypeAlias = Annotated[list[Annotated[bytes, Bounds(test=keys.is_data_row)]], DISTINCT]
 Cursor: TypeAlias = Annotated[bytes, Bounds(most=keys.ROW_KEY_BYTES_MAX, is_data=False)]
+"""A row key or a part of one, which bounds or selects a range. It may be empty."""
 Position: TypeAlias = Annotated[bytes, Bounds(2, keys.ROW_KEY_BYTES_MAX + 1, is_data=False)]
-"""A partition, and a row in it or the place behind one."""
+"""A place in the order of all rows. Its first two bytes are a partition. It may be one byte longer
+than any row key, so that it can name the place right behind one."""
 
 EncodedTopology: TypeAlias = list[Any]
 """Its items are validated by ``ring.record_codec``."""

@@ -4,15 +4,28 @@ Earlier releases drop a frame with an unknown field, and a member does not know 
 clients. So these fields travel inside older ones, in the form that every release understands. No
 other layer knows that form.
 
-Such a field is the last of its message. ``Replicate`` and ``Fetch`` have ``purpose``, which says
-whether they serve a call or repair. ``Failed``, ``Refused`` and ``JoinAnswer`` have ``cause``.
+Such a field is the last of its message, and there are two:
+
+- ``Replicate`` and ``Fetch``, which write and read a replica, have ``purpose``. It is ``CALL`` if
+  the sender relies on the answer, as for a quorum, and ``REPAIR`` for anti-entropy and read repair.
+- ``Failed``, ``Refused`` and ``JoinAnswer`` have ``cause``: flags that tell code what went wrong.
+  The field before it, ``detail``, is a text that tells people.
+
+These are the fields that travel, after the message's tag::
+
+    Replicate             id, version, budget_ms, keys, records
+    Fetch                 id, version, budget_ms, keys, digests (of the sender's own records)
+    Failed                id, code, needed, got, failed (a text for each failed owner), detail
+    Refused, JoinAnswer   id, reason, detail
 
 Rules:
-    - ``purpose`` travels as the budget. Two budgets mean repair, and a call is never sent with one
-      of them. Otherwise a member in doubt would answer a read that has that timeout.
-    - ``cause`` travels as the text by which earlier releases recognise it. That text replaces the
-      detail, or is a phrase that is added if it is missing. So it also survives a member of an
-      earlier release that passes the failure on, and all texts outside this file may be reworded.
+    - ``purpose`` travels as ``budget_ms``. Two values of that mean repair, and a call is never sent
+      with one of them. A member whose copy is in doubt serves repair, but must refuse calls. So it
+      would wrongly answer a read whose remaining time happened to be such a value.
+    - ``cause`` travels in ``detail``, as the text by which earlier releases recognise it. That text
+      replaces the detail, or is a phrase that is added if it is missing. So a cause also survives a
+      member of an earlier release that passes the failure on, and all texts outside this file may
+      be reworded.
     - NEVER CHANGE the budgets or the texts of this file. No other code looks into an error's text.
 """
 
@@ -28,9 +41,11 @@ from dynamokv.wire.messages import CALL, REPAIR, Cause, Failed, Fetch, Refused, 
 from dynamokv.wire.messages.features import NOT_UPGRADED
 
 REPAIR_BUDGET_MS: Final = 56_332
+"""The budget by which earlier releases recognise anti-entropy. The number is only a marker."""
 
 REPAIR_BUDGETS: Final = {0: 1, REPAIR_BUDGET_MS: REPAIR_BUDGET_MS - 1}
-"""The budgets that mean repair, each with the one that a call gets instead."""
+"""The budgets that mean repair, each with the one, a millisecond off, that a call gets instead. A
+repair with the budget 0 keeps that, and any other is sent with ``REPAIR_BUDGET_MS``."""
 
 _DETAILS: Final = {
     Cause.CLOSING: "closing",
@@ -53,9 +68,11 @@ _PHRASES: Final = {
 """Earlier releases search the detail for these."""
 
 _NO_ROOM: Final = re.compile(r"\b(memory|disk|data)\b[^;]* is full|the disk refused")
+"""Matches the texts that stand for the cause ``NO_ROOM``: a full member, or a refused write."""
 
 _AT_BOUND: Final = " is full ("
-"""By this, earlier releases tell a full coordinator from a busy one."""
+"""In a failure with the code ``OVERLOADED``, earlier releases take this text to mean that the
+coordinator's store has reached its size limit. Without it, they take the coordinator for busy."""
 
 
 def _pack_purpose(message: Fetch | Replicate) -> tuple[Any, ...]:
@@ -64,7 +81,7 @@ def _pack_purpose(message: Fetch | Replicate) -> tuple[Any, ...]:
         budget_ms = REPAIR_BUDGETS.get(budget_ms, budget_ms)
     elif budget_ms:
         budget_ms = REPAIR_BUDGET_MS
-    # The id and the version come before the budget, and the keys and their data after it.
+    # ``[:2]`` are the id and the version. ``[3:5]`` are the keys, and the records or digests.
     return (*message[:2], budget_ms, *message[3:5])
 
 
@@ -74,7 +91,8 @@ def _unpack_replicate(fields: list[Any]) -> Any:
 
 
 def _unpack_fetch(fields: list[Any]) -> Any:
-    """Repair sends no digests. That reveals most calls of earlier releases with such a budget."""
+    """A repair never sends digests. So a ``Fetch`` with digests is a call, even if it has a budget
+    of repair, which an earlier release may give to a call by chance."""
     _, _, _, budget_ms, _, digests = fields
     return REPAIR if budget_ms in REPAIR_BUDGETS and not digests else CALL
 
@@ -86,7 +104,8 @@ def _pack_cause(message: Failed | Refused | m.JoinAnswer) -> tuple[Any, ...]:
         detail = _DETAILS.get(cause, detail)
         if (phrase := _PHRASES.get(cause, "")) not in detail:
             detail = f"{detail[: limits.TEXT_BYTES_MAX - len(phrase) - 2]}; {phrase}"
-    # ``NO_ROOM`` needs a text that ``_NO_ROOM`` matches, and in an overload also ``_AT_BOUND``.
+    # The cause ``NO_ROOM`` needs a text that ``_NO_ROOM`` matches, and with the code ``OVERLOADED``
+    # also ``_AT_BOUND``. If either is missing, the detail is wrapped in a sentence that has both.
     lacks_bound = getattr(message, "code", 0) == m.FailedCode.OVERLOADED and _AT_BOUND not in detail
     if m.NO_ROOM in message.cause and (lacks_bound or m.NO_ROOM not in _cause_of(detail, *lines)):
         detail = f"the memory or disk of a member is full ({detail or 'it has refused the write'})"
@@ -104,8 +123,10 @@ def _cause_of(detail: str, *lines: str) -> Cause:
 
 
 def with_present_advice(refusal: Failed) -> str:
-    """The detail of a refused ``RaiseLevel``, which is "<member> runs ...". Only the name is kept:
-    whatever the level, a member of 0.6.0 advises to install 0.6."""
+    """The text to show when the ring's feature level cannot be raised (``RaiseLevel``), because a
+    member is too old. The detail is "<member> runs ...", followed by advice. Only the member's name
+    is kept, and this release's advice is added: a member of 0.6.0 advises to install 0.6, whatever
+    level is needed."""
     member, is_named, _ = refusal.detail.partition(" runs ")
     return f"{member} {NOT_UPGRADED}" if is_named else member
 
@@ -129,4 +150,6 @@ RESERVED_VALUES: Final[dict[type[Any], dict[str, Container[int]]]] = {
     Replicate: {"budget_ms": REPAIR_BUDGETS},
     Fetch: {"budget_ms": REPAIR_BUDGETS},
 }
-"""Without these values, a message whose implied field has its default needs neither function."""
+"""By message and field, the values that carry an implied field. The generated codec skips ``PACK``
+and ``UNPACK`` for a message that has none of these values, and whose implied field has its
+default."""

@@ -103,6 +103,8 @@ def _choose(zones: Sequence[Zone], near: Sequence[Sequence[int]], replicas: int)
     each."""
     partitions = range(len(near))
     zone_of = {index: number for number, zone in enumerate(zones) for index in zone.bounds}
+    # Each zone holds ``base`` copies of every partition, and one more of up to ``extra``
+    # partitions. Its ``bounds`` map each of its members to the most partitions that it may own.
     extras = replicas - sum(zone.base for zone in zones)
     extra_zones = match(
         {p: extras for p in partitions if extras},

@@ -6,7 +6,7 @@ members pass it on as bytes::
     data = checksum u64 | CBOR [start, following, keys, records]
 
 Rules:
-    - Those of ``wire.messages``. These messages go only to members with ``Feature.STREAMS``.
+    - These messages go only to members with ``Feature.STREAMS``.
     - The checksum is made where the rows are read, and checked where their table is built. It
       covers the range too, so a block cannot pass for another one.
     - Each key and each record is validated like those of any other message.
@@ -59,8 +59,9 @@ class FetchBlock(NamedTuple):
 
 @message(79)
 class BlockFetched(NamedTuple):
-    """The rows up to the key ``following``, where the next block starts or the partition ends.
-    Without data, the sender is still copying the partition itself, and has to be asked again."""
+    """Answers ``FetchBlock``. ``data`` is the block of the rows before the key ``following``, where
+    the next block starts or the partition ends. If ``data`` is empty, the sender is still copying
+    the partition itself, and has to be asked again."""
 
     id: int
     following: Position
@@ -80,7 +81,8 @@ class FetchChanges(NamedTuple):
 
 @message(83)
 class ChangesFetched(NamedTuple):
-    """The first of these rows. ``following`` is the key of the next one; empty if there is none."""
+    """Answers ``FetchChanges`` with the first of those rows. ``following`` is the key of the next
+    one; empty if there is none."""
 
     id: int
     following: Cursor

@@ -1,6 +1,9 @@
 """The requests that an application's calls become, and their replies.
 
 A client sends them to a member. A member that does not own the key forwards them to an owner.
+
+A request begins with its ``id``, which the reply repeats, the ``version`` of the ring that its
+sender knows, and ``budget_ms``, the time that it has left. ``level`` is its consistency level.
 """
 
 from __future__ import annotations
@@ -42,9 +45,10 @@ from dynamokv.wire.messages.snapshots import SnapshotRequest
 @message(8, Trait.OWNER_WRITE)
 class PutRequest(NamedTuple):
     """Write these names, which all have the same owners. ``delete`` writes tombstones; the values
-    are then empty.
+    are then empty. ``sloppy`` lets the hint of a fallback member count towards the level.
 
-    ``contexts`` are tokens, ``b""`` for none; the list is empty if there is none at all. The values
+    ``contexts`` has, for each name, the token from an earlier read or put, which says what this
+    write replaces. ``b""`` stands for none, and the list is empty if no name has one. The values
     expire ``ttl_ms`` after the put by the coordinator's wall clock, or at ``expires_ms``, which
     keeps the expiry of an earlier write. 0 means no expiry. For a counter, the context names a
     change instead (``records/counters.py``).
@@ -81,18 +85,30 @@ class PutError(IntEnum):
     """Why one name of a write was refused while others were written. Append only."""
 
     CONTEXT = 1
+    """Its context is invalid, or does not suit the key."""
     SIBLINGS = 2
+    """The key would have too many siblings, or too large ones."""
     ELSEWHERE = 3
     """No refusal: another reply to this request answers the name. It never leaves a process."""
 
 
 ONE_BY_ONE: Final = "the coordinator takes only one write of a key in a request"
+"""The detail of a failure that makes the sender split a request which repeats a name."""
 
 
 @message(9, Trait.CALL_ANSWER)
 class PutDone(NamedTuple):
-    """The write has reached its consistency level. ``errors`` is empty, or has one ``PutError`` for
-    each name, 0 for a written one."""
+    """The write has reached its consistency level.
+
+    Attributes:
+        epoch: that of the coordinator's topology.
+        needed: the number of acknowledgements that the level required.
+        replicas: the members that have acknowledged.
+        sloppy: fallback members have stood in for owners.
+        hinted: the owners for which a hint was stored.
+        contexts: for each name, the token by which a later put replaces this write.
+        errors: empty, or one ``PutError`` for each name, 0 for a written one.
+    """
 
     id: int
     epoch: int
@@ -124,8 +140,16 @@ of its own, because clients of earlier releases would refuse every answer with o
 
 @message(11, Trait.CALL_ANSWER | Trait.HEAVY)
 class GetDone(NamedTuple):
-    """The merged records, ``b""`` for none, and if requested the checksums of their contexts. If
-    they do not fit in one answer, only the first ones; the client asks again for the rest."""
+    """The read has reached its consistency level.
+
+    Attributes:
+        epoch: that of the coordinator's topology.
+        needed: the number of answers that the level required.
+        replicas: the members that have answered, and perhaps the marker ``FALLBACKS_FOLLOW``.
+        records: the merged record of each name, ``b""`` for none. If they do not fit in one answer,
+            only the first ones; the client asks again for the rest.
+        seals: the keyed checksum of each record's context, if the request was ``sealed``.
+    """
 
     id: int
     epoch: int
@@ -154,8 +178,11 @@ class FailedCode(IntEnum):
     """The error with which a request ended. Append only."""
 
     UNAVAILABLE = 1
+    """Not applied: too few members can be reached."""
     INDETERMINATE = 2
+    """A write may or may not have been applied."""
     READ_FAILED = 3
+    """A read has not got enough answers."""
     OVERLOADED = 4
     USAGE = 5
     REGROUP = 6
@@ -180,8 +207,14 @@ class FailedCode(IntEnum):
 
 @message(12, Trait.CALL_ANSWER)
 class Failed(NamedTuple):
-    """The request did not reach its consistency level, or was refused as a whole. Whatever its
-    ``cause``, ``code`` says whether it may have been applied."""
+    """The request did not reach its consistency level, or was refused as a whole.
+
+    Attributes:
+        code: a ``FailedCode``. It alone says whether the request may have been applied.
+        needed, got: the answers that the level required, and those that were counted.
+        failed: a text for each member that has failed, with its address and the reason.
+        detail, cause: what went wrong: a text for people, and flags for code.
+    """
 
     id: int
     code: int
@@ -221,9 +254,9 @@ class Touch(NamedTuple):
 
 @message(57, Trait.DATA_CALL | Trait.FOR_ANY_MEMBER | Trait.HEDGED)
 class Scan(NamedTuple):
-    """List the rows from ``start`` on, in partitions below ``until``, whose names begin with
-    ``prefix``. With ``own``, the receiver shows its own copies. Otherwise it coordinates, and asks
-    a quorum of the owners."""
+    """List the rows from the row key ``start`` on, in partitions below ``until``, whose names begin
+    with ``prefix``. With ``own``, the receiver shows its own copies. Otherwise it coordinates, and
+    asks a quorum of the owners. Answered by ``Scanned``."""
 
     id: int
     version: int
@@ -240,14 +273,16 @@ class Scan(NamedTuple):
 
     @property
     def partitions(self) -> range:
-        """The partitions whose owners have to be the same for both sides."""
+        """The partitions on whose owners sender and receiver must agree: all of the range with
+        ``own``, and otherwise none."""
         return range(partition_of(self.start) if self.own else self.until, self.until)
 
 
 @message(58, Trait.CALL_ANSWER)
 class Scanned(NamedTuple):
-    """The first of these rows, in order, whose records are without their values. ``following`` is
-    where the rest begins."""
+    """The first rows of a ``Scan``, in order: their row keys, and their records without values.
+    ``following`` is the ``start`` of the next page. After the last page, it is the beginning of the
+    partition ``until``."""
 
     id: int
     following: Position

@@ -2,13 +2,14 @@
 
 ::
 
-    record = 0x00                                      the subscription stands from here on
-           | 0x01                                      messages may be missing here
+    record = 0x00                                      SUBSCRIBED: delivery begins here
+           | 0x01                                      GAP: messages may be missing here
            | 0x02 | publisher u64 | number u64 | previous u64 | value
 
-The highest bit of ``previous`` is ``ELSEWHERE``.
+``publisher``, ``number`` and ``previous`` are those of the ``Publish``. The highest bit of
+``previous`` is the flag ``ELSEWHERE``.
 
-Rules: those of ``wire.messages.polls``.
+``News`` is the answer to a subscriber's long poll. The messages here need ``Feature.CHANNELS``.
 """
 
 from __future__ import annotations
@@ -29,8 +30,9 @@ ELSEWHERE: Final = 1 << 63
 have taken that. A subscriber of an earlier release reads it as a missing number."""
 
 NUMBERS_PER_SECOND: Final = 1_000_000
-"""A number is a time of its publisher's monotonic clock. So a message tells how long before it the
-previous one was published. Earlier releases count, which makes that seem a moment ago."""
+"""A message's number is the time of its publisher's monotonic clock, in microseconds. So two
+numbers tell the time between their messages. Earlier releases number theirs 1, 2, 3, so their
+previous message always seems to be a moment old."""
 
 CHANNELS_MAX: Final = 10_000
 """Channels whose last number a publisher remembers. The one used least recently is forgotten."""
@@ -67,8 +69,9 @@ class Published(NamedTuple):
 
 
 class MessageNumbers:
-    """The numbers of one publisher. They belong to its handle, and pass from core to core when a
-    member leaves or joins again: a new identity would hide the loss of its last messages."""
+    """Numbers the messages of one publisher, whose id is ``identity``. The application's handle
+    keeps this object even if its member leaves the ring or joins again. Under a new identity,
+    subscribers would not notice the loss of the last messages of the old one."""
 
     def __init__(self) -> None:
         self.identity = self._number = 0
@@ -84,7 +87,8 @@ class MessageNumbers:
         return Publish(*publish[:5], self.identity, self._number, previous)  # new last three fields
 
     def take_back(self, publish: Publish) -> None:
-        """It was certainly not published. If it is the last of its channel, it leaves no gap."""
+        """Undo ``give`` for a message that was certainly not published. If no later one of its
+        channel has been numbered, subscribers then see no gap."""
         name = publish.names[0]
         if publish.publisher == self.identity and self._last.get(name) == publish.number:
             self._last[name] = publish.previous

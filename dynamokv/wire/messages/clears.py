@@ -3,8 +3,9 @@
 A *clear mark* in the topology hides the cache's earlier values, until a background *sweep* has
 deleted them.
 
-``prefix`` and ``lengths`` select atomic keys, as in a ``ClearMark`` of the ring record. A *version*
-is the latest version of any partition in a member's topology.
+A mark covers the atomic keys whose names, with their bucket, begin with ``prefix``. If there are
+``lengths``, the rest of the name must also have one of these lengths in bytes. A *version* is the
+latest version of any partition in a member's topology. A new mark raises it.
 """
 
 from __future__ import annotations
@@ -36,9 +37,10 @@ _Lengths: TypeAlias = Annotated[list[_Length], Bounds(most=limits.CLEAR_LENGTHS_
     112, Trait.DATA_CALL | Trait.WRITE | Trait.HANDED_OVER | Trait.FOR_ANY_MEMBER | Trait.HEDGED
 )
 class ClearRequest(NamedTuple):
-    """Put a clear mark into force that is later than the version ``after``. One is made only while
-    the ring has that version, so a late or repeated request clears nothing again. With 0, it only
-    asks for the version, and ``UNSUPPORTED`` says that the keys have to be deleted one by one."""
+    """Put a clear mark into force that is later than the version ``after``. A mark is made only
+    while the ring has that version, so a late or repeated request clears nothing again. With
+    ``after`` 0, the request only asks for the version. Answered by ``ClearReply``. A failure with
+    ``UNSUPPORTED`` says that the keys have to be deleted one by one."""
 
     id: int
     version: int
@@ -55,7 +57,8 @@ class ClearRequest(NamedTuple):
 
 @message(113, Trait.CALL_ANSWER)
 class ClearReply(NamedTuple):
-    """The mark is in force, or else the request has to be repeated with this version."""
+    """If ``is_done``, the mark is in force. Otherwise the request has to be repeated, with this
+    ``version`` as its ``after``."""
 
     id: int
     is_done: bool
@@ -64,7 +67,9 @@ class ClearReply(NamedTuple):
 
 @message(114)
 class WantClear(NamedTuple):
-    """Asks the leader for a mark in the record that follows this epoch."""
+    """Asks the leader for a mark in the topology that follows this epoch. ``absent`` are the
+    members whose confirmation of the mark is not awaited: those that are down, full, in doubt or
+    silent."""
 
     epoch: int
     prefix: _Prefix

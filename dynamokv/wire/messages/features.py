@@ -114,14 +114,16 @@ class RaiseLevel(NamedTuple):
 
     @property
     def partitions(self) -> tuple[int]:
-        """A new level gives each partition a new version. So a client that names one is told to
-        fetch that topology."""
+        """The partitions whose version the sender must know. A new level gives every partition a
+        new version, so any one will do: a client is then told to fetch the topology with that
+        level."""
         return (0,)
 
 
 @message(151, Trait.CALL_ANSWER)
 class LevelWanted(NamedTuple):
-    """Nothing stands in the way of that level. ``epoch`` is that of the sender's topology."""
+    """Answers ``RaiseLevel``: nothing stands in the way of that level, though the ring may not have
+    it yet. ``epoch`` is that of the sender's topology."""
 
     id: int
     epoch: int

@@ -19,8 +19,9 @@ _Bucket: TypeAlias = Annotated[bytes, Bounds(most=limits.BUCKET_NAME_BYTES_MAX, 
 
 @message(170, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS | Trait.FOR_ANY_MEMBER | Trait.HEDGED)
 class FenceRequest(NamedTuple):
-    """Raise the fence of an atomic bucket to this version of its catalog. If it ``lifts``, remove a
-    fence that is not above that version. The sender repeats the request until it is done."""
+    """Raise the fence of an atomic bucket to ``catalog_version``. If it ``lifts``, remove a fence
+    that is not above that version. The sender repeats the request until a ``FenceReply`` says that
+    it is done."""
 
     id: int
     version: int
@@ -31,8 +32,9 @@ class FenceRequest(NamedTuple):
 
     @property
     def partitions(self) -> tuple[int]:
-        """A fence gives each partition a new version. So a client that names one is told to fetch
-        that topology, and has it when the request is done."""
+        """The partitions whose version the sender must know. A fence gives every partition a new
+        version, so any one will do: a client is then told to fetch the topology with the fence, and
+        has it when the request is done."""
         return (0,)
 
 

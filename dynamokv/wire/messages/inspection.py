@@ -48,8 +48,15 @@ _Count: TypeAlias = Annotated[int, Bounds(most=(1 << 48) - 1)]
 
 @message(130, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS | Trait.RATE_LIMITED)
 class Inspect(NamedTuple):
-    """Ask one member about itself. Answered by ``StatusReply``, whose document also lists the
-    members if ``known_epoch`` is outdated."""
+    """Ask one member about itself. Answered by ``StatusReply``.
+
+    Attributes:
+        member: the id of the member that is to answer.
+        known_epoch: that of the caller's topology. If it is outdated, the answer also lists the
+            members.
+        topic, subject: an ``InspectTopic``, and what it is asked about.
+        since_ms, until_ms: the period that ``WAITS`` asks about.
+    """
 
     id: int
     version: int
@@ -76,8 +83,9 @@ class SampleReads(NamedTuple):
 
 @message(132)
 class ReadSample(NamedTuple):
-    """The local reads of a worker or a client since its last sample, and their most frequent names.
-    Also an empty one tells the member that its sender understands ``SampleReads``."""
+    """The local reads of a worker or a client since its last sample: their ``total``, their most
+    frequent ``names``, and the ``counts`` of those. Also an empty one tells the member that its
+    sender understands ``SampleReads``."""
 
     total: _Count
     names: list[AnyName]
@@ -86,8 +94,14 @@ class ReadSample(NamedTuple):
 
 @message(133)
 class SlowCall(NamedTuple):
-    """A call that was slow for its caller. ``name`` is the first of its ``keys``. ``cpu_ms``: what
-    other threads of the process computed meanwhile; 0 if that is not known."""
+    """A call that was slow for its caller.
+
+    Attributes:
+        process, action: who made the call, and what kind of call it was.
+        name, keys: the name of its first key, and the number of its keys.
+        since_ms: when it began, by the caller's wall clock.
+        cpu_ms: what other threads of the process computed meanwhile; 0 if that is not known.
+    """
 
     process: str
     action: str

@@ -61,8 +61,8 @@ class Introduction(NamedTuple):
         member: its node id, which belongs to its data directory.
         run: a random number, which differs between two processes on copies of one directory.
         ring: the id of its ring; empty if it has none.
-        epoch, lineage: of its ring record. Records of one epoch that have different lineages come
-            from a fork.
+        epoch, lineage: the epoch of its ring record, and a hash of the members' ids and addresses
+            in it. Records of one epoch that have different lineages come from a fork.
         size: the number of members in that record.
         is_durable: its ring was founded with data directories.
         is_provisional: its ring was founded lately, because no seed knew of another one.

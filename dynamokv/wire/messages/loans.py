@@ -3,8 +3,8 @@
 A member that holds read leases may *lend* records to other processes, which then read their copies
 without a message. Before it confirms a write of a lent key, it *recalls* the copies.
 
-Rules: those of ``wire.messages``. Only members with ``Feature.LOANS`` are asked for a loan. A
-``run`` names one borrower for as long as its process lives, whatever its connection.
+Only members with ``Feature.LOANS`` are asked for a loan. A ``run`` names one borrower for as long
+as its process lives, whatever its connection.
 """
 
 from __future__ import annotations
@@ -18,11 +18,13 @@ from dynamokv.wire.fields import AnyName, Duration
 
 @message(123, Trait.OPEN_TO_CLIENTS)
 class LoanRequest(NamedTuple):
-    """Grant or renew a loan. ``number`` rises with each request of a run.
+    """From a borrower: grant or renew a loan. Answered by ``LoanGranted`` or ``LoanRefused``.
 
     Attributes:
-        wanted, spans_ms: keys to lend, each unless it was written within this time.
-        used, hits: a sample of the lent keys that were read lately, and how often in all.
+        number: rises with each request of a run.
+        wanted, spans_ms: the names of the keys to lend. A key is left out if it was written within
+            its span, the last so many milliseconds.
+        used, hits: a sample of the lent keys that were read lately, and the total number of reads.
         unused: lent keys that the borrower has dropped.
     """
 
@@ -37,8 +39,10 @@ class LoanRequest(NamedTuple):
 
 @message(124)
 class LoanGranted(NamedTuple):
-    """The loan runs for ``term_ms`` from its request, and is to be renewed every ``period_ms``.
-    Earlier copies stay valid if ``generation`` is that of the last grant."""
+    """Answers the request with this ``run`` and ``number``. The loan runs for ``term_ms`` from that
+    request, and is to be renewed every ``period_ms``. ``names`` are the newly lent keys, and
+    ``copies`` their records as they are cached. Earlier copies stay valid if ``generation`` is that
+    of the last grant; otherwise the borrower drops them."""
 
     run: int
     number: int
@@ -53,11 +57,17 @@ class NoLoan(IntEnum):
     """Why a member lends nothing. Append only."""
 
     SWITCHED_OFF = 0
+    """It has the setting ``read_loans=False`` or ``read_lease=0``."""
     RATE_LIMITED = 1
+    """It has a rate limit."""
     NO_LEASES = 2
+    """It holds no read leases now."""
     TOO_MANY = 3
+    """It has too many borrowers."""
     SLOW_BORROWER = 4
+    """Its writes have lately had to wait for this borrower."""
     SLOW_OTHERS = 5
+    """Its writes have lately had to wait for other borrowers."""
 
 
 @message(125)
@@ -93,6 +103,7 @@ class Recalled(NamedTuple):
 
 @message(129)
 class Recalling(NamedTuple):
-    """To a coordinator: the answer to its request with this id only waits for borrowers."""
+    """From a lender to a coordinator: the request with this id is served, and its answer is late
+    only because borrowers have yet to confirm a ``Recall``."""
 
     id: int

@@ -4,7 +4,7 @@
 A member keeps a rising counter for each peer in its store, the *mark*, and tells the peer. If the
 peer later remembers a higher mark than the store has, the store has lost writes.
 
-Rules: those of ``wire.messages``. They are sent only to members with ``Feature.MARKS``.
+These messages are sent only to members with ``Feature.MARKS``.
 """
 
 from __future__ import annotations
@@ -15,8 +15,13 @@ from dynamokv.wire.declaration import message
 
 @message(84)
 class Mark(NamedTuple):
-    """The sender's store holds this mark for the receiver; 0 only asks. Answered by ``Marked``.
-    ``run`` tells the sender's runs apart."""
+    """The sender has durably stored this mark for the receiver. The mark 0 only asks which one the
+    receiver remembers. Answered by ``Marked``.
+
+    Attributes:
+        run: identifies the sender's present start.
+        in_doubt: the sender's copy may have lost writes, and counts in no quorum.
+    """
 
     run: int
     mark: int
@@ -25,7 +30,9 @@ class Mark(NamedTuple):
 
 @message(85)
 class Marked(NamedTuple):
-    """The highest mark that the sender has ever had from the receiver, and the sender's epoch."""
+    """Answers a ``Mark``, whose ``run`` it repeats. ``mark`` is the highest that the sender has
+    ever had from the receiver; 0 if that is no member. ``epoch`` is that of the sender's
+    topology."""
 
     run: int
     mark: int

@@ -15,14 +15,15 @@ from dynamokv.wire.messages.rivals import Rival
 from dynamokv.wire.messages.votes import VoteAnswer, VoteRequest
 
 VACANT: Final = "vacant:"
-"""Before the address of a member. A link to that carries nothing. It is reported as working when
-the member's host refuses connections, because no process listens there any more."""
+"""A prefix for a member's address. A link to the prefixed address carries nothing, and only detects
+a dead process: it is reported as working when the member's host refuses connections, because no
+process listens there any more."""
 
 
 @message(13, Trait.OPEN_TO_CLIENTS)
 class TopologyRequest(NamedTuple):
-    """Request for the topology; allowed before the sender knows the ring. Answered by
-    ``TopologyReply`` or ``JoinAnswer``."""
+    """Request for the topology of the ring named ``cluster``; allowed before the sender knows the
+    ring. Answered by ``TopologyReply`` or ``JoinAnswer``."""
 
     id: int
     cluster: str
@@ -39,7 +40,16 @@ class TopologyReply(NamedTuple):
 @message(15)
 class JoinRequest(NamedTuple):
     """Request to join; allowed before the sender knows the ring. From a known node id, it reports a
-    new address."""
+    new address.
+
+    Attributes:
+        cluster, partitions, n: the name of the ring, its number of partitions, and its copies of
+            each key, as the sender expects them.
+        address, zone, weight: where the sender listens, its failure domain, and its relative share
+            of the data.
+        durable: the sender has a data directory.
+        replace: the address or id prefix of a member whose place it wants; empty for none.
+    """
 
     id: int
     cluster: str
@@ -80,7 +90,9 @@ AnyJoinRequest: TypeAlias = JoinRequest | JoinInRegion
 
 @message(16)
 class JoinAnswer(NamedTuple):
-    """The join is refused or postponed. An accepted join is answered by ``TopologyReply``."""
+    """The join is refused or postponed. An accepted join is answered by ``TopologyReply``.
+    ``reason`` is a ``JoinReason``. ``detail`` is a text for people, or the address that the reason
+    names. ``cause`` has flags for code."""
 
     id: int
     reason: int
@@ -107,8 +119,10 @@ class KnownEpoch(NamedTuple):
 
 @message(44)
 class CopyReport(NamedTuple):
-    """A next owner's copies of these partitions have caught up, or are complete. ``marks`` are the
-    epochs at which their moves began, or their versions."""
+    """From a next owner to the leader: its copies of these partitions have caught up, or are
+    complete. ``marks`` says which phase of its move each report is about. While a partition is
+    being copied, that is the epoch at which the move began. While it is joint, it is its
+    version."""
 
     id: int
     version: int
@@ -118,7 +132,8 @@ class CopyReport(NamedTuple):
 
 @message(70)
 class SlowDown(NamedTuple):
-    """Requests of an owner take longer than usual, while the receiver copies from it."""
+    """From an owner to a member that copies partitions from it: copy more slowly, because the
+    owner's requests take longer than usual."""
 
 
 @message(45)
@@ -141,8 +156,8 @@ LEAVING_AGAIN: Final = 102
 """Leaving, unless an operator has called this leave off. Releases before 0.8 refuse it likewise."""
 
 LEAVING_SINCE: Final = 1000
-"""Leaving, for a call that began in an epoch, which is added to this number. It needs
-``Feature.RELEASE_0_9``."""
+"""A ``state`` of this number plus an epoch means leaving, for a call that began in that epoch. It
+needs ``Feature.RELEASE_0_9``."""
 
 
 @message(162)
@@ -203,8 +218,15 @@ class Identified(NamedTuple):
 
 @message(56, Trait.ANY_CALL | Trait.FOR_ANY_MEMBER)
 class ManageRequest(NamedTuple):
-    """Change the members of the ring, or ask what that would move. ``members`` are addresses or
-    ids; ``action`` is a ``Management``. Answered by ``StatusReply`` or ``Failed``."""
+    """Change the members of the ring, or ask what that would move. Answered by ``StatusReply`` or
+    ``Failed``.
+
+    Attributes:
+        action: a ``Management``. Some actions give the next fields another use, which they state.
+        members: the addresses or ids of the members concerned.
+        newcomers: for a plan, the number of members that would join.
+        accept_loss: go on even if acknowledged writes may be lost with the given-up members.
+    """
 
     id: int
     version: int
@@ -216,22 +238,32 @@ class ManageRequest(NamedTuple):
 
 
 class JoinReason(IntEnum):
-    """Why a join was refused. Append only. NO_RING, BUSY, ASK, WAITING and ELECTED mean "try
-    again"; BUSY and ASK come from members. A node that has heard of a ring from a member answers
-    WAITING, never NO_RING. ELECTED names the seed that is to found the ring. REGIONS
-    asks for a ``JoinInRegion``, which an earlier release cannot send."""
+    """Why a join was refused or postponed. Append only."""
 
     NO_RING = 1
+    """Try again: the answering process knows of no ring."""
     BUSY = 2
+    """Try again: a member cannot admit the sender yet."""
     ASK = 3
+    """Try again at the leader, whose address a member gives in ``detail``."""
     MISMATCH = 4
+    """The sender belongs to another ring, or its settings contradict this one."""
     FULL = 5
+    """This release does not send it."""
     DUPLICATE = 6
+    """Another process runs with the sender's node id or address, or the sender's release is too
+    old."""
     REPLACED = 7
+    """The sender was replaced or removed, and cannot return under its id."""
     WAITING = 8
+    """Try again: the answering process is founding the ring, or waits to join it too. One that has
+    heard of a ring from a member answers this, never ``NO_RING``."""
     REFUSED = 9
+    """Any other final refusal, which ``detail`` explains."""
     ELECTED = 10
+    """Try again: ``detail`` is the address of the seed that is to found the ring."""
     REGIONS = 11
+    """Send a ``JoinInRegion``, which an earlier release cannot do."""
 
 
 class Management(IntEnum):
@@ -240,11 +272,14 @@ class Management(IntEnum):
     LEAVE = 1
     """From a client, ``newcomers`` is the epoch at which the call began, or 0."""
     REMOVE = 2
+    """Declares a member lost."""
     RECOVER = 3
+    """Gives up these members, even if the ring then lacks a majority of its voters."""
     PLAN = 4
+    """Only reports what would move if these members left, and ``newcomers`` joined."""
     LIMIT = 5
-    """Only from workers of the member. ``members`` are a rate limit, empty for none, its bucket,
-    and a text if it is for each client."""
+    """Only from workers of the member: sets a rate limit. ``members`` has the limit, or an empty
+    text for none, then its bucket, and then a further text if it applies to each client."""
     LEAVE_IF_SPARE = 6
     """``LEAVE``, but refused unless ``n`` other members stay."""
     HAND_OVER = 7
@@ -258,6 +293,7 @@ class Management(IntEnum):
     PLAN_IN_REGION = 11
     """``PLAN`` for newcomers in the region that is the last of ``members``."""
     REGROUP = 12
+    """Gathers the partitions in few sets of owners."""
     CHANGE_N = 13
     """``members`` are the new ``n`` and the epoch at which the call began, in digits. If the result
     has ``needs_level``, the caller raises the ring's level to that, and asks again."""
@@ -300,6 +336,7 @@ BEFORE_THE_RING: Final = (
     Introduction,
     Rival,
 )
+"""The messages that a frame may carry without its *ring tag*, the start of the ring's id."""
 
 
 def needs_no_ring(message: AnyNamedTuple) -> bool:

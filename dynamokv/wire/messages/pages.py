@@ -3,8 +3,11 @@
 A *fingerprint* identifies all that a partition holds: the versions of its keys, with their expiry
 times, and its tombstones. It is a keyed hash of the root of the partition's Merkle tree.
 
-Rules: those of ``wire.messages.polls``. A member without ``Feature.PAGES`` gets a ``Scan`` in
-place of a ``ReadPage``.
+A caller sends a ``ReadPage`` to a member, which coordinates the read. Rows are ordered by
+partition, and then by name. Each answer says where the next page begins.
+
+A member without ``Feature.PAGES`` gets a ``Scan`` in place of a ``ReadPage``. That is the request
+of key listings, whose answer, ``Scanned``, has neither values nor fingerprints.
 """
 
 from __future__ import annotations
@@ -21,7 +24,8 @@ from dynamokv.wire.fields import Cursor, Duration, Label, PartitionNumber, Posit
 FINGERPRINT_BYTES: Final = 16
 
 UNKNOWN: Final = b""
-"""In place of a fingerprint."""
+"""Stands for a fingerprint that cannot be given now: the owners differ or were not compared, or the
+partition is being written or cleared."""
 
 
 class Content(IntEnum):
@@ -37,8 +41,9 @@ class Content(IntEnum):
     """Rows with their values."""
 
     UNANIMOUS = 4
-    """The merged rows of all owners, with the values that they all have, as far as the coordinator
-    is one of them. The answer is always a ``Page``. Needs ``Feature.RELEASE_0_8``."""
+    """For the build of an index: the merged rows of all owners, not only of a quorum. A row has its
+    values only if the coordinator is an owner, and its own copy equals the merge. The answer is
+    always a ``Page``. Needs ``Feature.RELEASE_0_8``."""
 
 
 _ContentNumber: TypeAlias = Annotated[int, Bounds(min(Content).value, max(Content).value)]
@@ -46,8 +51,18 @@ _ContentNumber: TypeAlias = Annotated[int, Bounds(min(Content).value, max(Conten
 
 @message(80, Trait.DATA_CALL | Trait.FOR_ANY_MEMBER | Trait.HEDGED)
 class ReadPage(NamedTuple):
-    """A ``Scan`` that asks for more. It is answered by ``Page`` if a quorum of the owners has equal
-    copies, and otherwise by ``Scanned``, as that scan would be."""
+    """Asks for the next rows of a range of partitions.
+
+    If a quorum of the owners has equal copies, the coordinator reads its own, and answers with a
+    ``Page``. Otherwise it merges the rows of a quorum without their values, and answers with
+    ``Scanned``. For ``FINGERPRINTS`` and ``UNANIMOUS``, differing copies also yield a ``Page``.
+
+    Attributes:
+        start: the row key at which the page begins, inclusive. Its first two bytes are a partition.
+        until: the partition before which the range ends, exclusive.
+        prefix: only rows whose names begin with this are shown.
+        content: a ``Content``.
+    """
 
     id: int
     version: int
@@ -64,17 +79,25 @@ class ReadPage(NamedTuple):
 
     @property
     def partitions(self) -> tuple[int]:
-        """Sender and receiver must agree on the owners of the first partition. Otherwise a client
-        would go on asking a former owner, which can only merge."""
+        """The partitions on whose owners sender and receiver must agree: only the first. So a
+        client with an outdated topology is told to fetch the new one. Otherwise it would go on
+        asking a former owner, which has no copy to read values from, and can only merge the owners'
+        keys."""
         return (partition_of(self.start),)
 
 
 @message(81, Trait.CALL_ANSWER)
 class Page(NamedTuple):
-    """``Scanned``, with the ``content`` that was asked for.
+    """The answer to a ``ReadPage``: the first rows of its range, in order.
 
-    ``fingerprints`` are those of the partitions from that of ``start`` on, in the state that the
-    rows show. ``busy``: the member has lowered its background rate, because requests suffer.
+    Attributes:
+        following: the ``start`` of the next page. After the last page, it is the beginning of the
+            partition ``until``.
+        keys, records: the row keys, and the record of each, with or without its values.
+        content: the ``Content`` that was asked for.
+        fingerprints: one for each partition that the page covers, wholly or in part, beginning with
+            that of ``start``. They describe the state that the rows show. Empty for ``UNANIMOUS``.
+        busy: the member has throttled its background work, because gets and puts are slow.
     """
 
     id: int
@@ -87,6 +110,6 @@ class Page(NamedTuple):
 
 
 def fingerprint_of(root: bytes, context_key: bytes) -> bytes:
-    """The fingerprint for this root. The root itself would help a client to guess the secret seed
-    of the trees."""
+    """The fingerprint for this Merkle root, keyed by the ring's secret ``context_key``. The root
+    itself would help a client to guess the secret seed of the trees."""
     return blake2b(root, digest_size=FINGERPRINT_BYTES, key=context_key, person=b"root").digest()

@@ -4,7 +4,7 @@ A *feed* is a kind of thing to subscribe to. A subscriber opens a *session* of a
 and keeps one ``Poll`` waiting there. The member answers with ``News`` as soon as it has some, or
 when the poll has waited for ``hold_ms``. So an idle session costs the same for any number of keys.
 
-Rules: those of ``wire.messages``. They are sent only to members with ``Feature.POLLS``.
+These messages are sent only to members with ``Feature.POLLS``.
 """
 
 from __future__ import annotations
@@ -36,11 +36,17 @@ class Feed(IntEnum):
 @message(72, Trait.DATA_CALL)
 class Poll(NamedTuple):
     """Change the subscriptions of a session, and wait for its news. Answered by ``News``, or by
-    ``Failed``: ``RATE_LIMITED`` and ``OVERLOADED`` leave the session as it was, others end it.
+    ``Failed``: ``RATE_LIMITED`` and ``OVERLOADED`` leave the session as it was, others end it. A
+    poll that arrives while another waits causes that one to be answered.
 
-    The polls of a session are numbered from 1. A poll that arrives while another waits causes that
-    one to be answered. Each of ``names`` is subscribed to under the number at its position in
-    ``handles``. ``dropped`` are the handles of subscriptions that end.
+    Attributes:
+        feed: a ``Feed``.
+        session: the id of the session.
+        number: counts the polls of the session, from 1.
+        hold_ms: how long the member may keep the poll waiting without news.
+        handles, names: the new subscriptions. Each has the name of a key or channel, and a
+            *handle*: a number that the subscriber chooses, by which later messages refer to it.
+        dropped: the handles of subscriptions that end.
     """
 
     id: int
@@ -57,10 +63,16 @@ class Poll(NamedTuple):
 
 @message(73, Trait.CALL_ANSWER)
 class News(NamedTuple):
-    """The records of the subscriptions that have news, with the checksums of their contexts.
+    """The answer to a ``Poll``.
 
-    The poll has waited for ``held_ms``. With this answer the subscriber has all that was
-    acknowledged until ``age_ms`` before it was sent, except for the handles in ``behind``.
+    Attributes:
+        held_ms: how long the poll has waited at the member.
+        age_ms: with this answer, the subscriber has all that was acknowledged until this long
+            before the answer was sent.
+        handles, records: the subscriptions that have news, and for each the record of its key, or
+            an event of its channel.
+        seals: for each record, the keyed checksum of its context; the list may be empty.
+        behind: the handles for which the promise of ``age_ms`` does not hold.
     """
 
     id: int

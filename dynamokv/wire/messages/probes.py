@@ -1,10 +1,21 @@
 """Messages of the failure detector: SWIM probes, with updates about members attached.
 
-Each message ends with six parallel lists, one item for each update. The update about the sender
-comes first, so every message has at least one. ``membership.failure_detector.gossip`` defines their
-meaning.
+A member sends a ``Probe`` to a target. If no answer comes, it asks other members, the *helpers*, to
+probe that target for it. An answer repeats the ``id`` of its request.
 
-Rules: those of ``wire.messages``.
+An *update* says what state one member is in. Each message ends with six lists of equal length, and
+the items at one index are one update. The first update is about the sender, so there is always one.
+
+    ids         the member that the update is about
+    boots       that member's boot time, in milliseconds
+    counters    how often it has raised its incarnation since then
+    states      its ``ProbedState``
+    lags        the lag of its event loop in milliseconds, as measured by itself
+    accusers    who reports this state: a member that suspects it or declares it down, or else the
+                member itself. ``DISK``, ``STALLED_DISK`` or ``WITHDRAWN`` may replace its own id
+
+The pair of boot time and counter is the member's *incarnation*. Of two updates about one member,
+that with the higher incarnation wins. Only the member itself raises it, and so refutes a suspicion.
 """
 
 from __future__ import annotations
@@ -18,21 +29,23 @@ from dynamokv.wire.declaration import Bounds, Parallel, message
 from dynamokv.wire.fields import Duration, MemberId
 
 BOOT_MS_MAX = (1 << 44) - 1
-"""The milliseconds of a hybrid time have 44 bits."""
+"""The highest boot time. Like the milliseconds of the hybrid clock, it has 44 bits."""
 
 COUNTER_MAX = (1 << 32) - 1
-"""At a thousand increments a second, a member reaches this in fifty days. Then it continues with
-the next boot time."""
+"""The highest counter, which a thousand increments a second reach in fifty days. The next
+incarnation then adds one to the boot time, and has the counter 0."""
 
 DISK: Final = bytes(16)
-"""The accuser in the update of a member that reports itself as slow because its disk refuses
-writes. Earlier releases pass it on, and only see that the member is slow."""
+"""A reserved id in ``accusers``: the member reports that its disk refuses writes. Its state is then
+``SLOW``. Earlier releases pass the id on, and only see that the member is slow."""
 
 STALLED_DISK: Final = bytes(15) + b"\1"
-"""The same for a member whose disk has stalled, and that still serves. It is not slow for that."""
+"""A reserved id in ``accusers``: the member reports that its disk hangs, but it still serves. This
+alone does not make its state ``SLOW``."""
 
 WITHDRAWN: Final = bytes(15) + b"\2"
-"""The same for a member that is not to be asked until its stalled disk answers again."""
+"""A reserved id in ``accusers``: the member reports that its disk hangs, and that it is not to be
+sent requests until the disk answers again. Its state is then ``SLOW``."""
 
 
 class ProbedState(IntEnum):
@@ -59,8 +72,8 @@ _State: TypeAlias = Annotated[int, Bounds(most=max(ProbedState).value)]
 
 @message(24)
 class Probe(NamedTuple):
-    """A probe; answered by ``ProbeAck``. ``full``: with all updates that the sender knows, and the
-    same is requested in the answer."""
+    """Asks whether the receiver is alive; answered by ``ProbeAck``. If ``full`` is set, it carries
+    all updates that the sender knows, and the answer is to carry all that the receiver knows."""
 
     id: int
     full: bool
@@ -74,8 +87,8 @@ class Probe(NamedTuple):
 
 @message(25)
 class ProbeAck(NamedTuple):
-    """The receiver of a ``Probe`` answers, or the target of a ``ProbeFor`` has answered the
-    helper."""
+    """The probed member is alive. It sends this itself in answer to a ``Probe``. A helper sends it
+    in answer to a ``ProbeFor``, once the target has answered the helper."""
 
     id: int
     ids: _Subjects
@@ -88,7 +101,7 @@ class ProbeAck(NamedTuple):
 
 @message(26)
 class ProbeFor(NamedTuple):
-    """Request for an indirect probe of ``target``; answered by ``ProbeAck`` or ``ProbeNack``."""
+    """Asks a helper to probe the member ``target``; answered by ``ProbeAck`` or ``ProbeNack``."""
 
     id: int
     target: MemberId
@@ -102,8 +115,8 @@ class ProbeFor(NamedTuple):
 
 @message(27)
 class ProbeNack(NamedTuple):
-    """The target has not answered the helper in time. ``linked``: the helper is connected to it, so
-    its process is alive."""
+    """From a helper: the target has not answered in time. If ``linked`` is set, the helper has a
+    working connection to the target, so the target's process is alive."""
 
     id: int
     linked: bool

@@ -6,10 +6,11 @@ answers no write that the holder has not confirmed. A *copy* is a record as it i
 ::
 
     copy of an ordinary key = checksum of the context, 8 bytes | record, nothing if there is none
-    copy of an atomic key   = the outcome of a read (``wire.messages.atomic``)
+    copy of an atomic key   = applied u8 | version u64 | expires_ms u64 | content
 
-Rules: those of ``wire.messages``. The messages are sent only to members with
-``Feature.READ_LEASES``. A ``run`` tells the runs of one member apart.
+The messages are sent only to members with ``Feature.READ_LEASES``. In all of them, ``run`` is the
+id of the holder's present start, and ``number`` counts its lease requests since then. ``keys`` are
+row keys, and ``record_digests`` has the hash of a record for each.
 """
 
 from __future__ import annotations
@@ -24,8 +25,9 @@ from dynamokv.wire.messages.atomic import Ballots
 
 @message(86)
 class LeaseRequest(NamedTuple):
-    """Grant or renew a lease, under the topology of this epoch. ``number`` rises with each request
-    of a run. ``stamp`` is 0; an earlier release names another, and gets no notices."""
+    """From a holder: grant or renew a lease for ``term_ms``, under the topology of this epoch.
+    Answered by ``LeaseGranted`` or ``LeaseRefused``. ``stamp`` is always 0. An earlier release
+    sends another value, and the grantor then sends it no ``WritesSettled``."""
 
     run: int
     number: int
@@ -36,8 +38,9 @@ class LeaseRequest(NamedTuple):
 
 @message(118)
 class PartialLeaseRequest(NamedTuple):
-    """A ``LeaseRequest`` of a holder that goes ``without`` the leases of these owners. It needs
-    ``Feature.PARTIAL_LEASES``."""
+    """A ``LeaseRequest`` of a holder that goes ``without`` the leases of these owners, because they
+    seem to be away. If one of them coordinates a write, the grantor waits for the holder in its
+    place. It needs ``Feature.PARTIAL_LEASES``."""
 
     run: int
     number: int
@@ -49,8 +52,10 @@ class PartialLeaseRequest(NamedTuple):
 
 @message(87)
 class LeaseGranted(NamedTuple):
-    """The request with this ``run`` and ``number`` is granted. If ``grantor_run`` and
-    ``generation`` are those of the last grant, the holder has missed nothing in between."""
+    """The request with this ``run`` and ``number`` is granted for ``term_ms``, which may be less
+    than it asked for. ``grantor_run`` identifies the grantor's present start, and ``generation`` a
+    lease with its renewals. If both are those of the last grant, the holder has missed no write in
+    between."""
 
     run: int
     number: int
@@ -63,8 +68,12 @@ class RefusalReason(IntEnum):
     """Why a member grants no lease. Append only."""
 
     SWITCHED_OFF = 0
+    """It has the setting ``read_lease=0``."""
     SHORT_TIMEOUT = 1
+    """Its ``request_timeout`` is less than twice its ``read_lease``, so a write could not outwait
+    the lease of a dead holder."""
     SLOW_HOLDER = 2
+    """Its writes have lately had to wait for this holder."""
 
 
 @message(88)
@@ -96,7 +105,7 @@ class DropCopies(NamedTuple):
 
 @message(91)
 class CopiesDropped(NamedTuple):
-    """The sender has no older copy, and will make none."""
+    """Answers ``DropCopies``: the sender has no older copy of those keys, and will make none."""
 
     id: int
 
@@ -115,7 +124,9 @@ class Invalidate(NamedTuple):
 
 @message(92)
 class WritesSettled(NamedTuple):
-    """These records were acknowledged to their writers. ``stamp`` is that of the lease."""
+    """From a grantor to a holder: the atomic writes of these records have ended, and were
+    acknowledged to their writers. So the holder may read the keys locally again. ``stamp`` is
+    always 0, as in the lease's request."""
 
     run: int
     stamp: int
@@ -125,7 +136,9 @@ class WritesSettled(NamedTuple):
 
 @message(119)
 class AskSummary(NamedTuple):
-    """Answered by a ``StoreSummary``. This and the next messages need ``Feature.SUMMARIES``."""
+    """From a holder: asks another owner for the state of these partitions, to find out which of its
+    own rows are current. Answered by a ``StoreSummary``. This and the next messages need
+    ``Feature.SUMMARIES``."""
 
     id: int
     epoch: int
@@ -133,7 +146,8 @@ class AskSummary(NamedTuple):
 
 
 class Promised(IntEnum):
-    """How an owner has promised a ballot. Append only."""
+    """How firmly an owner has promised a Paxos ballot: only in memory so far, or on its disk.
+    Append only."""
 
     IN_MEMORY = 0
     DURABLE = 1
@@ -143,12 +157,15 @@ class Promised(IntEnum):
 
 @message(120)
 class StoreSummary(NamedTuple):
-    """An owner's partitions, in the order of the question.
+    """The answer to ``AskSummary``. Each list has one item for each partition of the question.
 
     Attributes:
-        branches: their hashes, from the Merkle tree; empty without one.
-        busy, decided: a bit for each branch that proves nothing, and for each settled one.
-        ballots, promised: the ballot that it has promised, if any, and a ``Promised``.
+        branches: the hashes of the branches of its Merkle tree, concatenated; empty if the owner
+            has no tree, or its copy cannot be trusted now.
+        busy: a bit for each branch whose hash proves nothing, because a key of it is changing.
+        decided: a bit for each branch whose atomic values the owner knows to be chosen by Paxos.
+        ballots: the Paxos ballot that the owner has promised; empty for none.
+        promised: how firmly, as a ``Promised``.
     """
 
     id: int
@@ -161,7 +178,9 @@ class StoreSummary(NamedTuple):
 
 @message(121)
 class TakeBallots(NamedTuple):
-    """To the coordinator of these partitions: some owner has promised each of these ballots."""
+    """From a holder that has found the owners' promises to differ, to the Paxos proposer of these
+    partitions: make all owners promise one ballot of yours. ``ballots`` has, for each partition,
+    the highest that some owner has promised."""
 
     epoch: int
     partitions: list[int]
@@ -170,7 +189,8 @@ class TakeBallots(NamedTuple):
 
 @message(122)
 class PromiseBallots(NamedTuple):
-    """From that coordinator: a Prepare without a key, which is not answered."""
+    """From that proposer to the other owners: promise these ballots, one for each partition. It is
+    a Paxos Prepare without a key, and is not answered."""
 
     epoch: int
     partitions: list[int]

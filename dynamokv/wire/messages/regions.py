@@ -15,12 +15,15 @@ from dynamokv.wire.fields import Duration, MemberId, RowKeys
 from dynamokv.wire.messages import CALL, Purpose, Replicate, atomic
 
 Onward: TypeAlias = Annotated[list[MemberId], Bounds(most=2 * limits.REPLICAS_MAX, is_data=False)]
+"""The other owners in the receiver's region, to which it passes the write on."""
 
 
 @message(138, Trait.TIMED | Trait.BY_KEYS)
 class Relay(NamedTuple):
-    """A ``Replicate`` of ``coordinator``, which gets the answer. The receiver also passes it on to
-    the owners ``onward``, which are in its region. ``is_regional``: see ``Purpose.REGIONAL``."""
+    """A write of ordinary keys (``Replicate``) by the member ``coordinator``, which gets the
+    answer. The receiver stores the records, and passes them on to the owners ``onward``. If it
+    ``is_regional``, reads at ``QUORUM`` need not see the write, so its acknowledgement waits for no
+    leased or borrowed copy."""
 
     id: int
     version: int
@@ -34,7 +37,8 @@ class Relay(NamedTuple):
 
 @message(139, Trait.TIMED | Trait.BY_KEYS)
 class RelayAccept(NamedTuple):
-    """The same for an ``Accept`` or an ``AcceptAll``."""
+    """A relay of a Paxos proposal for atomic keys (``Accept`` or ``AcceptAll``), with one ballot
+    and one record for each key. ``coordinator`` and ``onward`` are as in a ``Relay``."""
 
     id: int
     version: int
@@ -48,7 +52,8 @@ class RelayAccept(NamedTuple):
 
 @message(140)
 class DropRegion(NamedTuple):
-    """Asks the leader to let all members of a region leave. Answered like a ``ChangeRequest``."""
+    """Asks the leader to let all members of a region leave. Answered by ``TopologyReply``, or
+    refused by ``JoinAnswer``."""
 
     id: int
     region: str

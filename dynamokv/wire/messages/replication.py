@@ -1,4 +1,9 @@
-"""The messages between a coordinator and the replicas of a key: writes, reads and hints."""
+"""The messages between a coordinator and the replicas of a key: writes, reads and hints.
+
+A request begins with its ``id``, which the answer repeats, the ``version`` of the ring that its
+sender knows, and ``budget_ms``, the time that it has left. ``keys`` are row keys, and ``records``
+has an encoded record for each. A *digest* is a 64-bit hash of a record, and 0 for a missing one.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +68,8 @@ class Siblings(NamedTuple):
 
 @message(3, Trait.TO_REPLICA)
 class Fetch(NamedTuple):
-    """Request for records. ``digests`` are those of the sender's copies; empty without copies."""
+    """Request for the records of these keys. ``digests`` are those of the sender's own records;
+    empty if it has no copies. Answered by ``DigestMatch`` if all match, else by ``Fetched``."""
 
     id: int
     version: int
@@ -93,17 +99,26 @@ class RefusedReason(IntEnum):
     """Why a replica refused a request. Append only."""
 
     STORAGE = 1
+    """Its store is full or cannot be read or written, or a record is damaged."""
     CLOCK_DRIFT = 2
+    """A record's time is too far ahead of its clock."""
     NOT_READY = 3
+    """It cannot serve this now: for example, it starts, stops, or is in doubt."""
     EXPIRED = 4
+    """The request's budget was spent before its turn came."""
     OUTDATED = 5
+    """A version is older than the horizon, so it may have been deleted and collected."""
     LATER = 6
+    """This release does not send it."""
     DIFFERS = 7
+    """A ``PrepareAll`` or ``AcceptAll`` does not match what the replica has promised or stored."""
 
 
 @message(6)
 class Refused(NamedTuple):
-    """The request was refused and not applied. ``OUTDATED`` concerns only the outdated records."""
+    """The request was refused and not applied. ``reason`` is a ``RefusedReason``; with
+    ``OUTDATED``, only the outdated records were left out. ``detail`` is a text for people, and
+    ``cause`` has flags for code."""
 
     id: int
     reason: int
@@ -123,7 +138,8 @@ CLOSING: Final = "closing"
 
 @message(7)
 class Refresh(NamedTuple):
-    """The request was refused, because owners of its keys have changed up to this epoch."""
+    """The request was refused, because its sender's topology is outdated for its keys. The sender
+    has to fetch a newer one; ``epoch`` is that of the refusing member's."""
 
     id: int
     epoch: int

@@ -12,9 +12,13 @@ from dynamokv.wire.fields import MemberId
 
 @message(100)
 class Rival(NamedTuple):
-    """A member introduces its ring to one of another ring. ``stays``: this ring will never yield.
+    """A member introduces its ring to a member of another ring. It travels alone in a frame without
+    a ring tag, so an earlier release drops nothing else.
 
-    It travels alone in a frame without a ring tag, so an earlier release drops nothing else.
+    Attributes:
+        is_answer: it answers the other member's ``Rival``.
+        cluster, cluster_id, partitions, n, durable: the ring's name, id and settings.
+        stays: this ring will never yield.
     """
 
     is_answer: bool

@@ -4,7 +4,8 @@
 A partition's *horizon* is a time below which its owners have every write, so that older tombstones
 can be dropped. Its first owner, the *driver*, raises it in a *round* of several steps.
 
-Rules: those of ``messages``.
+In each message, ``epoch`` is that of the sender's topology. Times are those of the hybrid clock. An
+answer repeats the ``id`` of its request.
 """
 
 from __future__ import annotations
@@ -41,9 +42,9 @@ class RoundStep(IntEnum):
 
 @message(35)
 class Round(NamedTuple):
-    """One step of a round that raises horizons to ``time``; answered by ``Agreed``, except for
-    ``COLLECT`` and ``ABANDON``. ``roots`` are the driver's Merkle roots, if the step compares
-    them."""
+    """From the driver: one ``RoundStep`` of a round that raises the horizons of these partitions to
+    ``time``. Answered by ``Agreed``, except for ``COLLECT`` and ``ABANDON``. ``roots`` has the
+    driver's Merkle root of each partition if the step compares them, and is otherwise empty."""
 
     id: int
     epoch: int
@@ -55,11 +56,13 @@ class Round(NamedTuple):
 
 @message(93)
 class BusyRound(NamedTuple):
-    """A ``Round`` for partitions that are written all the time, see
-    ``repair.tombstone_gc.busy_round``.
+    """A ``Round`` for partitions that are written all the time, so that their owners never have
+    equal roots (``repair.tombstone_gc.busy_round``).
 
     ``SETTLE`` compares nothing: the owners begin to note which keys change. In ``CONFIRM``,
-    ``roots`` are the driver's roots below the time, and ``keys`` the busy keys.
+    ``keys`` are the *busy* keys, those that changed on the driver around that moment. ``roots`` are
+    the driver's roots from when its notes began, in which a busy key counts only with its writes
+    below ``time``.
     """
 
     id: int
@@ -81,10 +84,13 @@ class Agreed(NamedTuple):
 
 @message(37)
 class Horizons(NamedTuple):
-    """The sender's horizons and its write watermark; no answer.
+    """Gossip about the partitions that sender and receiver both own; no answer.
 
-    All owners have a horizon of at least ``collected``. ``trees`` are the sender's present Merkle
-    roots.
+    Attributes:
+        watermark: the time below which the sender has promised to create no write.
+        horizons: for each partition, the horizon that the sender has adopted.
+        collected: for each, a horizon that all owners are known to have; 0 for none.
+        trees: for each, the sender's present Merkle root; empty if it has no tree.
     """
 
     epoch: int

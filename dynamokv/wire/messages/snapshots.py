@@ -1,6 +1,6 @@
 """The messages by which a backup reads the atomic keys of a ring as they were at one instant.
 
-The backup asks each member by name. The core only routes a request, as it does an ``Inspect``, and
+The backup asks each member by name. The core only routes a request to that member, where
 ``runtime/commits/snapshots.py`` answers it. Both messages need ``Feature.SNAPSHOTS``. A member that
 lacks it, or is down, is answered for with ``Failed``: ``UNSUPPORTED`` or ``READ_FAILED``.
 
@@ -45,7 +45,7 @@ class SnapshotStep(IntEnum):
     """Let the writes go on. It may be repeated, to keep the snapshot open."""
     END = 3
     FINGERPRINTS = 4
-    """The fingerprint of each partition of the ring; ``UNKNOWN`` where the member has none."""
+    """The fingerprint of each partition of the ring; empty where the member has none."""
     HEADS = 5
     """The next atomic rows of the ``listed`` partitions, from the key ``start`` on, without their
     values. A page may be empty. The next begins at ``following``, which is empty after the last."""
@@ -77,8 +77,10 @@ _AtomicRow: TypeAlias = Annotated[bytes, Bounds(test=is_atomic_row)]
 
 @message(176, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS | Trait.RATE_LIMITED)
 class SnapshotRequest(NamedTuple):
-    """One step for one member. ``snapshot`` is the id from its answer to ``PAUSE``. Fields that
-    the step does not use are 0 or empty. Rate limits count only ``HEADS`` and ``RECORDS``."""
+    """One ``SnapshotStep`` for the member with the id ``member``. ``known_epoch`` is that of the
+    caller's topology. ``snapshot`` is the id from the member's answer to ``PAUSE``. Each step says
+    which of the other fields it uses; the rest are 0 or empty. Rate limits count only ``HEADS`` and
+    ``RECORDS``."""
 
     id: int
     version: int
@@ -104,10 +106,17 @@ class SnapshotRequest(NamedTuple):
 
 @message(177, Trait.CALL_ANSWER)
 class SnapshotReply(NamedTuple):
-    """The answer to any step. If ``loss`` is not 0, the other fields say nothing.
+    """The answer to any step.
 
-    ``ring_version`` is the member's at the pause. ``busy``: it has lowered its background rate,
-    because requests suffer. ``keys`` are those of ``records``, for ``HEADS`` and ``RECORDS``.
+    Attributes:
+        loss: a ``SnapshotLoss``. If it is not 0, the other fields say nothing.
+        snapshot: the id by which later requests name this snapshot.
+        ring_version: the version of the member's ring at the pause.
+        busy: the member has throttled its background work, because gets and puts are slow.
+        fingerprints: for ``FINGERPRINTS``, a hash of each partition's contents; empty for an
+            unknown one.
+        following: for ``HEADS``, the ``start`` of the next page; empty after the last.
+        keys, records: for ``HEADS`` and ``RECORDS``, the row keys and the record of each.
     """
 
     id: int

@@ -21,14 +21,15 @@ class StopNotice(NamedTuple):
 
 @message(97)
 class CopyProgress(NamedTuple):
-    """The answer of a member that takes partitions over. ``steps`` grows while its copies do."""
+    """Answers a ``StopNotice``, from a member that takes partitions over. ``steps`` is a counter
+    that rises while its copying makes progress."""
 
     steps: int
 
 
 @message(102)
 class Absence(NamedTuple):
-    """For a member that has just started: another one has been away for this time."""
+    """Tells a member that has just started for how long another ``member`` has been away."""
 
     member: MemberId
     away_ms: int
@@ -45,8 +46,8 @@ class HintsLeft(NamedTuple):
 
 @message(149)
 class GivenUp(NamedTuple):
-    """Follows an ``Absence``: this many members were away with that one, and are not in the ring
-    any more. It needs ``Feature.CUSTODY``."""
+    """Follows an ``Absence``: ``others`` is the number of members that were away together with
+    ``member``, and are not in the ring any more. It needs ``Feature.CUSTODY``."""
 
     member: MemberId
     others: int
@@ -54,8 +55,9 @@ class GivenUp(NamedTuple):
 
 @message(166)
 class QuorumThen(NamedTuple):
-    """Follows an ``Absence``: a write quorum had this many holders when that member went away. It
-    needs ``Feature.CHANGE_OF_N``."""
+    """Follows an ``Absence``: each write that ``member`` has acknowledged was held by at least this
+    many members (``holders``), the write quorum when it went away. It needs
+    ``Feature.CHANGE_OF_N``."""
 
     member: MemberId
     holders: int

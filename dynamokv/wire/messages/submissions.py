@@ -3,8 +3,8 @@
 An owner *submits* an atomic write to the key's coordinator, the Paxos proposer. All owners then
 answer the submitter, and not the coordinator, which saves one hop.
 
-Each stands for an older message, which its receiver serves in its place. They need
-``Feature.ONE_ROUND_TRIP``.
+Each message here stands for one of ``atomic.py``: its receiver converts it (``request_of``,
+``accept_of``), and serves the result. They need ``Feature.ONE_ROUND_TRIP``.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ _TO_COORDINATOR: Final = Trait.TAKES_CREDIT | Trait.ANSWERED_AT_CLOSE | Trait.HA
 @message(135, _TO_COORDINATOR | Trait.TIMED | Trait.BY_NAMES)
 class Submit(NamedTuple):
     """From an owner to the coordinator: an ``AtomicRequest``, or an ``AtomicBatch`` of several
-    calls. It is answered like these, or by a ``SubmittedAccept`` and a ``Replicated`` of each
-    owner."""
+    calls. ``calls`` has the encoded call for each name. It is answered like these, or by a
+    ``SubmittedAccept`` and a ``Replicated`` of each owner."""
 
     id: int
     version: int
@@ -38,7 +38,8 @@ class SubmittedAccept(NamedTuple):
     """From the coordinator to the other owners: the ``Accept`` or ``AcceptAll`` for a ``Submit``
     with this id. Each owner sends its answer to ``caller``, the sender of that ``Submit``.
 
-    ``outcomes``: of the calls. They leave out a content that the caller has sent itself."""
+    ``ballots``, ``keys`` and ``records`` are the proposal. ``outcomes`` has the encoded result of
+    each call, without a content that the caller has sent itself (``brief``)."""
 
     id: int
     version: int

@@ -31,7 +31,8 @@ UNUSED_MS: Final = STAMP_MASK - 3_600_000
 
 @message(94)
 class AskUses(NamedTuple):
-    """Note all reads from now on, and report those of these keys, by ``Reads`` or ``Uses``."""
+    """Asks an owner when these keys were last read, and to note all reads from now on. Answered by
+    ``Reads`` or ``Uses``, whose lists have one item for each of these keys."""
 
     id: int
     keys: RowKeys
@@ -54,7 +55,7 @@ class Uses(NamedTuple):
 @message(104)
 class Reads(NamedTuple):
     """``Uses`` for a member with ``Feature.READ_COUNTS``. It adds the number of each key's recent
-    reads, and the time from the first to the last of them."""
+    reads (``counts``), and the time from the first to the last of them (``spans_ms``)."""
 
     id: int
     ages_ms: list[int]

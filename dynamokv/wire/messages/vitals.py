@@ -1,7 +1,7 @@
 """Messages by which members learn of faults that probes do not show
 (``protocol/membership/failure_detector/vitals.py``).
 
-Rules: those of ``wire.messages``. They are sent only to members with ``Feature.VITALS``.
+They are sent only to members with ``Feature.VITALS``.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from dynamokv.wire.declaration import message
 
 @message(98)
 class Vitals(NamedTuple):
-    """The time that a write of the sender would have, and whether its store has reached its bound.
-    Answered by ``ClockLead``."""
+    """``time_ms`` is the timestamp that the sender would give a write now. ``full`` says that its
+    store has reached its size limit. Answered by ``ClockLead``."""
 
     time_ms: int
     full: bool
@@ -21,7 +21,8 @@ class Vitals(NamedTuple):
 
 @message(99)
 class ClockLead(NamedTuple):
-    """How far that time is ahead of the sender's clock; 0 if the sender would accept the write."""
+    """Answers ``Vitals``: how far its ``time_ms`` is ahead of the answering member's clock; 0 if
+    that member would accept a write with this timestamp."""
 
     ahead_ms: int
 
@@ -36,8 +37,17 @@ class CacheRoom(NamedTuple):
 
 @message(158)
 class StoreRoom(NamedTuple):
-    """How much the sender stores, and may store: the fields of a ``MemberRoom``, with the sizes
-    of the ``large`` partitions in ``large_bytes``. It needs ``Feature.ROOM``."""
+    """How much the sender stores and may store, so that it is given only partitions that fit. It
+    needs ``Feature.ROOM``.
+
+    Attributes:
+        used_bytes: its data, without cache entries.
+        limit_bytes: the size at which it refuses puts.
+        held: the partitions that make up ``used_bytes``.
+        stopped: the partitions that it has stopped copying for lack of room.
+        large, large_bytes: the partitions whose copies it has had to stop, and the size that it
+            assumes for each.
+    """
 
     used_bytes: int
     limit_bytes: int
@@ -49,8 +59,14 @@ class StoreRoom(NamedTuple):
 
 @message(165)
 class OwnFault(NamedTuple):
-    """What is wrong with the sender, as words that follow its address; empty once nothing is
-    (``protocol/membership/health/fault_reports.py``). It needs ``Feature.OWN_FAULTS``."""
+    """What is wrong with the sender (``protocol/membership/health/fault_reports.py``). It needs
+    ``Feature.OWN_FAULTS``.
+
+    Attributes:
+        text: words that follow its address in a report, such as "is in doubt"; empty once nothing
+            is wrong.
+        in_doubt: its copy of some partition may have lost writes.
+    """
 
     text: str
     in_doubt: bool

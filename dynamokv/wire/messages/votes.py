@@ -3,7 +3,8 @@
 A *ballot* is the number of an attempt. It consists of a counter of 8 bytes and the proposer's node
 id, so ballots are ordered as bytes. ``NO_BALLOT`` is below all others. Ballots belong to one epoch.
 
-Rules: those of ``messages``.
+This is single-decree Paxos, once for each epoch. A ``value`` is an encoded topology record. An
+answer repeats the ``epoch`` and the ``ballot`` of its request, except for ``Superseded``.
 """
 
 from __future__ import annotations
@@ -55,8 +56,9 @@ class RingAccepted(NamedTuple):
 
 @message(52)
 class Outvoted(NamedTuple):
-    """The voter has promised a higher ballot. As an outcome: try again, with a ballot above
-    ``promised``. The value may have been chosen nevertheless."""
+    """Refuses a request: the voter has ``promised`` a higher ballot. If a proposer's attempt ends
+    with this, it tries again with a ballot above that. Its value may have been chosen
+    nevertheless."""
 
     epoch: int
     ballot: Label
@@ -65,8 +67,8 @@ class Outvoted(NamedTuple):
 
 @message(53)
 class Superseded(NamedTuple):
-    """The voter has a newer record, of this epoch. As an outcome: fetch that record. It may be the
-    proposer's own."""
+    """Refuses a request: the voter already has a newer record, of this epoch. If a proposer's
+    attempt ends with this, it fetches that record, which may be the one that it has proposed."""
 
     epoch: int
 
