@@ -132,6 +132,9 @@ milliseconds of a hybrid timestamp, so that their sum, an expiry time, fits into
 
 # --- requests -------------------------------------------------------------------------------------
 
+REQUESTS_KEPT: Final = 64
+"""The latest requests that an atomic key remembers, so that a retry is not applied twice."""
+
 IN_FLIGHT_MAX: Final = 16_384
 """Requests that a node or client coordinates at once. Beyond it: ``Overloaded`` before any work."""
 

@@ -89,7 +89,8 @@ class _DefaultBytes(int):
     """A default size, which can be told from the same number as a setting."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+# Only its subclasses are built, and each generated method costs time at the import.
+@dataclass(frozen=True, kw_only=True, slots=True, init=False, repr=False, eq=False)
 class CommonConfig:
     """The settings that members and clients both have."""
 

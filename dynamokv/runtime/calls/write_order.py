@@ -32,14 +32,13 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
-from dynamokv.protocol.extensions.paxos.decision import REQUESTS_KEPT
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.runtime.calls.call_queue import SHARE_LEFT, coarse_ms
 from dynamokv.runtime.calls.reply_future import ReplyFuture
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 
-WRITES_MAX: Final = REQUESTS_KEPT
+WRITES_MAX: Final = limits.REQUESTS_KEPT
 """Writes in one request. If they have to be repeated, their key remembers all their tokens."""
 
 CANCELLED_SECONDS: Final = 1.0

@@ -40,7 +40,7 @@ CATCH_UP_POLLS, CATCH_UP_POLL_SECONDS = 100, 0.01
 """A client waits for the topology for a second. Then the one that it knows has to do."""
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True, eq=False, repr=False, kw_only=True)
 class Sent(Unfinished):
     """An attempt without a success so far. ``frame``: what has arrived on its line instead."""
 

@@ -19,7 +19,7 @@ from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.threads.thread import ThreadFuture
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False, repr=False)
 class Unfinished:
     """A request that the loop has to finish.
 

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import errno
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from dynamokv.ports import FileSystem
+from dynamokv.util.classes import NamedTuple
 
 UNREADABLE: Final = frozenset({errno.EIO, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.EIO)})
 """Errors for bytes that a disk or file system has lost. Any other error (permissions, no memory)
 may be temporary, and must not make the store set a good file aside."""
 
 
-@dataclass(frozen=True, slots=True)
-class FileFault:
+class FileFault(NamedTuple):
     """Where and how a file is damaged. ``unreadable``: the disk did not return its bytes at all."""
 
     file: str

@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
 from enum import IntEnum
 from struct import Struct
 from typing import Final
@@ -26,6 +25,7 @@ from xxhash import xxh3_64_intdigest
 
 from dynamokv import limits
 from dynamokv.errors import CorruptionError
+from dynamokv.util.classes import NamedTuple
 
 MAGIC: Final = b"dynamokv"
 VERSION: Final = 1
@@ -64,8 +64,7 @@ class RecordType(IntEnum):
     EDIT = 2
 
 
-@dataclass(frozen=True, slots=True)
-class Header:
+class Header(NamedTuple):
     """The start of a file. With a ``fault``, only ``salt`` may still be usable."""
 
     salt: bytes
@@ -73,8 +72,7 @@ class Header:
     fault: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class FramedRecord:
+class FramedRecord(NamedTuple):
     """A record with a valid checksum, at ``data[offset:end]`` of its file."""
 
     offset: int
@@ -84,8 +82,7 @@ class FramedRecord:
     payload: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class Damage:
+class Damage(NamedTuple):
     """Bytes ``data[offset:end]`` without a valid record. If the search ``gave_up``, they may still
     hold one."""
 

@@ -15,7 +15,6 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from operator import lt
 from typing import Final
 
@@ -99,8 +98,7 @@ class SourceCopied(NamedTuple):
     versions: Parallel[list[int]]
 
 
-@dataclass(frozen=True, slots=True)
-class Block:
+class Block(NamedTuple):
     """The encoded rows with start <= key < following."""
 
     start: bytes
@@ -108,8 +106,7 @@ class Block:
     data: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class BlockSummary:
+class BlockSummary(NamedTuple):
     """What the receiver of a block has to know of its rows, without looking at them."""
 
     tree: bytes

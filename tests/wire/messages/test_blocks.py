@@ -1,7 +1,5 @@
 """Blocks of streams: what is decoded is what was encoded, or an error."""
 
-from dataclasses import replace
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -41,7 +39,7 @@ def test_a_torn_or_damaged_block_is_refused(rows, data):
     flipped[at] ^= data.draw(st.integers(1, 255))
     for damaged in (block.data[:at], bytes(flipped)):
         with pytest.raises(ValueError, match="checksum"):
-            decode_block(replace(block, data=damaged))
+            decode_block(block._replace(data=damaged))
 
 
 @pytest.mark.parametrize(

@@ -3,17 +3,17 @@
 A message is ``magic length payload``. A wrong magic, or a message that starts and does not
 continue, is garbage. The receiver then drops the connection, so that it never waits for the rest.
 
-A dataclass is encoded as the list of its fields, in order. A union is encoded as the index of the
-class, then the value. The decoder checks everything, so that a stray byte becomes an error and
-never a wrong job. Nothing of this is stored. ``VERSION`` is for two running processes, one of which
-may have been started after the library was replaced.
+A dataclass or named tuple is encoded as the list of its fields, in order. A union is encoded as the
+index of the class, then the value. The decoder checks everything, so that a stray byte becomes an
+error and never a wrong job. Nothing of this is stored. ``VERSION`` is for two running processes,
+one of which may have been started after the library was replaced.
 """
 
 from __future__ import annotations
 
 import socket
 from collections.abc import Callable
-from dataclasses import fields, is_dataclass, replace
+from dataclasses import is_dataclass, replace
 from enum import Enum
 from functools import cache
 from struct import Struct
@@ -131,7 +131,7 @@ def _with_data(task: jobs.CompactionTask, data: Callable[[], bytes]) -> jobs.Com
     """The task, with the bytes of each block of an ingestion replaced by a call of ``data``."""
     if not isinstance(task.job, jobs.Ingest):
         return task
-    blocks = tuple(replace(block, data=data()) for block in task.job.blocks)
+    blocks = tuple(block._replace(data=data()) for block in task.job.blocks)
     return replace(task, job=replace(task.job, blocks=blocks))
 
 
@@ -223,7 +223,7 @@ def _choice(choices: tuple[Any, ...], value: Any) -> Any:
 
 
 def _is_record(kind: Any) -> bool:
-    return is_dataclass(kind)
+    return is_dataclass(kind) or hasattr(kind, "_fields")
 
 
 def _list(value: Any) -> list[Any]:
@@ -240,6 +240,5 @@ def _items(kind: Any, value: Any) -> tuple[Any, ...]:
 
 @cache
 def _hints(kind: Any) -> dict[str, Any]:
-    """Names and types of a dataclass's fields, in order."""
-    hints = get_type_hints(kind)
-    return {field.name: hints[field.name] for field in fields(kind)}
+    """Names and types of a record's fields, in order."""
+    return get_type_hints(kind)

@@ -39,6 +39,7 @@ from dynamokv.storage.lsm.framing import (
 from dynamokv.storage.lsm.manifest.codec import UnknownFields, decode_edit
 from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
 from dynamokv.storage.lsm.tree import LevelTree, TableMeta, TreeEdit, overlapping
+from dynamokv.util.classes import NamedTuple
 
 NO_CURRENT: Final = FileFault(CURRENT, 0, "the file is missing")
 
@@ -160,8 +161,7 @@ def _read_manifest(files: FileSystem, directory: Path, number: int) -> FoundMani
     return found if found.sequence else None
 
 
-@dataclass(frozen=True, slots=True)
-class Orphan:
+class Orphan(NamedTuple):
     """An unlisted table, and the numbers of the tables that it was merged from."""
 
     meta: TableMeta

@@ -20,6 +20,7 @@ from dynamokv.storage.lsm.sstable.format import BlockIndex, Properties
 from dynamokv.storage.lsm.sstable.heads import HeadReader, read_head_layout
 from dynamokv.storage.lsm.sstable.parts import TableParts
 from dynamokv.storage.lsm.tree import Range, TableMeta
+from dynamokv.util.classes import NamedTuple
 
 READ_BYTES: Final = 1 * MiB
 """Bytes per read while the digest is computed."""
@@ -28,8 +29,7 @@ _key_of = itemgetter(0)
 _value_of = itemgetter(1)
 
 
-@dataclass(frozen=True, slots=True)
-class BadPiece:
+class BadPiece(NamedTuple):
     """A fault in an SSTable, and the keys that it affects."""
 
     start: bytes
