@@ -296,7 +296,9 @@ class _User:
         callers = [it for it in watcher._callers if not it.is_over]
         is_idle = any(it.task._sleeps and not it.has_news for it in callers)
         # A caller also sleeps between two attempts to read an atomic key.
-        is_read = not self.key.reads or (watcher._read and watcher._read[0] is watcher._latest)
+        is_read = not self.key.reads or (
+            watcher._last_read and watcher._last_read[0] is watcher._latest
+        )
         # And once, for less than a tick, before it believes that a record is gone.
         had_record = self._has_record
         self._has_record = not watcher._latest or bool(watcher._latest[0])
