@@ -5,6 +5,10 @@ A backup's *lists* name each of its keys, and say where the record is: in its ow
 those of an earlier backup. Three objects do the work: ``RingRows`` reads the ring, ``Earlier`` says
 what the last backup already has, and ``BackupWriter`` writes the new files.
 
+A partition's *fingerprint* is a hash of its state, which every write changes. A partition is
+unchanged if a quorum of its owners confirms the fingerprint that the last backup has for it, and
+none of its keys has expired since.
+
 Rules:
     - Each backup lists all its keys, so it can be restored without the lists of other backups.
       Deleted keys are not listed.
@@ -143,9 +147,9 @@ class _Backup:
         return self._write(rows, *self._begin(rows))
 
     def attempt_if_ordinary(self, rows: OrdinaryRows) -> tuple[str, BackupManifest] | None:
-        """``attempt``, unless a changed partition has atomic keys."""
+        """``attempt`` without a snapshot. Returns None if a changed partition has atomic keys."""
         name, earlier = self._begin(rows)
-        if rows.has_atomic_rows(b"", without=earlier.unchanged):
+        if rows.has_atomic_rows(b"", without=earlier.unchanged):  # The empty prefix matches all.
             return None
         return self._write(rows, name, earlier)
 
@@ -163,13 +167,13 @@ class _Backup:
             try:
                 for done in copier.steps():
                     self._progress(Progress(done, writer.keys, self.copied + writer.copied))
-                    rows.keep_alive()
+                    rows.keep_alive()  # This renews the snapshot, if there is one.
                 times_ms = (self._began_ms, clock.wall_ms())
                 return name, writer.finish(
                     ring, times_ms, copier.fingerprints(), consistent=rows.is_consistent
                 )
             except SnapshotLost:
-                writer.flush()
+                writer.flush()  # The next attempt reuses what this one has copied.
                 raise
             finally:
                 self.read += copier.read
@@ -202,6 +206,8 @@ class _Copier:
     def steps(self) -> Iterator[float]:
         """Copy all. Yields the part that is done, after each page."""
         rows = self._rows
+        # ``with_values`` makes the next pages bring their values along, which ``records`` then need
+        # not read. Without earlier keys to take over, all values are needed.
         rows.with_values = self._earlier.is_empty
         for page in rows.pages(without=self._earlier.unchanged):
             if page:
@@ -212,7 +218,7 @@ class _Copier:
         yield 1.0
 
     def fingerprints(self) -> list[bytes]:
-        """Those of all partitions, as they were copied."""
+        """The fingerprints of all partitions, as they were copied."""
         kept = {number: it.fingerprint for number, it in self._earlier.unchanged.items()}
         found = self._rows.fingerprints | kept
         return [found[number] for number in range(self._rows.partitions)]
@@ -227,6 +233,7 @@ class _Copier:
 
     def _copy(self, page: list[tuple[bytes, bytes]]) -> None:
         """Add a page of row keys, each with its record as listed, that is without values."""
+        # ``find`` returns the earlier backup's list entry if it can be reused, and else None.
         entries = list(starmap(self._earlier.find, page))
         changed = [row for row, entry in zip(page, entries, strict=True) if entry is None]
         found = self._rows.records(changed)

@@ -213,25 +213,30 @@ def _of_site(
 
 
 def _of_seeds(member: dynamokv.NodeConfig, timeout: float, *, waits: bool, any_site: bool) -> Store:
+    """A client of a shared member's seeds, for when no process here runs that member."""
     client = client_of(member) if any_site else _own_client(member, timeout, waits=waits)
     return dynamokv.connect(config=client, timeout=timeout)
 
 
 def _is_running(member: dynamokv.NodeConfig, *, or_starting: bool) -> bool:
-    """Whether a process of this host runs this shared member."""
+    """Whether a process of this host runs this shared member. With ``or_starting``, it also counts
+    if the member is not ready yet."""
     from dynamokv.runtime.shared.directory import SharedDirectory  # few commands need it
 
     directory = SharedDirectory(member)
+    # ``start()`` returns the progress of a start that is under way, and None after it.
     return directory.is_taken() and (or_starting or directory.start() is None)
 
 
 def _own_client(
     member: dynamokv.NodeConfig, timeout: float, *, waits: bool
 ) -> dynamokv.ClientConfig:
-    """The settings of a client. Raises ``AddressInUse`` for the URL of a second site."""
+    """The settings of a client of this member's ring. Raises ``AddressInUse`` for the URL of a
+    second site."""
     from dynamokv.runtime.startup.other_site import check_command  # few commands need it
 
     is_taken = partial(_is_running, member, or_starting=True)
+    # ``own`` is the address of this host's member, or empty if that is unknown.
     own = asyncio.run(check_command(member, is_taken, timeout / 2))
     client = client_of(member)
     if waits or not own or own in client.nodes:

@@ -95,6 +95,7 @@ def _sizes(moves: dict[str, Any]) -> Iterator[str]:
 
 def _assumptions(assumes: dict[str, Any], *, joining: bool) -> str:
     parts = [f"n={assumes['n']}", "all members up"]
+    # ``up`` lists the members that are down now, and that the plan assumes to be up.
     if assumes["up"]:
         parts[-1] += f" (down now: {', '.join(assumes['up'])})"
     if joining:
@@ -219,6 +220,8 @@ def drop_region_arguments(parser: argparse.ArgumentParser) -> None:
 
 def drop_region(arguments: argparse.Namespace) -> int:
     if arguments.name is None:
+        # Under ``manage.py``, which sets ``site``, the application names the ring. Otherwise a
+        # single argument is the region, and the settings name the ring.
         if "site" in arguments:
             raise dynamokv.UsageError("drop-region needs the NAME of a region")
         arguments.address, arguments.name = connection.FROM_SETTINGS, arguments.address
@@ -321,6 +324,8 @@ def _lost_members(store: connection.Store) -> dict[str, str]:
                 f"{recover_command(status['address'], down)}"
             )
         elif status.get("majority_lost") == "":
+            # This text names the missing majority. It is empty if none is missing, so members are
+            # only slow. Earlier releases do not send it.
             break
         elif any(it["state"] == "down" and node_id in answered for node_id, it in members):
             raise dynamokv.ChangeRefused(
@@ -341,7 +346,8 @@ def _settled_status(store: connection.Store) -> Status:
 
 
 def _may_lack_majority(status: Status) -> bool:
-    """A member is slow before it is down. Earlier releases only say that they are not healthy."""
+    """Whether a majority is missing, or may soon be: a member is slow before it is down. Earlier
+    releases do not report ``majority_lost``, and only say that they are not healthy."""
     has_slow = any(member["state"] == "slow" for member in status["members"].values())
     is_lost = bool(status.get("majority_lost", not status["healthy"]))
     return has_slow or is_lost or _has_silent_region(status)
@@ -350,6 +356,7 @@ def _may_lack_majority(status: Status) -> bool:
 def _has_silent_region(status: Status) -> bool:
     """Whether no member answers in a region that has data."""
     regions = status.get("regions", {}).values()
+    # A region in the stage ``waiting`` owns nothing yet.
     return any(it["cut_off"] and it["stage"] != "waiting" for it in regions)
 
 

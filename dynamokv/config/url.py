@@ -193,7 +193,7 @@ def _directory(path: str) -> str:
     try:
         return str(Path(literal.removeprefix("/")).expanduser().absolute())
     except (OSError, RuntimeError, ValueError) as error:
-        raise_interrupt(error)
+        raise_interrupt(error)  # Raises the error again if it came from a signal handler.
         raise ConfigError(
             f"the home or working directory of {literal!r} is unknown: write an absolute path"
         ) from None
@@ -213,6 +213,7 @@ def _parameter(text: str) -> tuple[str, str]:
     _refuse_secret(name)
     if name != "secret":
         _refuse_secret(value)
+    # That setting has pairs of its own, as in ``carts=100/s; sessions=5MiB/s``.
     if name != "bucket_rate_limits" and _has_parameter(text.partition("=")[2]):
         mistake = f"the URL has another parameter in the value of {name}: {_SEPARATORS}"
         if name not in ("cluster", "zone"):

@@ -124,6 +124,7 @@ def entries_of(
         if (count := counters.count_in(name, record, wall_ms)) is None:
             return []
         return [place | {"value": count.value} | _expiry(count.expires_ms) | {"counter": True}]
+    # For a set, this is the merge of its siblings.
     merged = sets.set_of(record, wall_ms)
     found = list[dict[str, Any]]()
     for version in copied_versions(record, merged, wall_ms):
@@ -195,6 +196,8 @@ def _expiry(expires_ms: int) -> dict[str, Any]:
 
 
 def _decoded(scope: Scope, data: bytes, atomic: bool) -> Any:
+    # The head of a large entry names its parts, and begins with a *stand-in*, a short value for
+    # earlier releases. The error makes the caller export the stored bytes instead.
     if atomic and data[:1] in heads.KINDS:
         raise SerializationError("the head of a large entry would be decoded as its stand-in")
     return atomic_calls.decode(scope, data) if atomic else decode_value(data, scope.serializer)
@@ -256,6 +259,8 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
         data = evictable_value(data)
     elif evict and data[:1] == VALUE:
         data = evictable.VALUE + data[1:]
+    # The 1 is the time in the version's dot. It is a placeholder, because no ring stores this
+    # record as it is.
     record = single_version(1, data, expires_ms)
     check_limits(name, record, wall_ms)
     return name, record

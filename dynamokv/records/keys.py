@@ -123,7 +123,8 @@ _BARRIERS: Final = bytes((len(BARRIER_BUCKET),)) + BARRIER_BUCKET
 
 
 def _lengths(before: int, *kinds: int) -> list[range]:
-    """For each first byte of a name, the valid lengths of the name with ``before`` more bytes."""
+    """For each first byte of a name, the valid lengths of the name with ``before`` more bytes.
+    ``kinds`` are what that byte may add to the bucket's length: 0, or ``_ATOMIC``."""
     lengths = [range(0)] * 256
     for kind in kinds:
         for bucket in range(_BUCKET_MAX + 1):
@@ -208,7 +209,8 @@ def split_hint_row(key: bytes) -> tuple[NodeId, bytes]:
 
 
 def marks_row(peer: NodeId) -> bytes:
-    """The row key of what this member and another one remember of each other."""
+    """The row key of the high-water counters that this member has told a peer, and has heard from
+    it. They detect a stale disk."""
     return b"\xff\xff\x00marks" + peer
 
 

@@ -773,7 +773,8 @@ class RingRecord:
                     "topology record"
                 )
             changed |= now
-        # Partitions of one move go on sharing an object.
+        # Each step has raised the epoch, but the result has only the next one. So lower the epochs
+        # of the moves and versions that later steps made. Partitions of one move share an object.
         late = {id(move): move for move in after.moves if move and move.began > epoch}
         begun = {at: replace(move, began=epoch) for at, move in late.items()}
         moves = [begun.get(id(move), move) for move in after.moves]
@@ -942,6 +943,7 @@ def choose_voters(
         able = staying + [member for member in leaving if member.node_id in owning][:1]
     if not able:
         raise ValueError("cannot choose voters: no candidate is a member that can vote")
+    # Order the members so that the first ones make the best voters, however many are taken.
     able.sort(key=lambda member: member.node_id not in record.voters)
     # A member without a zone is a zone of its own.
     able = _in_turns(able, lambda member: (member.region, member.zone or member.node_id))
@@ -949,8 +951,10 @@ def choose_voters(
     able = _in_turns(able, lambda member: member.region)
     most = min(max(USUAL_VOTERS, copies, record.n), record.voters_max, len(able))
     counts = range(1, most + 1, 2)
-    # With several regions, it is a region that they have to outlive.
+    # ``safe_counts`` keeps the numbers of voters whose majority outlives the loss of any zone. With
+    # several regions, it is a region that they have to outlive, so zones do not limit the number.
     safe = counts if len(record.regions) > 1 else safe_counts(able, counts)
+    # There are at least as many voters as copies, up to ``most``, rounded down to an odd number.
     count = max(*safe, odd(min(copies, most)))
     return tuple(sorted(member.node_id for member in able[:count]))
 

@@ -49,15 +49,17 @@ def batch_get(
     decode: Callable[[Scope, bytes], Any] = atomic_calls.decode,
 ) -> Call[BatchResult[Any]]:
     """Read many keys: from the read table, and the others from the ring."""
-    scope.budget_of(timeout)
+    scope.budget_of(timeout)  # Raises for an invalid timeout, even if no request is needed.
     result: BatchResult[Any] = BatchResult()
     names = batches.names_of(scope, keys, result)
     missed = []
     step_bytes = 0
     for key, name in names.items():
+        # Pause now and then, so that a large batch does not hold up the event loop.
         if (step_bytes := step_bytes + batches.LOOKUP_BYTES) > batches.STEP_BYTES:
             step_bytes = 0
             yield NEXT_ROUND_SECONDS
+        # This is None if the ring has to be asked, and empty if the key has no value.
         content = atomic_calls.content_here(session, scope, name)
         if content is None:
             missed.append(key)
@@ -166,6 +168,7 @@ def clear(session: Access, scope: Scope, prefix: Key = "") -> Call[int]:
     yield from warn_of_other_partition_keys(session, scope, prefix)
     count = 0
     for of_items in (False, True):
+        # ``with_hidden`` also lists the keys that only an expiry or a clear mark hides.
         pages = Pages(scope, prefix, with_hidden=True, of_items=of_items)
         while not pages.over:
             count += yield from delete_all(scope.of_any_kind(), (yield from pages.keys(session)))
@@ -198,6 +201,7 @@ def _batch(
     names = batches.names_of(scope, keys, result)
     # ``intercept`` is set within a transaction.
     most = limits.TRANSACTIONS_AT_ONCE if scope.intercept else limits.BATCH_ITEMS_MAX
+    # Cut the scope's prefix after the bucket's name. Its first byte says where that ends.
     prefix = scope.prefix[: scope.prefix[0] - TO_PREFIX_BYTES] if scope.prefix else b""
     for part in _parts(names, content_of, result, most):
         left = None if timeout is None else deadline - scope.clock.monotonic()

@@ -154,9 +154,17 @@ def check_progress(progress: object) -> None:
 
 
 class IndexCheck:
-    """One run over one index."""
+    """One run over one index.
 
-    _margin_ms = 0  # by which an entry has to outlive its item
+    ``_entries`` computes the entries of an item. Its ``items`` is the scope of the indexed bucket,
+    its ``scope`` that of the entries, and its ``stem`` the prefix of this index's entries.
+    ``_stored`` is the index as the catalog had it at the start, or None if it is only declared.
+
+    ``space`` is the workspace of one transaction. ``space[name]`` reads a key, and adds it to
+    ``reads``. The commit checks those keys, and applies ``writes``.
+    """
+
+    _margin_ms = 0  # The time by which an entry has to outlive its item. A build asks for more.
 
     def __init__(
         self, session: Access, index: FoundIndex, repair: bool, progress: Progress
@@ -167,6 +175,7 @@ class IndexCheck:
         self._entries, self._stored = index
         self._tally = IndexTally()
         self._claims: dict[bytes, bytes] = {}  # the unique entries that a repair would write
+        # Only a typed bucket fills in missing fields, of which ``_wanted`` warns once.
         self._may_warn = type(self._entries.items.serializer) is TypedSerializer
 
     def run(self) -> Call[IndexReport]:
@@ -188,7 +197,7 @@ class IndexCheck:
             self._progress(self._tally.report())
 
     def _persist(self, start: Callable[[], Call[T]]) -> Call[T]:
-        """Repeat a call while that is of use."""
+        """Make a call, and repeat it for a while if a rate limit refuses it."""
         return paced(self._entries.scope, start)
 
     def _examine_page(self, pages: Pages, examine: _Examine) -> Call[None]:
@@ -241,6 +250,8 @@ class IndexCheck:
     def _fault_of_entry(self, entry: bytes, space: Workspace) -> _Finding | None:
         entries = self._entries
         found = space[entry]
+        # An entry outlives its item by ``MARGIN_MS``. So one that is about to expire may have lost
+        # its item without any fault.
         is_expiring = 0 < found.expires_ms <= entries.scope.clock.wall_ms() + 2 * MARGIN_MS
         if not found.content or is_expiring:
             return None
@@ -262,6 +273,7 @@ class IndexCheck:
         except errors.UsageError as error:
             return _Finding("odd", {}, reason=str(error))
         for entry in wanted:
+            # The item that the entry points at; None if the entry is missing or stale.
             holder = entries.holder_of(space, entry)
             # Without a repair no entry is written, so duplicates must be found in memory.
             stays_free = not holder and entries.is_unique and not self._repair

@@ -83,6 +83,7 @@ class LargeBucket(AtomicBucket[Any]):
 
     def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         scope = self._scope
+        # The read table gives None if the ring has to be asked, and ``b""`` for no value.
         content = calls.content_here(self._session, scope, scope.name(key))
         if content is None or content[:1] in HEAD_KINDS:
             content = self._run(self._content(key, timeout))
@@ -258,6 +259,8 @@ class LargeBucket(AtomicBucket[Any]):
         self.delete(key)
 
     def _content(self, key: Key, timeout: Duration | None) -> Call[bytes]:
+        """The stored content of a key from the ring, with the parts of a large entry joined. It is
+        empty if the key has no value."""
         found = yield from calls.ask(self._scope, key, timeout, Action.READ)
         if found.content[:1] in HEAD_KINDS:
             found = yield from self._large.whole(key, found)
@@ -283,6 +286,8 @@ class LargeBucket(AtomicBucket[Any]):
             if not self._may_split():
                 raise
         data = encode_value(value, scope.serializer, heads.BYTES_MAX)
+        # ``commit`` writes the head once the parts are stored. Earlier releases decode that head as
+        # ``NONE``, the null of CBOR.
         write = self._large.write(
             key, data, ttl_ms / 1000, commit, NONE, is_lasting=self._is_lasting
         )
@@ -300,6 +305,8 @@ class LargeBucket(AtomicBucket[Any]):
         return self._scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
 
     def _sweep_seen(self, keys: Iterable[Key]) -> None:
+        """After a small write or a delete, sweep those of the keys that this handle has ``seen``
+        with a head."""
         if self._large.seen:
             self._run(self._large.sweep_seen(keys))
 

@@ -77,6 +77,7 @@ class LocalCopies:
     def __init__(self, scheduler: Scheduler, scope: Scope) -> None:
         self.hits = self.misses = self.size_bytes = 0
         self._scheduler = scheduler
+        # The process tells all objects in this registry of its writes, by ``note_writes``.
         self._registry = scope.copies
         # Weak, because a handle whose event loop has ended is never closed.
         self._reference: ref[calls.Copies] = ref(self, lambda it: scope.copies.pop(it, None))
@@ -127,6 +128,7 @@ class LocalCopies:
         step = self._wall() - now - self._clock_offset
         if not -CLOCK_STEP_SECONDS < step < CLOCK_STEP_SECONDS:
             self._compare_clocks()
+        # ``settle`` ends the doubts that the watch has caught up with, and says if none is left.
         subscription = copy.subscription
         if subscription is None or (copy.doubts and not copy.settle()):
             return None
@@ -190,7 +192,9 @@ class LocalCopies:
         request = calls.get_request(scope, key, level, timeout)
         self.misses += 1
         copy = self._copy_of(request.names[0])
+        # The hold time stays infinite unless the read yields a record that may be kept.
         hold = inf
+        # A quorum read replaces only the doubts that existed before it began.
         earlier = copy.doubts.copy() if copy else {}
         try:
             reply = yield request
@@ -204,11 +208,14 @@ class LocalCopies:
             else:
                 copy.note_quorum_read(earlier, record)
                 if self._copies.get(copy.name) is not copy:
+                    # The copy was removed during the read, and the key may have a new one.
                     self.note_read(copy.name, record)
             if len(record) <= self._bytes_max:
                 hold = min(max_stale / 3, HOLD_SECONDS)
             return state
         finally:
+            # Begin the watch, or shorten its hold time. ``copy.hold`` is infinite before a watch
+            # has begun, and such a copy is removed if this read gives it none.
             if copy is not None and (hold < copy.hold or copy.hold == inf):
                 self._scheduler.post_if_open(partial(self._follow, copy, hold))
 
@@ -248,6 +255,8 @@ class LocalCopies:
 
     def _follow(self, copy: Copy, hold: float) -> None:
         """Watch a key, or confirm it more often. With an infinite hold it needs no watch."""
+        # Register the callbacks for a closed handle, and for a ring that was founded again. These
+        # dicts serve as ordered sets.
         self._scheduler.on_close[self._close] = self._scheduler.on_ring_lost[self._clear] = None
         if self._scheduler.closed:
             self._close()

@@ -36,7 +36,11 @@ class Handle:
 
 
 class BaseStore(Handle):
-    """A member, client or bucket of either API, as its locks, feeds and cached functions see it."""
+    """A member, client or bucket of either API, as its locks, feeds and cached functions see it.
+
+    Subclasses set ``_scope``, the bucket's prefix and defaults, ``_session``, the way to the ring,
+    and ``_run``, which drives a call's generator to its result.
+    """
 
     _scope: Scope
     _session: Access
@@ -50,7 +54,8 @@ class BaseStore(Handle):
         await self._session.connect()
 
     async def _open_in_turn(self) -> None:
-        """``_open`` for a call that may write, and so must not overtake earlier ones."""
+        """``_open`` for a call that may write, and so must not overtake earlier ones. The turnstile
+        lets the tasks that have waited for the store to open go on in the order of arrival."""
         await self._session.turnstile.wait(None if self._session.opened else self._open)
 
 

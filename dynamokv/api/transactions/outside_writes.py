@@ -33,7 +33,8 @@ class OutsideWrites:
 
     Attributes:
         outer: the guard of the transaction whose running function has begun this one.
-        space: the workspace of the attempt whose function is running, if one is.
+        space: the workspace of the attempt whose function is running, if one is. The transaction
+            sets and clears it around each run of the function.
     """
 
     def __init__(self, session: Access) -> None:
@@ -45,7 +46,8 @@ class OutsideWrites:
         self._first_made_by: dict[bytes, Workspace] = {}
 
     def __call__(self, session: Access, call: Call[T]) -> Call[T]:
-        """The same call. A refusal is raised within it, so that it undoes its holds."""
+        """The same call. A refusal is raised within it, so that a nested transaction releases
+        the keys that it holds."""
         if self.outer is not None:
             call = self.outer(session, call)
         try:
@@ -72,14 +74,18 @@ class OutsideWrites:
         name = request.names[0]
         # A token without a date was made from the application's ``request`` id.
         is_named = request.token != NO_TOKEN and date_of(request.token) is None
+        # ``again`` marks the retry of a request. ``is_outdated_by`` says that the request would
+        # change a key that the attempt has read.
         if space is None or request.again or is_named or not space.is_outdated_by(request):
             return
-        # Another handle may write to another ring, and in one attempt also to this one.
+        # A write through another handle passes if it goes to another ring, or if no earlier attempt
+        # has made it.
         if session.connection is not self._session.connection and (
             _ring_of(session) != _ring_of(self._session)
             or self._first_made_by.setdefault(name, space) is space
         ):
             return
+        # ``named`` are the keys that the function has asked for. Indexes have read the others.
         key = describe_key(name) if name in space.named else "a key to check a unique index"
         raise errors.UsageError(
             f"a transaction has read {key}, and its function writes that key without tx, or in a "

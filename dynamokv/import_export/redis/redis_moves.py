@@ -144,7 +144,7 @@ def import_for(
         layouts = _django_caches_in(url, match, bytes_max)
     used = set[Layout]()
     large = Counter[bool]()  # large entries, by whether they were written
-    as_json = unpacked = 0
+    as_json = unpacked = 0  # the values that need a JSON serializer, and those decompressed
     with Server(url) as server:
         for key, data, ttl in server.strings(match, progress, bytes_max):
             try:
@@ -205,14 +205,14 @@ def export_for(
     used = set[Layout]()
     written = 0
     kept = 0
-    with Server(url, "written") as server:
+    with Server(url, "written") as server:  # The word is for the text of errors.
         server.ping()  # a wrong URL is refused even if there are no keys
         if adapter == "django" and key_prefix is None and not bucket:
             layouts = _caches(Django.prefix_in_ring(*it) for it in _atomic_keys(store, pace))
         for finished, layout in enumerate(layouts):
             scope = _scope(store, layout)
             rows = RingRows(store, pace)
-            rows.scope = rows.scope._replace(prefix=scope.prefix)
+            rows.scope = rows.scope._replace(prefix=scope.prefix)  # List only this bucket.
             for page in rows.pages():
                 for start in range(0, len(page), READ_AT_ONCE):
                     found = rows.records(page[start : start + READ_AT_ONCE])
@@ -227,6 +227,8 @@ def export_for(
             "ordered items and counters are not copied to Redis, because they belong to no "
             "adapter: export them to a file"
         )
+    # ``gone`` counts the keys that were listed, but had vanished when they were read. ``report``
+    # logs the keys that were left out, and returns their numbers by reason.
     return Moved(written, kept, server.gone, server.report("ring"), _names(used))
 
 
@@ -328,7 +330,7 @@ def _write_large(
 def _atomic_keys(store: BlockingStore, pace: Pacer) -> Iterator[tuple[bytes, bytes]]:
     """Each atomic key of the ring, after the name of its bucket."""
     rows = RingRows(store, pace)
-    rows.with_values = False
+    rows.with_values = False  # The pages need not bring values along.
     for page in rows.pages():
         for row_key, _ in page:
             if is_atomic_name(name := row_key[ROW_PREFIX_BYTES:]):

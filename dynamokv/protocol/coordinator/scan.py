@@ -142,6 +142,7 @@ class Scans(Mechanism):
         self._state = state
         self._clients = clients
         self._pages: list[_Page] = []
+        # ``ignores=()``: even a ``Refresh``, which normally leaves a call open, ends it.
         self._calls = RpcCaller(state.calls, self._on_outcome, ignores=())
         self.gated = {
             Scan: self.serve,
@@ -179,6 +180,7 @@ class Scans(Mechanism):
             empty = Scanned(id=origin.id, following=partition_range(until)[0], keys=[], records=[])
             return [answer(origin, empty)]
         page = _Page(origin, request, scan, now + scan.budget_ms / 1000)
+        # The length of ``_clients`` is the number of finished pages that it holds back.
         if len(self._pages) + len(self._clients) >= PAGES_MAX:
             text = f"this member already serves {PAGES_MAX} pages of key listings, its limit"
             refused = state.overloaded(Refusal("overloaded_requests", text))
@@ -238,6 +240,7 @@ class Scans(Mechanism):
     def _pause(self, page: _Page) -> list[Effect]:
         """Too few owners can be asked. Wait if they are probably restarting, or else fail."""
         self._correct_charge(0)
+        # This is 0 if the page has to fail rather than wait.
         page.due = next_attempt(self._state, page.scan, page.deadline, has_waited=page.has_waited)
         # A client does its own waiting. Nobody waits for overloaded owners (``short``).
         if not page.due or page.origin.peer != LOCAL or page.quorum.short:
@@ -362,6 +365,7 @@ class Scans(Mechanism):
             page.timeouts.reset()
             return self._ask(page, state.clock.monotonic())
         try:
+            # Under ``attempt``, a cold row raises ``WouldBlock``, which ``_finish`` handles.
             own, skipped = state.reader.working_set.attempt(
                 agreed_pages.read, state, scan, page.content
             )
@@ -404,12 +408,14 @@ class Scans(Mechanism):
         own_heads = dict[bytes, bytes]()  # this node's records by key, without their values
         own_records = dict[bytes, bytes]()  # the same with values, only for a unanimous page
         # ``following`` is where the next page begins. This one ends where the shortest answer ends.
+        # The default is above all data keys.
         following = min([it.following for it in page.answers.values()], default=b"\xff")
         # The local rows are read last, so that they are current for ``believe``. It drops from the
         # other answers the versions that were deleted here, and whose tombstones are collected.
         if reads_here:
             try:
                 read = partial(read_rows, with_values=page.is_unanimous)
+                # Under ``attempt``, a cold row raises ``WouldBlock``, which ``_finish`` handles.
                 own = state.reader.working_set.attempt(read, state, page.scan)
             except StorageError:
                 self._retry(page, me)

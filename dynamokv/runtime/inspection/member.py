@@ -7,6 +7,8 @@ workers and clients. They send their slow calls, and samples of the reads that t
 answered (*local* reads). A ``Blame`` says what a slow call has waited for, and at which members.
 
 The base class collects this process's own slow calls in ``_unreported``, and its ``_local_reads``.
+Its ``_taps.set(target, name, tap)`` makes calls of that method go to ``tap``, with the original
+method as the first argument, until ``_taps.remove()``.
 
 Rules:
     - A request counts at the member where it enters the ring, and a local read in its own process.
@@ -105,6 +107,7 @@ class MemberObserver(CallObserver):
         if len(self._reporters) > REPORTERS_MAX:
             self._reporters.popitem(last=False)
         for asker in self._askers.values():
+            # A sample holds the number of reads, the hottest names, and their counts.
             asker.counts["local"].add(*report)
 
     def _on_message(self, effect: Observe) -> None:
@@ -123,6 +126,7 @@ class MemberObserver(CallObserver):
 
     def _tick(self) -> None:
         """Sample the waits, find the causes of new slow calls, and forget askers that have gone."""
+        # ``sample`` returns the seconds until the next tick, which are more on an idle member.
         self._runtime.background.intervals["waits"] = self._waits.sample()
         # If slow calls fill their queue, most are dropped anyway, and the process has no time.
         waiting = len(self._unreported)
@@ -174,6 +178,8 @@ class MemberObserver(CallObserver):
         }
 
     def _share_samples(self) -> None:
+        """Add the keys that were sampled since the last call to the counts of each asker, and begin
+        new samples."""
         for kind, sample in self._samples.items():
             taken = sample.take()
             for asker in self._askers.values():

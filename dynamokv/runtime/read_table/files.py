@@ -60,6 +60,8 @@ class MemberCopyTable:
         run = os.urandom(STAMP_BYTES)
         path = None if config.data_dir is None else Path(config.data_dir) / STAMP
         if path is not None:
+            # Workers may still read an earlier table if its run was killed, or has left a stamp.
+            # ``owner_of`` is None if that file cannot be seen.
             may_be_read = follows_kill or owner_of(path) is not None
             if may_be_read and not _write(path, run, creates=False):
                 lease_seconds = max(config.read_lease, limits.READ_LEASE_SECONDS)

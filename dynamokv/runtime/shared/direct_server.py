@@ -60,7 +60,7 @@ class DirectServer:
         self._greeting = greeting
         self._serve = serve
         self._streams: set[UnixStream] = set()
-        local_sockets.add(str(path))
+        local_sockets.add(str(path))  # A forked child drops its copies of the sockets listed there.
         self._listener = listen_privately(path)
         self._watch(self._listener)
 
@@ -99,7 +99,7 @@ class DirectServer:
             self._loop.remove_reader(self._listener.fileno())
             self._loop.call_later(PAUSE_SECONDS, self._watch, self._listener)
             return
-        if not can_spare(connection, len(self._streams)):
+        if not can_spare(connection, len(self._streams)):  # File descriptors are short.
             connection.close()
             return
         stream = UnixStream(connection)
@@ -110,6 +110,8 @@ class DirectServer:
     def _greet(self, stream: UnixStream) -> None:
         copies = self._copies
         if copies is not None and copies.table is not None and copies.descriptors:
+            # Write this process's monotonic time into the table, for the worker to compare with its
+            # own clock.
             copies.table.show_clock()
             with suppress(OSError):  # calls work without the table
                 stream.send_with_files(self._greeting, copies.descriptors)
@@ -125,6 +127,8 @@ class DirectServer:
                 raise ValueError(f"a {type(request).__name__} is not a direct call")
             is_read = type(request) is m.AtomicRequest and request.action == READ
             has_more = not is_read and stream.has_input()  # a system call, which reads are spared
+            # A worker sends nothing more before its reply, so further input should be the end of
+            # the connection. ``receive`` then raises ``OSError``, which drops the write.
             if has_more and is_write(request) and stream.receive() is not None:
                 raise ValueError("a second request came before the reply to the first")
         except OSError:
@@ -164,7 +168,7 @@ def listen_privately(path: Path) -> socket.socket:
         path.unlink(missing_ok=True)  # left by a process that was killed
         listener.bind(str(path))
         path.chmod(PRIVATE)
-        pass_on(path)
+        pass_on(path)  # If this is root, the owner of the directory gets the socket.
         listener.listen()
     except OSError as error:
         listener.close()

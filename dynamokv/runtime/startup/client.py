@@ -38,13 +38,13 @@ async def open_client(
     loop = asyncio.get_running_loop()
     keys = await open_keys(config)
     settings = core_settings(config, seeds=config.nodes)
-    with resources.explained():
+    with resources.explained():  # A lack of descriptors or memory raises ``ResourceExhausted``.
         table = private_table(limits.CLIENT_TABLE_BYTES) if config.read_loans else None
         core = client_core(settings, clock=SystemClock(), rng=SystemRng(), table=table)
         # Check for the free file descriptors of a start. The event loop has its own already.
         resources.require(resources.START - resources.LOOP)
         transport = ClientTransport(loop, keyring=keys.ring if keys else None)
-        forked.watch(transport)
+        forked.watch(transport)  # A forked child drops its copies of these sockets.
         runtime = ClientRuntime(
             loop,
             core,

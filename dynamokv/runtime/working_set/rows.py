@@ -74,8 +74,11 @@ class DiskWorkingSet:
 
     Attributes:
         may_retry: the present step has changed nothing yet, so it can be repeated after a miss.
+            The runtime sets it before such a step, and the core clears it at its first change.
         pinned: the rows of all requests, the most needed first.
         on_wait: called before the event loop waits for the disk after all.
+        disk_waits: returns a token for the oldest unfinished fetch. If that stays the same, the
+            disk has stalled.
         writing: the rows of the batch under way, which the store may show at any moment.
         added_bytes: since the last ``trim``. The next one is due above ``added_bytes_max``.
         extra_reads: by how many the core's reads exceed those that the engine has counted. A hit
@@ -84,6 +87,7 @@ class DiskWorkingSet:
 
     def __init__(self, store: StoreReads, start: StartJob, soon: Soon) -> None:
         self.may_retry = False
+        # Until the runtime sets these two, ``tuple`` serves as a function that does nothing.
         self.pinned: Callable[[], Iterable[bytes]] = tuple
         self.on_wait: Callable[[], object] = tuple
         self.writing: dict[bytes, bytes | None] = {}
@@ -135,6 +139,7 @@ class DiskWorkingSet:
             self._latest_miss = None, ()
         elif key not in self._fetching or key in self.writing:
             try:
+                # With this flag off, the store raises ``WouldBlock`` rather than wait for the disk.
                 this_thread.may_wait = False
                 row = self._head(key) if head else self._get(key)
             except WouldBlock as miss:
@@ -265,6 +270,8 @@ class DiskWorkingSet:
             self._fetching.update(dict.fromkeys(keys, fetch))
             fetch.is_batch = len(keys) > 1
             rows = RowFetch(self.fetches, fetch, self._head if head else self._get)
+            # ``poll`` repeats the look-ups on the loop, because a miss usually starts the read in
+            # the kernel. ``wait`` leaves them to threads at once.
             if missed or fetch.is_batch:
                 rows.poll(keys, missed)
             else:
@@ -304,6 +311,7 @@ class DiskWorkingSet:
     def snapshot(self, start: bytes, end: bytes, *, heads: bool) -> Iterator[Any]:
         store = self._store
         scan: OpenScan = partial(store.scan_heads, snapshot=True) if heads else store.scan
+        # The loop reads the first scan until it misses, and threads read the rest from the second.
         return SnapshotScan(self.fetches, scan(start, end), scan(start, end))
 
     def attempt(self, step: Callable[..., T], *arguments: Any) -> T:
@@ -313,6 +321,7 @@ class DiskWorkingSet:
         try:
             return step(*arguments)
         finally:
+            # If the function has changed something and cleared the flag, it stays cleared.
             self.may_retry &= could_retry
 
     def off_loop(self, read: Callable[..., T], *arguments: Hashable) -> T:

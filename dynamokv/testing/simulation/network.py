@@ -154,6 +154,7 @@ class Network:
         round_trips_ns: between two sites, in both orders. ``round_trip_ns`` is that of other pairs.
         isolated: the zones and regions that are cut off, and whether only in one direction.
         bytes_between: bytes of the frames sent, by the sites of their source and their target.
+        on_send: a hook for tests, which gets each frame that is sent, and its source.
     """
 
     def __init__(self, schedule: Schedule, seed: object = 0) -> None:
@@ -366,6 +367,8 @@ class Network:
 
         def arrive() -> None:
             link.under_way[way] -= 1
+            # Each connection has a new route, so an equal one shows that the link has not broken
+            # since. A late frame arrives even if it has.
             stands = late or link.route == route
             if not stands or pair in self.cuts or self._at.get(target.address) is not target:
                 self.lost += 1

@@ -1,8 +1,9 @@
 """Introductions: what a process knows of itself, for another one that it meets
 (``protocol/membership/joining/verdicts.py``).
 
-Rule: an ``Introduction`` that is not an answer travels alone, in a frame without a ring tag. So
-another ring reads it, and an earlier release drops nothing else with it.
+Rule: an ``Introduction`` that is not an answer travels alone, in a frame without a ring tag (the
+start of the ring's id, in a frame's header). So another ring reads it, and an earlier release,
+which drops that frame, drops nothing else with it.
 """
 
 from __future__ import annotations
@@ -70,7 +71,8 @@ class Introduction(NamedTuple):
         rejoins: its settings let it set its store aside, and join as a new member.
         is_home: this run began at the address that its directory had recorded, or other members
             have accepted its new one.
-        used_ms, started_ms: when the run before last used the directory, and when this one began.
+        used_ms, started_ms: the wall times at which the previous run last used the directory, and
+            at which this run began.
     """
 
     cluster: str

@@ -1,11 +1,12 @@
 """A FIFO turnstile: tasks that wait for their handle to open go on in the order of their arrival.
 
-Otherwise the first writes of a key would change their order. An opening wakes its tasks in any
-order, and a new task may find the handle open before they have run.
+Otherwise the first writes of a key would change their order. When the handle has connected, the
+waiting tasks wake in any order, and a new task may find the handle open before they have run.
 
 Rules:
     - While any task is in the turnstile, a new call enters it too, even if the handle is open.
-    - Each task awaits the opening itself, so it keeps its own timeout and error.
+    - Each task itself awaits the *opening*, the call that connects the handle or prepares the ring.
+      So it keeps its own timeout and error.
     - Each event loop has its own line, because a loop may stop at any time.
     - All tasks that may go on are woken at once. With one in each round of the loop, the line of a
       busy server would only grow.
@@ -20,7 +21,7 @@ from itertools import takewhile
 from typing import TypeAlias
 
 _Line: TypeAlias = OrderedDict[asyncio.Future[None], bool]
-"""For each task, the future of its turn, and whether it waits for nothing else."""
+"""For each task, the future of its turn, and whether it is past its opening."""
 
 
 class Turnstile(dict[Hashable, _Line]):
@@ -29,7 +30,8 @@ class Turnstile(dict[Hashable, _Line]):
     async def wait(
         self, opening: Callable[[], Awaitable[object]] | None, lane: Hashable = None
     ) -> None:
-        """Await the opening, if there is one, and then the earlier tasks of this lane."""
+        """Await the opening, if there is one, and then the earlier tasks of this lane. A *lane* is
+        a separate line, for calls whose opening must not delay the others."""
         loop = asyncio.get_running_loop()
         line = self.setdefault((loop, lane), OrderedDict())
         turn = loop.create_future()

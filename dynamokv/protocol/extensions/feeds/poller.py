@@ -14,7 +14,8 @@ Rules:
     - One poll waits at the member. A second one is sent only to add names, and only past a poll
       that adds none. So a poll that is refused is always the latest, and can be taken back.
     - The end of the last subscription is sent too, and that poll keeps the session for a next one.
-      Otherwise each short wait would leave a session behind that is marked at every change.
+      Otherwise each short wait would leave a session behind at the member, which would go on noting
+      every change of its names.
     - Times are those of the subscriber's own monotonic clock. The member reports only durations,
       which are corrected for a clock that runs at another rate.
 """

@@ -72,7 +72,7 @@ class RingLevel(Mechanism):
         greet: Callable[[e.PeerUp], list[Effect]],
     ) -> None:
         self._state = state
-        self._wake = changes.wake
+        self._wake = changes.wake  # makes the leader look for a next record at once
         self._drop = drop
         self._greet = greet
         self.releases = KnownReleases(state)
@@ -143,7 +143,8 @@ class RingLevel(Mechanism):
         expected = state.member_ids_up().union(changed)
         absent = [it for it in ring.member_ids if it not in expected]
         remembered = self.releases.of_absent().keys()  # down, but their levels are on this disk
-        # The leader may remember a release that this member has never heard of.
+        # The levels of all absent members must be known. Only the leader can rule that out, because
+        # it may remember a release that another member has never heard of.
         may_know = state.leader() != state.node_id or named.keys() | remembered >= {*absent}
         if may_know and ring.record.has_voter_majority(expected):
             return None
@@ -199,6 +200,8 @@ class RingLevel(Mechanism):
         features = state.features
         # ``levels`` has the connected members only, and ``last_levels`` outlives a connection.
         known = features.levels if wanted <= RAISED_LEVEL else features.last_levels
+        # ``releases`` has the levels that are stored on this disk. They ``may_count`` only while
+        # most voters are up, and not just after a start, when running members may seem absent.
         if wanted > RAISED_LEVEL and self.releases.may_count:
             known = self.releases.of_absent() | known
         # A member whose answer on a new connection is still awaited may run another release now.

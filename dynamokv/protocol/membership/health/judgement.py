@@ -8,7 +8,8 @@ members serve the caller's consistency level, and is there room for writes? Each
 ``why_...`` returns a fault as text, or an empty text if there is none.
 
 A *level* is a consistency level here; the *sloppy* ones also count fallback members. A member is
-*in doubt* while it may lack writes that it has acknowledged.
+*in doubt* while it may lack writes that it has acknowledged. ``life`` holds the mechanisms of
+membership, and ``life.reach`` is the one that tracks which members can be reached.
 
 Rules:
     - A member that owned nothing is ready once it is an owner. In a ring that lacks copies, it has
@@ -118,7 +119,10 @@ def levels_served(
 
 
 def _why_unserved(state: NodeState, level: int) -> str:
+    """Why calls at this level fail: a member's release has no sloppy levels, or too few members
+    answer."""
     needs_upgrade = level in SLOPPY and state.features.strict
+    # Only the text of that refusal is used, so its request id is 0.
     return state.upgrade_needed(0).detail if needs_upgrade else why_unavailable(state)
 
 

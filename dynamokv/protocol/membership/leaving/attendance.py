@@ -12,7 +12,8 @@ Rules:
       that has restarted would never get partitions again.
     - The notice of a member that is down stays, and is urgent: that member was killed.
     - A member that has closed without a notice is probably restarting, and is awaited for some
-      seconds. So is one that has not been reached yet. One that has crashed is awaited for one.
+      seconds. So is one that has not been reached yet. One that has crashed is awaited for one
+      second.
     - The host of a member that stops on a guess may come back, also as a new member.
 """
 

@@ -191,6 +191,7 @@ def _keep_for_owners(state: NodeState, found: dict[bytes, bytes]) -> list[Row]:
                 rows += state.hints.add_data(owner, [key], [record], bounded=False) or []
                 continue
             merged = state.store.merge_valid(key, record, records.context_of(record))
+            # Any other result says that the record brings nothing new, or is below the horizon.
             if isinstance(merged, bytes):
                 rows.append((key, merged))
     return rows
@@ -453,6 +454,7 @@ class HintDelivery(Mechanism):
         state.counters["hints_dropped"] += len(page.gone)
         # ``unhinted`` has the partitions that it compares for that reason.
         state.hints.unhinted.update(StoredHint.read(at, value).partition for at, value in page.gone)
+        # ``are_new``: these hints were read in this step, so they cannot have changed since.
         return self._store(state.hints.forget(page.gone, are_new=True))
 
     def _count_hints(self) -> list[Effect]:
@@ -478,5 +480,6 @@ class HintDelivery(Mechanism):
         return self._store(state.hints.forget(gone, are_new=True) + added)
 
     def _store(self, rows: list[Row]) -> list[Effect]:
-        """The write of changed hint rows, if there are any."""
+        """The write of changed hint rows, if there are any. If it fails, ``on_refused`` gets an
+        event that names no request."""
         return [Write(self.state.reader.stage(rows), None, HintsRefused())] if rows else []

@@ -125,7 +125,7 @@ _BATCH: Final = int(RecordType.BATCH)
 
 
 def encode_row_record(seed: int, sequence: int, key: bytes, value: bytes | None) -> bytes:
-    """Encode the record of a batch with this one row.
+    """Encode the record of a batch with this one row. ``seed`` is that of the file's checksums.
 
     Raises:
         UsageError: the key or the value is too large for the format.
