@@ -13,7 +13,8 @@ Rules:
     - The dots of a record show whether it has changed, because a dot identifies one write. So a key
       whose expiry was extended is not copied again, and only its list entry is new. Only an
       eviction changes a version under its dot: it becomes a tombstone.
-    - A key with ``UNSETTLED_HEAD`` is always read, because its row does not tell its value.
+    - A key is listed with ``UNSETTLED_HEAD`` if a transaction holds it, or its copies differ. Such
+      a key is always read, because its row does not tell its value.
     - The values of an interrupted backup are reused, but its keys are listed again. So a backup
       shows the ring as it was during its own run, not partly as it was days before.
     - A data file of which only a small part is still needed is no longer referred to. Its remaining
@@ -79,6 +80,7 @@ class Earlier:
         newer = [name for name in reversed(catalog.unfinished) if name > last]
         extents = self._whole([name for backup in newer for name in catalog.lists_of(backup)])
         if manifest is not None:
+            # ``data`` has each data file's name and size, and the bytes of it that are needed.
             self._usable -= {
                 name
                 for name, size, needed in manifest.data
@@ -107,7 +109,7 @@ class Earlier:
         if entry.record == record != UNSETTLED_HEAD:
             return entry
         if is_atomic_name(key[ROW_PREFIX_BYTES:]):
-            # Its expiry is a part of what was read.
+            # An atomic key is copied again after any change of its head, even of the expiry alone.
             return None
         same = _writes_in(entry.record) == _writes_in(record)
         return entry._replace(record=record) if same else None

@@ -12,6 +12,7 @@ SHARE: Final = 0.5
 """Default part of the time in which a backup sends requests while the ring is busy."""
 
 KEYS_A_REPORT = 1024
+"""An import or a restore reports its progress each time after this many keys."""
 
 
 class Progress(NamedTuple):

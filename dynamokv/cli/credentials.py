@@ -30,7 +30,9 @@ _SERVERS: Final = frozenset({"ring", "file", "target"})
 
 def why_misplaced(argument: argparse.Action, word: str) -> str:
     """Why this argument must not get this word; empty if it may."""
-    dest = argument.dest if argument.type is None else ""  # as a Path, a URL escapes its mask
+    # An argument that converts its word gets no exemption. A ``Path`` would turn ``://`` into
+    # ``:/``, and the password would then no longer be masked in errors.
+    dest = argument.dest if argument.type is None else ""
     if dest == "value" or (dest in _RINGS and is_url(word)):
         return ""
     if _SECRET.search(unquote(word)):
@@ -38,11 +40,13 @@ def why_misplaced(argument: argparse.Action, word: str) -> str:
             "it was given a ring's secret: pass that in the URL that names the ring, which comes "
             "first, or in the file of --secret-file"
         )
+    # A password is allowed only if the word begins with its URL, and the argument names a server.
     if (found := _PASSWORD.search(word)) and (dest not in _SERVERS or found.start()):
         return "it was given a URL with a password, which it cannot use: is a word missing?"
     return ""
 
 
 def without_credentials(message: str) -> str:
-    """An error may repeat a URL, or a word that belongs to no argument."""
+    """An error message with its secrets and passwords masked. It may quote a URL, or a word that
+    belongs to no argument."""
     return _SHOWN.sub("...", masked(message))

@@ -42,7 +42,7 @@ def explain_miss(
     cure: str = "",
 ) -> None:
     """Say what is ``missing`` in the bucket of the arguments, if other buckets have keys. A
-    ``cure`` is said in place of those."""
+    ``cure`` is said in place of those. With ``always``, say it even if no other bucket has keys."""
     own = bucket_scope(Internals(client).scope, fsencode(arguments.bucket), arguments.atomic).prefix
     others = f". {cure}" if cure else _other_kinds(client, arguments) + _others(client, own)
     if others or always:
@@ -59,7 +59,9 @@ def _other_kinds(client: Store, arguments: argparse.Namespace) -> str:
     name = fsencode(arguments.bucket)
     seconds = PAGE_MS / 1000
     found = []
-    if name == INDEX_BUCKET or not Internals(client).has_key_kinds():  # entries name values
+    # The keys of index entries contain indexed values, which a hint must not print. And a ring
+    # whose level lacks *key kinds* has neither items nor counters.
+    if name == INDEX_BUCKET or not Internals(client).has_key_kinds():
         return ""
     try:
         bucket = client.bucket(name, timeout=seconds) if name else client
@@ -91,6 +93,7 @@ def _others(client: Store, own: bytes) -> str:
     named = [*map(_options, others[:SHOWN_MAX])]
     if len(others) > SHOWN_MAX:
         named.append("and more")
+    # The command has looked in an atomic bucket, and the ordinary one of that name has keys.
     is_only_kind_wrong = others and own == atomic_name(others[0][1:], b"")
     cure = ". Try it without --atomic" if is_only_kind_wrong else ""
     return f"{cure}. Other buckets have keys: {', '.join(named)}" if named else ""

@@ -69,12 +69,14 @@ class Monitor:
         if path or not scope["path"].rpartition("/")[2]:
             found = await self._answer(path or "/", scope)
         else:
+            # The mount point without its final slash, where the page needs other relative links.
             found = web.page_without_slash(scope["path"].encode())
         headers = [(name.lower().encode(), value.encode()) for name, value in found.headers]
         await send({"type": "http.response.start", "status": found.status, "headers": headers})
         await send({"type": "http.response.body", "body": found.body})
 
     async def _answer(self, path: str, scope: Message) -> web.Response:
+        # ``SHOWN`` maps each path to the names of what it asks the store for, such as ``status``.
         if path not in web.SHOWN:
             return web.absent(path)
         store = self._store
@@ -103,10 +105,11 @@ class Monitor:
 
 
 async def _ask(store: Any, name: str) -> Any:
+    """The store's answer to one name of ``web.SHOWN``, without blocking the event loop."""
     if isinstance(store, BlockingStore):
         return await asyncio.to_thread(web.question(store, name))
     if isinstance(store, AsyncNode):
-        await refresh(store)
+        await refresh(store)  # otherwise a shared member would show the last status it fetched
     found = web.question(store, name)()
     return await found if inspect.isawaitable(found) else found
 
@@ -141,6 +144,7 @@ def lifespan(
             else BackgroundAsyncNode(address, startup_wait, **settings)
         )
         async with store as app.state.kv:
+            # This context variable reaches the start-up code and its tasks, but no request handler.
             calls_wait_for_join.set(True)
             try:
                 yield

@@ -36,7 +36,8 @@ from dynamokv.api.plumbing.tracing import traced
 from dynamokv.util.logs import get_logger
 
 Entries: TypeAlias = dict[str, Any]
-"""The entries of a session by name, each in its stored form (``docs/formats/flask-session.md``)."""
+"""The entries of a session by name, each in its stored form: a string in Flask's tagged JSON, or a
+list with the value as its only item, if that is of format 1 or Flask cannot encode it."""
 
 FLASHES: Final = "_flashes"
 """The entry in which Flask queues flashed messages."""
@@ -293,6 +294,8 @@ class SessionStore:
         rest = {name: value for name, value in record.entries.items() if name not in removed}
         self._write(record, rest)
         own = edit.survivors(rest)
+        # The request gets a session of its own only if it has written something, or if that session
+        # would equal the successor. Otherwise its cookie is left alone.
         return (self.create(own) or None) if edit.written or own == rest else None
 
     def _save_after_end(self, record: Record, edit: Edit) -> str | None:

@@ -173,7 +173,8 @@ class _Export:
             for number in range(self._prefix_number, len(self._prefixes)):
                 self._write_prefix(rows, number)
         except SnapshotLost as lost:
-            # A new snapshot would be of another instant than what the file has.
+            # A new snapshot would be of another instant than what the file has. ``is_final`` tells
+            # ``read_at_one_instant`` to take no further one.
             lost.is_final |= self._has_begun
             raise
 
@@ -186,6 +187,8 @@ class _Export:
         return [(key[ROW_PREFIX_BYTES:], record) for key, record in found]
 
     def _write_prefix(self, rows: RingRows, number: int) -> None:
+        """Write the keys with the prefix of this number that no earlier attempt has written.
+        ``rows`` lists the prefix of its ``scope``, and skips the partitions ``without``."""
         rows.scope = rows.scope._replace(prefix=self._prefixes[number])
         after = self._last_key if number == self._prefix_number else b""
         for page in rows.pages(without=range(partition_of(after) if after else 0)):
@@ -198,7 +201,7 @@ class _Export:
                             self.written += 1
                     self._prefix_number = number
                     self._last_key = key
-                    rows.keep_alive()
+                    rows.keep_alive()  # renews the snapshot, if there is one
             self._progress(Progress((number + rows.done) / len(self._prefixes), self.written, 0))
             rows.keep_alive()
 

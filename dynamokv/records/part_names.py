@@ -41,7 +41,8 @@ these bytes."""
 
 _SIZED: Final = bytes.fromhex("512ed001")
 _PREFIX: Final = atomic_name(PARTS_BUCKET.encode(), b"part:" + _SIZED.hex().encode())
-# The name of a part without its number. The group is the entry's size in hexadecimal.
+# The name of a part without its number. The group is the entry's size in hexadecimal. It matches
+# only sizes below 48 MiB, which is more than any entry has.
 _STEM: Final = re.compile(re.escape(_PREFIX) + rb"(0[0-2][0-9a-f]{6})[0-9a-f]{16}:")
 
 
@@ -57,6 +58,8 @@ def part_names(token: bytes, parts: int) -> list[str]:
 
 def parts_of(record: bytes) -> list[bytes]:
     """The storage names of the parts of the head in a record. Empty if it has no head."""
+    # An atomic key's record holds its value in a *register*. ``latest`` picks the one with the
+    # highest ballot.
     content = register.content if (register := latest(record)) else b""
     start = len(content) - len(HEAD_TRAILER) - HEAD_FIELDS.size
     if not content.startswith(HEAD_KINDS) or start < 1 or content[start] != HEAD_FORMAT:

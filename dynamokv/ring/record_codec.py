@@ -237,6 +237,7 @@ def _decode_moves(
         lowest = check_integer("partition", partition, lowest, partitions - 1) + 1
         phase = check_integer("phase", phase, 0, _LAST_PHASE)
         age = check_integer("began", age, 0, epoch - 1)
+        # Anything but bytes may be unhashable. It becomes False here, and ``_unpack`` refuses it.
         state = phase, age, type(owners) is bytes and owners
         if state not in known:
             next_owners = _unpack("next owners", owners, members, 1)[0]

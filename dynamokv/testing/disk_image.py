@@ -34,7 +34,7 @@ class FileWrite(NamedTuple):
 
     @property
     def weight(self) -> int:
-        """Its part of the unsynced changes."""
+        """How much it counts when a simulated fault keeps only a share of the unsynced changes."""
         return len(self.data)
 
 
@@ -50,7 +50,7 @@ class Resize(NamedTuple):
 
     @property
     def weight(self) -> int:
-        """Its part of the unsynced changes."""
+        """As for ``FileWrite``: it counts like one byte."""
         return 1
 
 
@@ -76,7 +76,8 @@ class Inode:
         self.changes.clear()
 
     def fail_sync(self, written: bytearray, *, reverts: bool) -> None:
-        """A sync has failed after writing this content. The other changes are dropped."""
+        """A sync has failed after writing this content. The other changes are dropped. With
+        ``reverts``, processes no longer see them either, as on btrfs."""
         self.durable = written
         self.changes.clear()
         if reverts:

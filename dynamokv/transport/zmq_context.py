@@ -75,6 +75,7 @@ def start_context(sockets_max: int) -> zmq.Context[zmq.Socket[bytes]]:
         if may_batch:
             # A batch thread does not preempt the event loop that has woken it up.
             context.set(zmq.THREAD_SCHED_POLICY, os.SCHED_BATCH)
+        # libzmq starts a context's threads with its first socket, so one is made and closed here.
         first = _call_with(SOCKET_DESCRIPTORS, partial(zmq.backend.Socket, context, zmq.PAIR))
     except BaseException:
         context.term()

@@ -55,6 +55,7 @@ def is_write(request: Any) -> bool:
     if type(request) is m.AtomicRequest:
         return request.action != Action.READ
     if type(request) is m.AtomicBatch:
+        # Each call is encoded, and its first byte is its action.
         return any(call[0] != Action.READ for call in request.calls)
     return type(request) in _WRITES
 

@@ -84,7 +84,7 @@ class Keys:
         try:
             self._parameters = Parameters(function)
         except ValueError as error:
-            raise_interrupt(error)
+            raise_interrupt(error)  # raises only if the error came from a signal handler
             raise UsageError(f"{self.name} has no signature: wrap it in a function") from None
         self._decorators = ""  # the form of the values that its decorators hold
         self._names: set[str] = set()  # the globals and attributes that its code names
@@ -93,6 +93,9 @@ class Keys:
             inner = self._definition.inner
             self._decorators = bindings.of_decorators(function, inner)
             self._names = names_in(inner.__code__)
+            # A factory may give each nested function other defaults. These count as details if a
+            # decorator takes other parameters than the signature shows (``are_guessed``), because
+            # it may then bring them into effect.
             if self._definition.is_nested and self._parameters.are_guessed and key is None:
                 self._defaults = defaults_of(inner)
 
@@ -159,6 +162,8 @@ class Keys:
         forms = self._forms(values, classes, whole=False)
         if not fits:  # Nothing tells which position is which keyword.
             forms = sorted(form[len(name) :] for name, form in zip(values, forms, strict=True))
+        # A nested function that refers to itself may depend on attributes that its factory has set
+        # on it. ``state`` is their form.
         state = self._definition.state() if self._definition else ""
         stem = self.prefix + _digest(self._identity + state + ",".join(forms))
         return stem, bool(
@@ -193,6 +198,8 @@ class Keys:
 
     def _formless_members(self, bound: bindings.Bindings) -> frozenset[str]:
         """The members of a class that may be used, and that neither a key nor ``name=`` holds."""
+        # ``missing`` are the members whose values have no form, and ``used`` the names that occur
+        # in the code of the class's methods.
         return bound.missing & (bound.used | self._names) if self._definition else frozenset()
 
     def _bindings(self, classes: list[type]) -> list[tuple[type, bindings.Bindings]]:
@@ -209,6 +216,7 @@ class Keys:
             try:
                 form = canonical(value, classes, whole=whole)
                 for kind in dict.fromkeys(classes[known:]):
+                    # This raises if another class of the same name behaves differently.
                     self._classes.check(kind)
             except NoStableForm as error:
                 form = self._default_form(name, value, error)
@@ -218,7 +226,8 @@ class Keys:
         return forms
 
     def _default_form(self, name: str, value: object, error: NoStableForm) -> str:
-        """Refuse a value without a form, unless it is a default that a name can stand for."""
+        """What a key holds for an argument that has no form; empty if the function's name implies
+        the value. Raises ``UsageError`` unless it is a default that the key can identify."""
         if self._key is not None:
             raise UsageError(
                 f"the result of key= for {self.name} cannot be a cache key, because {error}: "

@@ -117,6 +117,8 @@ def keys_in(index: Index[Any], value: object) -> list[tuple[Any, Any]]:
         found: Any = value
         for step in steps:
             if type(found) is not dict or step not in found or (found := found[step]) is None:
+                # A list on the way to the field is an error. But if it is empty, or is the whole
+                # value, the item is only left out.
                 if type(found) is list and found and found is not value:
                     raise TypeError(
                         f"{'.'.join(steps)!r} leads through a list, and a path only through "
@@ -140,6 +142,8 @@ def keys_in(index: Index[Any], value: object) -> list[tuple[Any, Any]]:
 def warn_if_mistyped(index: Index[Any], scope: Scope) -> None:
     """Say once which fields of an index do not suit the ``type`` of a bucket object."""
     typed = scope.serializer
+    # ``note_if_first`` is true only the first time that this process checks this type and index in
+    # this bucket.
     if type(typed) is not TypedSerializer or not note_if_first(
         scope, (typed.value_type, repr(index))
     ):
@@ -149,6 +153,7 @@ def warn_if_mistyped(index: Index[Any], scope: Scope) -> None:
     for path in index._paths:
         kinds = {"any"}
         with ignoring(Exception):  # the application's classes may bring any schema
+            # The kinds of pydantic schema that the field may have; none if the type lacks it.
             kinds = {*DeclaredType([], {}).kinds_at(typed.value_type.schema, path)}
         if not kinds:
             problem = (

@@ -116,12 +116,13 @@ class LargeEntries:
     def whole(self, key: Key, found: m.AtomicDone) -> Call[m.AtomicDone]:
         """What a read has found, with the whole value in place of a head. If a part is missing,
         it is what the key holds by then."""
+        # The first byte of the content says whether it is a head (``KINDS``) or a ``VALUE``.
         while found.content[:1] in KINDS:
             self._note_as_large(key)
             head = head_in(found.content)
             if head and (data := (yield from self._read(key, head, found.expires_ms))):
                 return found._replace(content=VALUE + data)
-            # Delete the broken head, unless the key has changed.
+            # Delete the broken head, by a write without content, unless the key has changed.
             found = yield from ask(self._scope, key, None, Action.WRITE, expected=found.version)
             if found.applied:
                 yield from self.sweep(key)
@@ -141,7 +142,8 @@ class LargeEntries:
     ) -> Call[T]:
         """Store an encoded value. ``commit`` writes the head to the key, or finds that it may not.
         Returns its result. Raises the errors of a write. ``stand_in`` is what earlier releases
-        decode in place of the value."""
+        decode in place of the value. ``is_lasting``: without a ``ttl``, the parts stay even if
+        nobody reads them."""
         head, parts = heads.split(data, gil.urandom(heads.TOKEN_BYTES), is_lasting=is_lasting)
         token = sized_token(sum(map(len, parts)), head.token)
         head = head._replace(token=token, is_evictable=self._scope.evict)
@@ -168,7 +170,8 @@ class LargeEntries:
                     yield from self._release(token, named, lifetime)
         except DynamoKVError as error:
             if lacks_room(error) and not (has_head and isinstance(error, Indeterminate)):
-                # The ring may be full of these parts, or of earlier ones.
+                # The ring may be full of these parts, or of earlier ones, so delete them at once.
+                # That is not safe if the head may have been written.
                 with _ignoring_outages():
                     yield from self._delete(sent)
                     yield from self.sweep(key)
@@ -276,6 +279,8 @@ class LargeEntries:
                 "a part of a large entry expired or was evicted before all were stored: nothing "
                 "was written. Repeat the call"
             )
+            # An evictable part was probably lost to a full ring. ``no_room`` reports that, and
+            # makes ``write`` delete the other parts at once.
             error.no_room = head.is_evictable
             raise error
 
@@ -315,6 +320,8 @@ class LargeEntries:
     def _abandon(
         self, names: list[str], seconds: float, are_used: Callable[[], Call[bool]] | None
     ) -> None:
+        """Roll a write back in the background: delete the keys ``names``, and retry for up to
+        ``seconds``. If its head was sent, they stay if ``are_used`` finds it stored."""
         with suppress(DynamoKVError):  # The handle is closed.
             scheduler = self._session.scheduler()
             AbandonedParts(scheduler, self._parts, names, seconds, are_used).delete_soon()

@@ -4,7 +4,8 @@ their own, so that other buckets pay nothing for local copies.
 Rules:
     - A bucket object holds no copies. They belong to its handle, which is asked at each call: so a
       closed handle and a forked child raise as for any other call.
-    - Every other read of such a bucket tells the copies what it has returned.
+    - Every other read of such a bucket tells the copies what it has returned. A copy that lacks
+      that state is not used before another quorum read, so that later reads do not go back in time.
 """
 
 from __future__ import annotations
@@ -33,6 +34,8 @@ MAX_STALE_SECONDS_MIN: Final = 0.05
 def copies_of(session: Access, scope: Scope) -> LocalCopies:
     """The copies of a handle. Raises a ``HandleError`` if the handle cannot be used."""
     scheduler = session.scheduler()
+    # ``parts`` has the objects of which a process has one, by class. The copies are entered under
+    # their protocol, ``Copies``.
     copies: LocalCopies | None = scheduler.parts.get(Copies)
     if copies is not None:
         return copies
@@ -68,6 +71,7 @@ def get(
         reply = yield calls.get_request(scope, key, consistency, timeout)
         return calls.value_in(scope, reply, default, key)
     copies_of(session, scope).note_read(scope.name(key), record)
+    # A local read comes without a seal, the checksum of a context, so zeros stand in for it.
     return calls.value_of(scope, record, default, calls.NO_SEAL, key)
 
 

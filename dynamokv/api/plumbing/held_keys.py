@@ -69,13 +69,15 @@ class HeldKeys:
     """
 
     def __init__(self, ask: Callable[..., Call[AtomicDone]], scope: Scope, until: float) -> None:
+        # Storage names include their bucket's prefix, so this scope adds none. Its requests go
+        # straight to the ring, past a transaction's workspace (``intercept``) and declared indexes.
         self.scope = scope._replace(
             prefix=b"", kind=None, key_bytes_max=_NAME_BYTES_MAX, intercept=None, indexes=()
         )
         self._ask = ask
         self.until = until
         self.now = scope.clock.monotonic
-        self._is_admitted = False
+        self._is_admitted = False  # a request has passed the rate limit, so later ones wait for it
         self._refusal: errors.RateLimited | None = None
 
     def send(
@@ -147,6 +149,8 @@ class HeldKeys:
     def _resolve(self, name: bytes, intent: WriteIntent, since: float) -> Call[None]:
         """Give an intent, first seen at ``since``, the outcome of its transaction, if that has one
         or is late."""
+        # The primary's coordinator aborts the transaction if it is late. In any case, the answer
+        # has what the primary holds afterwards.
         found = yield from self.release(intent.primary, intent.id, Release.UNDO_IF_LATE)
         primary = intent_in(found.content)
         if primary is None or primary.id != intent.id:

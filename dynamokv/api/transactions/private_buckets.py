@@ -47,7 +47,7 @@ class PrivateSession(Access):
     """
 
     opened = True
-    turnstile = Turnstile()
+    turnstile = Turnstile()  # the tasks that wait for a session to open: here always none
 
     def __init__(self, store: BaseStore, space: Workspace) -> None:
         self._store = store
@@ -102,6 +102,9 @@ class PrivateSession(Access):
         return self._space.run(partial(self._step, scope, request, None))
 
     def _answer_with_indexes(self, scope: Scope, request: AtomicRequest) -> Call[AtomicDone]:
+        """Answer a write, and change its index entries too. If an index refuses the write, the
+        cached definitions may be outdated. So they are read again, and the write is repeated if
+        they have changed."""
         upkeep = IndexUpkeep(scope)
         until = scope.clock.monotonic() + request.budget_ms / 1000
         yield from upkeep.refresh() if upkeep.is_due() else ()
@@ -113,9 +116,11 @@ class PrivateSession(Access):
                     raise
 
     def _step(self, scope: Scope, request: AtomicRequest, upkeep: IndexUpkeep | None) -> AtomicDone:
+        """Apply a request to the workspace. ``Workspace.run`` repeats this step after fetching each
+        key that it needs and that is still unread, so the step must write last."""
         space = self._space
         name = request.names[0]
-        done, after = space.decide(request)
+        done, after = space.decide(request)  # the answer, and the key's new state if it gets one
         if after is not None:
             if upkeep is not None:
                 upkeep.write(space, name, after)

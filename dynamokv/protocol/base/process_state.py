@@ -186,6 +186,7 @@ class ProcessState:
         """The feature level (protocol version) that this member announces. ``rollback_to`` lowers
         it, but not below what the ring needs."""
         release = self.settings.rollback_to
+        # A joining member waives ``rollback_to`` if the ring has refused that release's level.
         if not release or self.features.waives_rollback:
             return FEATURE_LEVEL
         return min(max(RELEASES[release], needed_level(self.ring.topology)[0]), FEATURE_LEVEL)
@@ -329,6 +330,7 @@ class ProcessState:
 
         With several regions, a write at a regional level waits for no holder of a copy. Beside an
         earlier release, the sloppy levels are refused, whichever keys happen to be local."""
+        # ``regional`` has the regional levels, and ``strict`` the members without sloppy levels.
         return level not in self.ring.regional and not (self.features.strict and level in SLOPPY)
 
     def read_here(self, name: bytes) -> bytes | None:

@@ -83,7 +83,8 @@ class SloppyGet(GetOp):
 
     def _lose(self, state: NodeState, code: FailedCode, detail: str) -> list[Effect]:
         """The members that were asked cannot reach the level: go on without the failed ones."""
-        # Owners that are merely overloaded are not replaced. Nor are those that a region lacks.
+        # ``_end`` fails the get. It does so if an owner is merely overloaded, and if nobody has
+        # failed, as when the caller's region has too few owners for the level.
         if self.quorum.has_failed_for(NotAsked.NO_CREDIT) or not self.quorum.failed:
             return self._end(code, detail)
         return self._spread(state, self.quorum.failed)
@@ -184,7 +185,7 @@ class SloppyGet(GetOp):
         quorum = self.quorum
         merged = self.reads.merged()
         if self.origin.peer != LOCAL:
-            merged = records.fitting(merged)
+            merged = records.fitting(merged)  # the first ones that fit into one message
         state.counters["sloppy_reads"] += len(merged)
         seals = seals_of(state, self.reads.keys, merged) if self.request.sealed else []
         # The next owners of a moving key may lack it still, so they count as fallback members.

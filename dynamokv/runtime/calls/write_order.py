@@ -247,7 +247,7 @@ class WriteOrder:
             if write.timer is None:  # it was cancelled or refused
                 line.popleft()
             elif write.deadline - now < min(line.seconds, request.budget_ms / 1000 * SHARE_LEFT):
-                # It has less time left than a request takes, and has used up much of its timeout.
+                # It has less time left than a request takes, and less than half of its timeout.
                 # If it ran out in flight, the outcome of its whole batch would be unknown.
                 self._refuse(write, _TOO_LATE)
             else:
@@ -261,11 +261,14 @@ class WriteOrder:
     def _send(self, writes: list[_OrderedWrite]) -> None:
         now = self._now()
         first = writes[0].request
+        # Rounded down, so that requests with similar deadlines can share a message.
         budget_ms = coarse_ms(min(it.deadline for it in writes) - now)
         if len(writes) == 1:
             request = first._replace(budget_ms=budget_ms)
         else:
             calls = [atomic.encode_call(it.request) for it in writes]
+            # ``id`` and ``version`` are filled in when it is sent. Only earlier releases use
+            # ``confirmed``.
             request = m.AtomicBatch(
                 id=0,
                 version=0,
@@ -287,6 +290,8 @@ class WriteOrder:
     # --- answers ----------------------------------------------------------------------------------
 
     def _on_end(self, sent: _SentWrites, reply: Any) -> None:
+        """A request has ended with this reply or exception. Answer its writes, or put them back
+        into their line, and let the key's next request go."""
         writes = sent.writes
         sent.writes = []
         name = writes[0].request.names[0]
@@ -323,7 +328,9 @@ class WriteOrder:
             return repeated
         # A batch may have failed for its size, or for the shortest timeout of its calls.
         may_repeat = type(reply) is m.Failed and (len(writes) > 1 or reply.code in _SEND_AGAIN)
-        writes[0].is_alone = True  # only a single request can restart the consensus on its key
+        # A batch only uses the Paxos promises that the owners have made already. So the first write
+        # is repeated as a single request, which can win new ones.
+        writes[0].is_alone = True
         for write in writes:
             if may_repeat and write.deadline - now >= 0.001:
                 repeated.append(write)

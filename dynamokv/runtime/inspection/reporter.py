@@ -35,7 +35,12 @@ GREETING_SECONDS: Final = 30.0
 
 
 class CallReporter(CallObserver):
-    """The observer of a worker or a client. ``members`` returns those that it can reach."""
+    """The observer of a worker or a client. ``members`` returns those that it can reach.
+
+    The base class has ``_unreported``, the slow calls that ``_take_slow`` removes and returns;
+    ``_taps``, which is true while any tap is set; and ``_local_reads``, the sample. Its ``take``
+    returns the fields of a ``ReadSample``, and begins a new sample.
+    """
 
     def __init__(self, runtime: Runtime, members: Callable[[], Collection[bytes]]) -> None:
         super().__init__(runtime.hooks.local_copies)
@@ -43,10 +48,13 @@ class CallReporter(CallObserver):
         self._members = members
         self._member = b""
         self._greets_at = self._samples_until = -inf
+        # The core passes a member's ``SampleReads`` on as an ``Observe`` effect.
         runtime.executor.handle(Observe, self._on_asked)
         runtime.background.every("reports", REPORT_SECONDS, self._report)
 
     def on_link(self, peer: bytes) -> None:
+        """The runtime calls this when a connection was made or broke. If it is the one to the
+        chosen member, the next report chooses a member anew, and greets it."""
         if peer == self._member:
             self._member = b""
 
@@ -57,6 +65,7 @@ class CallReporter(CallObserver):
         super().close()
 
     def _report(self) -> None:
+        """Runs periodically: end a sampling that was not renewed, and send what is due."""
         now = self._runtime.loop.time()
         if self._taps and now > self._samples_until:
             self._taps.remove()

@@ -187,10 +187,11 @@ class SharedDirectory:
         self.state = UseState.ATTACHED
         self._renews_at: float | None = None
         self.program = detect(config.server)
-        self.program.observe()
+        self.program.observe()  # notes now what cannot be seen at the exit, such as its master
         application = self.program.application()
         self.drained = DrainMark(folder, application, config.grace_period)
         self._users_path = folder / USERS_LOCK.format(f"-{application}")
+        # Roles are numbers: 0 for a command, 1 for an unknown program, 2 for a server.
         self._rank = self.program.role + (len(Role) if is_fixed(config.address) else 0)
         if not self.attaches:
             self._create(folder)
@@ -369,7 +370,8 @@ class SharedDirectory:
         self._users_lock = None
         for path in self._folder.glob(USERS_LOCK.format("-*")):
             _delete_unless_locked(path)
-        with suppress(OSError):  # the close tries again
+        # Create ``LAST.lock`` now, so that closing changes no file. If that fails, the close does.
+        with suppress(OSError):
             os.close(_open_lock(self._folder / LAST_LOCK))
         # Another process may delete the file before it is locked.
         while self._users_lock is None or self._users_lock.is_deleted():

@@ -25,7 +25,9 @@ class ColdReadSetup:
     """``working_set`` is ``None`` for other engines, which cannot tell if a read would wait, and
     if ``threads_max`` is 0. The event loop then reads the store itself."""
 
-    _has_images = False  # rows that an earlier run has kept for a backup
+    # An *image* is a copy of a row as it was when a backup's snapshot was taken. A restart ends the
+    # snapshot, so the images of an earlier run are garbage.
+    _has_images = False
 
     def __init__(self, engine: StorageEngine, threads_max: int) -> None:
         self.pool = pool = ReadPool(asyncio.get_running_loop(), threads_max)
@@ -44,10 +46,11 @@ class ColdReadSetup:
     def attach(self, runtime: MemberRuntime) -> None:
         """Connect the parts to the runtime, and delete the rows that a backup has left behind."""
         if self._has_images:
-            runtime.snapshots.sweep()
+            runtime.snapshots.sweep()  # deletes the images in the background
         if self.working_set is None:
             return
         self.pool.end_round = runtime.flush  # sends what the fetched rows have led to
         gate = ColdReadGate(runtime.core.state, runtime.executor, runtime.line, self.working_set)
-        # Calls for cold keys get batches of their own, so that they delay no others.
+        # While any messages wait in the line (``held``), calls for cold keys get batches of their
+        # own, so that they delay no others.
         runtime.calls.batch_apart(runtime.executor.held, gate.is_cold)

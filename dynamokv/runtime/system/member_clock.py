@@ -60,7 +60,10 @@ class MemberClock(SystemClock):
         ceiling_ms = wall_ms_of(hybrid.ceiling)  # no time of an earlier run is later
         if ceiling_ms > self._highest_ms + hybrid.drift_max_ms:
             self._resumed_ms = ceiling_ms
+        # The hybrid clock refuses a peer's time that is far ahead of the wall clock, unless this
+        # function shows that the time was reached here before.
         hybrid.reached_ms = self._reached_ms
+        # The router refuses the writes of applications while this function returns a reason.
         state.health.watch_clock(self.why_impossible)
 
     def wall_ms(self) -> int:

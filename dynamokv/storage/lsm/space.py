@@ -229,6 +229,8 @@ class Space:
             lambda: _bytes_in(store.directory),
             lambda: volume_of(store.directory)[1],
         )
+        # The jobs choose compactions that fit into the free space. While space is short, those that
+        # follow a move are not held to the background rate.
         jobs.free_bytes = self._free_bytes_now
         jobs.is_cramped = lambda: bool(self.is_near or self.scarce_bytes or room.is_enforced)
         # The data that is no cache entry, and the tree of tables in which that was estimated.
@@ -292,8 +294,10 @@ class Space:
     @property
     def scarce_bytes(self) -> int:
         """The capacity, rounded to a power of two, if it is too small for the store's sizes of logs
-        and tables; otherwise 0."""
+        and tables; otherwise 0. The engine then scales these sizes down."""
         total, capacity = self._volume or (inf, inf)
+        # A store with an enforced room has chosen its sizes for a small space already. They still
+        # suit while it can have more than half of the volume.
         is_sized = self._room.is_enforced and capacity > total / 2
         return 0 if is_sized or capacity > SMALL_DISK_BYTES else 1 << round(log2(capacity))
 
@@ -313,7 +317,8 @@ class Space:
         self._read_volume()
         self.measure()
         if self._volume and self.data_bytes > self.cache_bound.bytes:
-            # The volume was larger when this data was written.
+            # The volume was larger when this data was written, and may have shrunk since, as on
+            # ZFS. Assume a size that is larger in proportion, so that the loss counts as crowding.
             self._total_bytes *= self.data_bytes / self.cache_bound.bytes
             self._read_volume()
             self.measure()
@@ -364,7 +369,8 @@ class Space:
 
     def measure(self, needed_bytes: int = 0, *, always_estimates: bool = False) -> None:
         """Find out whether the store is full, and whether garbage takes its headroom, or the room
-        for a write that needs these bytes."""
+        for a write that needs these bytes. ``always_estimates``: estimate the garbage even if the
+        files are far below the cache bound."""
         with self._lock:
             limit = self.limit_bytes
             headroom = self.headroom_bytes
@@ -382,6 +388,8 @@ class Space:
                 data = self._measured_bytes = min(files, self._estimate_data_bytes())
                 self._measured_state = state
                 garbage_bytes = files - data
+                # At the cache bound, a purge must be worth its cost: it needs a minimum share of
+                # garbage. With less, the files may grow beyond the limit first.
                 purge_at = cache_bytes if garbage_bytes >= files * TABLE_SHARE else limit
                 excess_bytes = files + needed_bytes - purge_at
                 if min(garbage_bytes, excess_bytes) >= headroom / 4:
@@ -395,6 +403,8 @@ class Space:
             self._used_offset = used - written
             self._data_offset = data - written
             total, capacity = self._volume or (1, 1)
+            # ``judge`` adds whether the volume is *crowded*: other programs have made the bound
+            # small.
             self.cache_bound = self._crowding.judge(data, cache_bytes, capacity / total)
             full = self.bound if used >= limit else None
             if self.full != full:
@@ -415,6 +425,8 @@ class Space:
         limit = self.limit_bytes
         if volume is None or self._room.bytes_max < inf:
             return limit
+        # ``default_bound`` is the capacity without a part that is spared for the application. It is
+        # higher if its last argument, the data that cannot be evicted, needs that.
         least_bytes = default_bound(*volume, 0)
         if least_bytes >= limit or files_bytes < least_bytes * UNEVICTABLE_SHARE_MAX:
             return min(limit, least_bytes)
@@ -508,6 +520,8 @@ class Space:
         return large + (small / 2 if is_replaced else small) + in_log
 
     def _want_purge(self, data_bytes: float, files_bytes: int, *, is_quick: bool = False) -> None:
+        """Make a purge due, unless one runs. A quick one rewrites only the tables with the most
+        garbage."""
         if not self._jobs.is_purging:
             share = 1 - data_bytes / files_bytes
             self.purge_share = min(QUICK_SHARE, share) if is_quick else min(TABLE_SHARE, share / 2)
@@ -546,6 +560,8 @@ class Space:
             # On tmpfs a probe takes memory, so it stays within the bound too.
             probe_bytes_max = min(headroom, max(room.bytes_max - size, 0))
             is_full = self.full is QUOTA
+            # A quota is found by a *probe*, which tries to allocate space. ``follow`` makes one if
+            # the store has grown or a write was refused, and updates ``_quota.bytes``.
             self._quota.follow(size, probe_bytes_max, refusals, self._clock(), is_full=is_full)
             capacity = int(max(min(free + max(ours, size), total, self._quota.bytes), 1))
             capacity = self._capacity.smoothed(capacity, self._clock())

@@ -97,17 +97,20 @@ class Process:
         core: ``MemberNode``, ``ClientNode`` or ``WorkerNode``.
         committer: None for a client or a worker.
         bounded: the bound on a member's store, if it has one.
-        direct: if it is set, single requests try the way of blocking calls first.
+        direct: if a simulation sets it, single requests are first tried as direct calls.
         local_endpoint: where a shared member serves its workers.
         host: the machine of a worker's member.
-        table: the copies of a member or a client. A worker has those of its member's known run.
+        table: the read table of a member or a client. A worker has the one that its member had
+            when the worker last connected.
         alive: False once the process has ended.
         paused: whether it is suspended.
+        pauses: counts its pauses, so that a timer can tell whether the same one still lasts.
         service_ns: duration of each of its actions.
         waiting: actions that wait while it is busy or paused.
         ready: whether the core can serve.
         replies: answers by ticket. Long simulations should remove them.
         on_reply: called with each answer, after it was added.
+        on_ring_lost: called when the process has come to belong to another ring than before.
         refused: the reasons with which its ring refused it.
         reports: log lines for operators.
         core, state, endpoint, executor, calls: exist after ``live``.
@@ -169,6 +172,7 @@ class Process:
         self.state = core.state
         if self.committer is not None:
             self.member_state = cast("ExtendedState", core.state)
+            # The committer updates the Merkle trees, and reports the writes of watched keys.
             self.committer.change_listener = self.member_state.trees
             self.committer.watched = self.member_state.store.watched
         if self.bounded is not None:
@@ -185,13 +189,15 @@ class Process:
             self.snapshots = Snapshots(
                 self.member_state, self.committer, self.executor.answer, self._after_seconds
             )
+            # Delete the copies of rows that an earlier run has kept for a backup's snapshot.
             if has_images(self.committer.engine):
                 self.snapshots.sweep()
         self.calls = SimulatedCalls(self, listener.answer)
         if self.committer and isinstance(rows := self.committer.working_set, DiskWorkingSet):
             gate = ColdReadGate(self.member_state, self.executor, self.line, rows)
+            # While messages wait for the disk, calls for cold keys get batches of their own.
             self.calls.batch_apart(self.executor.held, gate.is_cold)
-            rows.on_wait = refuse_to_wait
+            rows.on_wait = refuse_to_wait  # a step that waits for the disk fails the simulation
         self.do(lambda: self.executor.perform(self.executor.core.start()))
 
     @property
@@ -261,12 +267,12 @@ class Process:
     def shut_down(self) -> None:
         """Shut down cleanly: write the clean-shutdown mark, and close the store."""
         committer = self.committer
-        if self.host is None:
+        if self.host is None:  # it is no worker
             self.executor.step(e.Stop())
         if committer is None:
             return
         self.snapshots.close()
-        committer.let_go()
+        committer.let_go()  # writes all that is queued at once, even if a test has held it back
         # The released effects may have queued further writes.
         self.executor.flush()
         committer.finish()
@@ -320,6 +326,9 @@ class Process:
         self.later(nanoseconds(seconds), action)
 
     def _fetch(self, disk: ColdDisk, work: Action, then: Action) -> None:
+        """Stands in for a reading thread: run ``work`` after a delay of the disk, and its callback
+        ``then`` after another."""
+
         def read() -> None:
             work()
             self.later(disk.latency.sample(), then)
@@ -327,6 +336,8 @@ class Process:
         self.after_disk(self.machine.read_hang, disk.latency.sample(), read)
 
     def _inspect(self, asked: e.Observe) -> None:
+        """Serve a request that the core leaves to the runtime: a step of a backup's snapshot, or an
+        inspection."""
         if type(asked.message) is SnapshotRequest:
             self.snapshots.serve(*asked)
             return
@@ -334,11 +345,13 @@ class Process:
         stored.serve(self.member_state, topics, asked, self.executor.perform)
 
     def _on_full(self, bound: Bound | None) -> None:
+        """Tell the core that the store has reached this bound, or with None that it has room."""
         cast("ExtendedState", self.state).health.on_bound(
             bound and memory_full(self.address, bound)
         )
 
     def _release(self, released: list[After]) -> None:
+        """A batch is written: carry out the effects that have waited for it."""
         if isinstance(self.bounded, SimulatedBound):  # an engine measures itself
             self.bounded.measure()
         self.executor.release(released)

@@ -48,6 +48,8 @@ class ViewSession(Access):
         target: the session behind all views. The two differ only for ``kv.blocking.asyncio``, whose
             ``made_from`` is the view ``kv.blocking``. Blocking calls and openings go through that,
             because it admits threads, and opens ``kv`` on its own loop.
+        turnstile: the queue of the tasks that wait for the handle to open. All views share it, so
+            that no write overtakes those tasks.
     """
 
     def __init__(self, session: Access, *, blocks: bool) -> None:
@@ -72,21 +74,26 @@ class ViewSession(Access):
         return self.target.running()
 
     def scheduler(self, *, for_view: bool = True) -> Scheduler:
+        """What runs the handle's background work. An asyncio handle refuses callers outside its own
+        loop unless ``for_view`` is set, so a view always sets it."""
         if self._blocks and not self.target.serves_this_thread():
             self.target.admit_thread()
         return self.target.scheduler(for_view=True)
 
     def read_here(self, name: bytes) -> bytes | None:
+        """The record in this process's own replica; None if another owner has to answer."""
         if self._blocks:
             self.target.admit_thread()
         return self.target.read_here(name)
 
     def copy_of(self, name: bytes) -> bytes | None:
+        """The record from local memory, if a read lease guarantees that it is current."""
         if self._blocks and not self.target.serves_this_thread():
             return None  # the request that follows raises the reason, or connects
         return self.target.copy_for_view(name)
 
     def tie(self, feed: Stoppable) -> None:
+        """Have a watch or a subscription stopped when the handle closes."""
         self.target.tie(feed)
 
     def call_all(self, messages: list[Any]) -> list[Any]:

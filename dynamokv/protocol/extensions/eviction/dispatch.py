@@ -183,6 +183,7 @@ class Eviction(Mechanism):
         if self._near is None:
             return None
         _, waiting, budget = self._near
+        # A member that abstains makes no room, so a write waits only behind earlier ones.
         return None if budget.abstains and not waiting.writes else waiting.hold(origin, write)
 
     def _on_ask(self, peer: bytes, question: AskUses) -> list[Effect]:
@@ -218,6 +219,8 @@ class Eviction(Mechanism):
         state = self._state
         if self.uses is None:
             slots = int(max(SLOTS_MIN, min(room_bytes / BYTES_PER_SLOT, SLOTS_MAX)))
+            # Hits in the read table bypass the core, so ``UseTimes`` has that table count them.
             self.uses = UseTimes(state.clock, state.leases.table, slots)
+            # Local reads call this hook. Once it is set, the router also begins to call ``see``.
             state.store.note_reads = self.uses.note
         return self.uses

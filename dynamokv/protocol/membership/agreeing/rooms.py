@@ -71,6 +71,7 @@ class Rooms(Mechanism):
             return ""
         name = self._state.ring.address_of
         texts = sorted(f"{name(it)} lacks about {size:,} bytes" for it, size in lacks.items())
+        # ``with_cure`` appends what could be changed in the ring, for one of these members.
         return with_cure(f"the data would not fit: {', '.join(texts)}; {CURE}", after, min(lacks))
 
     def awaited(self, members: Collection[NodeId]) -> str:

@@ -53,8 +53,9 @@ PAUSE_SECONDS: Final = (1.0, 16.0)
 
 COPIES_PER_SECOND: Final = 1000
 COPIES_AT_ONCE: Final = 4096
-"""The token bucket of new keys in the table. Reads of keys that are never read again must not each
-pay for one, and displace the others. Each hit in the table earns another."""
+"""The rate and the size of the token bucket by which the holder limits new keys in the read table.
+Otherwise keys that are never read again would each cost a copy, and displace the others. Each hit
+in the table earns a further token."""
 
 
 class Stakes(NamedTuple):
