@@ -137,6 +137,7 @@ class RingIndexes:
             if catalog_in(items, space[catalog_name(items)].content).named(index_name):
                 return False
             ttl_ms = expires_ms and max(1, expires_ms - items.clock.wall_ms())
+            # The version 1 is provisional: the commit gives the real one.
             space.writes[name] = KeyCopy(1, saved.value, expires_ms, ttl_ms)
             return True
 
@@ -167,6 +168,8 @@ class RingIndexes:
                     self._complete(bucket, index)
                 except (UsageError, UniqueViolation) as error:
                     failures += [f"{_subject(bucket, index.name)} failed: {error}"]
+        # Only a ring with transactions can have entries. Search it for declared indexes in those of
+        # the file's buckets for which the file has no entry.
         if self._store.has_transactions():
             for bucket in sorted(self._in_file.keys() - self._in_ring, key=repr)[:BUCKETS_SEARCHED]:
                 self._warn_if_declared(bucket)
@@ -188,12 +191,15 @@ class RingIndexes:
             if not catalog.version:
                 for it in wanted:
                     catalog = catalog.with_index(it, new_version(scope))
-            for name in known:  # its entries were not copied, so no declaration may answer
+            # Record the file's other indexes as dropped. Their entries were not copied, so an index
+            # that is declared under such a name must answer no query.
+            for name in known:
                 if not catalog.named(name):
                     catalog = catalog.with_dropping(name)
             return catalog
 
         stored = living(self._pace.run(partial(change, scope, step)))
+        # ``living`` omits dropped indexes. ``exported`` keeps only the definition, and no state.
         for it in map(exported, wanted):
             if it not in map(exported, stored):
                 _log.warning(
@@ -205,11 +211,14 @@ class RingIndexes:
         return stored
 
     def _complete(self, bucket: Key, index: StoredIndex) -> None:
+        """Build or repair a stored index by fields. For one by a function, ``begin_index`` only
+        makes sure that all writers keep it."""
         items = self._store.adapter_bucket(bucket)
         if index not in self._pace.run(partial(load, self._scope_of(bucket))).indexes:
             return  # another caller has changed it during an earlier build
         if index.definition:
             items.create_index(index.definition)
+            # ``create_index`` builds nothing for an index that was ready, so that one is repaired.
             if index.state == "ready" and items.check_index(index.name, repair=True).duplicates:
                 raise UsageError("items share a value: `dynamokv index check` names them")
         elif Internals(items).begin_index(index).state != "ready":

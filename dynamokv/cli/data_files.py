@@ -84,6 +84,8 @@ def abandon(arguments: argparse.Namespace) -> int:
 
 def _abandon(engine: LSMEngine) -> list[str]:
     """The result for each partition with quarantined ranges, a line each."""
+    # What the member has stored. The random source only draws ids for a next run, which is not
+    # stored here.
     identity, topology = remembered(engine, SystemRng())[:2]
     if topology is None:
         raise UsageError(

@@ -11,6 +11,9 @@ server     web servers, ``celery worker``               at once
 command    ``flask``, ``manage.py``, a Python prompt    only at a call that no member answers
 unknown    all others                                   at once, or after ``UNKNOWN_SECONDS``
 =========  ===========================================  =======================================
+
+A handle's ``opening`` is the policy that opens its connection in the background: ``open_soon``
+tries that once, and ``keep_open`` until it succeeds.
 """
 
 from __future__ import annotations
@@ -41,6 +44,7 @@ def store_of(url: str, **settings: Any) -> dynamokv.Client | dynamokv.Node:
     from dynamokv.api.for_adapters.host import member_of_host  # a client does not load the store
     from dynamokv.api.node import JOIN_SECONDS
 
+    # ``last_resort``: a call runs the member itself if neither that nor any seed answers.
     store = member_of_host(config, timeout or JOIN_SECONDS, last_resort=True)
     start(store)
     return store
@@ -56,7 +60,8 @@ def start(store: Any) -> None:
     from dynamokv.api.for_adapters.host import HostPolicy, is_missed  # as above
 
     with ignoring(DynamoKVError):  # the first call reports it
-        # Missed: no process runs the member, and starting it adds no stranger to the ring.
+        # ``is_missed``: no process runs the member, and the ring expects it, because it has run
+        # before and kept its place, is a seed, or is the only member.
         if role is Role.SERVER or is_missed(store.config):
             serve(store)
             return
@@ -64,12 +69,15 @@ def start(store: Any) -> None:
         timer.name = "dynamokv-boot"
         timer.daemon = True
         if isinstance(opening, HostPolicy):
+            # So that a close cancels the timer. A forked child has no timer thread, and starts the
+            # member at its first call after that time.
             opening.serve_after(timer)
         resources.start_thread(timer)
 
 
 def serve(store: Any) -> None:
     """This process is a server: open a handle in the background. A member retries until it runs."""
+    # ``only_checks``: gunicorn loads the application to check its configuration, and then exits.
     if (opening := lazy_opening(store)) is not None and not gunicorn.only_checks():
         if _may_run_member(store) and store.config.server != "command":
             opening.keep_open()

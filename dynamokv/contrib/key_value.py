@@ -51,6 +51,7 @@ TTL_MIN: Final = 0.001
 """For an entry that expires on its way to the ring. It must still replace the old value."""
 
 _OPENED: Final = Adapters("destroy() or destroy_collection()", "bucket")
+"""The stores of this process, to warn if one destroys keys in a bucket that another uses too."""
 
 
 @traced(
@@ -110,6 +111,7 @@ class DynamoKVStore(
         """Release the connection, unless it was passed as ``client``."""
         await super().close()
         if (used := self._own) is not None:
+            # The store stays usable: the new handle connects only at its first call.
             self._own = self._connect()
             self._use(self._own)
             await asyncio.to_thread(used.close)
@@ -191,7 +193,7 @@ class DynamoKVStore(
         return sum(deleted.values())
 
     def _dump(self, collection: str, key: str, entry: ManagedEntry) -> str:
-        check_json(self._bucket, entry.value)
+        check_json(self._bucket, entry.value)  # raises ``ValueTooLarge`` before the text is made
         return self._serialization_adapter.dump_json(entry, key=key, collection=collection)
 
     def _load(self, document: str | None) -> ManagedEntry | None:

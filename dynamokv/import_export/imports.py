@@ -167,7 +167,7 @@ def _write(
     count = 0
     try:
         for count, row in enumerate(rows, 1):
-            first.offer(*row)
+            first.offer(*row)  # calls ``on_first``, once
             writes.add(*row)
             if reason := writes.indexes.lacks_function:
                 writes.flush()
@@ -287,13 +287,15 @@ class _ImportSource:
 
     def rows(self, scope: Scope, bucket: Key, atomic: bool) -> Iterator[tuple[bytes, bytes]]:
         """The storage name and the record of each key. Raises ``InvalidEntry``."""
-        bucket_scope(scope, bucket, atomic)  # a wrong name is no fault of the first entry
+        # Raise for an invalid bucket name now, or the first entry would be blamed for it.
+        bucket_scope(scope, bucket, atomic)
         # Unlike ``Path.is_dir``, this raises no ``OSError``.
         is_folder = isinstance(self._file, Path) and os.path.isdir(self._file)  # noqa: PTH112
         with self._stack:
             found = self._read_folder() if is_folder else self._read_file()
             schema = self._schema
             defaults = {"bucket": bucket, "atomic": atomic}
+            # An import does not create the indexes of a model. Log the commands that would.
             offer_indexes(self._items.indexes, bucket, atomic)
             if schema.keys or self.format == "dynamodb":
                 yield from tables.table_rows(scope, found, defaults, schema)
@@ -369,7 +371,8 @@ class _ImportSource:
             raise UsageError("--table applies only to DynamoDB's JSON (--format dynamodb)")
 
     def _adopt_keys(self, declared: tuple[str, ...]) -> None:
-        """Use the keys that a model declares, unless the user has named others."""
+        """Use the key columns that a *model*, a design from AWS's NoSQL Workbench, declares, unless
+        the user has named others. ``survey`` has chosen the table, and returned its columns."""
         if not declared or declared == (*self._schema.keys, *self._schema.sort_keys):
             return
         options = " ".join(map(option, ("--key-column", "--sort-column"), declared))

@@ -102,6 +102,8 @@ class _SiblingGroup:
         self._bytes += len(version.value)
         if self._bytes > BYTES_MAX:
             raise ValueError(f"the siblings of the key have over {BYTES_MAX // limits.MiB} MiB")
+        # A made-up dot, which only keeps the siblings apart and in order. Each is written by a put
+        # of its own, which gives it a real one.
         self._versions.append(version._replace(dot=Dot(NO_ACTOR, number)))
 
     def record(self) -> bytes:

@@ -255,7 +255,8 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     if start != _FEW_START or flags or layout.size + length != len(record) or actor == own:
         return _time_beside(record, held, own) if held and len(held) == len(record) else 0
     if context == dot:  # The writer is the only actor.
-        # The dots of an actor sort by time, behind the actor's id.
+        # An entry is an actor's id and a time. So ``actor < entry < dot`` says that the entry is of
+        # this actor, and earlier than the dot.
         return time if not held or (held[4:6] == _ONE and actor < held[_CONTEXT] < dot) else 0
     # Any other actors have to come from ``held``. ``held[4]`` is set if that has over 255 of them.
     if not held or held[4]:
@@ -418,7 +419,8 @@ def are_single(found: Iterable[bytes]) -> bool:
 
 def beside(record: bytes, joined: bytes) -> bytes:
     """The encoded context of the merged record ``joined``, if that has several versions although
-    ``record`` has only one; else ``b""``."""
+    ``record`` has only one; else ``b""``. By it, an owner reports siblings that the coordinator of
+    a put did not know."""
     several = record[VERSION_COUNT] == _ONE < joined[VERSION_COUNT]
     return context_bytes(joined) if several else b""
 
@@ -580,6 +582,7 @@ def extended(record: bytes, wall_ms: int, expires_ms: int) -> bytes:
     if not record or _is_lasting(record):
         return record
     versions, context = decode(record)
+    # ``lasting`` returns whichever of two copies of a version expires later.
     later = tuple(
         [
             it.lasting(it._replace(expires_ms=expires_ms)) if it.alive(wall_ms) else it

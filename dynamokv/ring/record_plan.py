@@ -38,7 +38,8 @@ def residents_of(region: Region | RingRecord) -> list[NodeId]:
 
 
 def voters_of(record: RingRecord) -> list[NodeId]:
-    """The members that may vote. A visitor may not, because it forgets its votes."""
+    """The members that may vote: the residents whose region owns data, or is getting it
+    (``may_own``). A visitor may not, because it forgets its votes."""
     owning = {member.node_id for member in record.members if record.may_own(member)}
     return [node_id for node_id in residents_of(record) if node_id in owning]
 
@@ -58,7 +59,8 @@ def due_regions(record: RingRecord, up: Set[NodeId]) -> list[str]:
 
 
 def plan_moves(record: RingRecord, up: Set[NodeId], *, regroup: bool = False) -> Moves:
-    """The next owners of partitions that should move now. ``regroup``: see ``planner.plan``."""
+    """The next owners of partitions that should move now. ``regroup``: if nothing else has to move,
+    gather the partitions in few sets of owners."""
     return at_once(in_each_region)(record, lambda region: plan_region(region, up, regroup=regroup))
 
 
@@ -95,6 +97,8 @@ def in_each_region(
         chosen = [planned.get(partition, parts.get(name, ())) for name, planned in plans.items()]
         following = sum(chosen, ())
         is_joint = move is not None and move.phase is MovePhase.JOINT
+        # A joint move is never redirected, and another order of the same owners is no move. A plan
+        # that leads back to the present owners names them in their present order.
         if following and set(following) != set(before) and not is_joint:
             found[partition] = owners if set(following) == set(owners) else following
     return found

@@ -5,6 +5,10 @@ The model follows "All File Systems Are Not Created Equal" (Pillai et al., OSDI 
 names are lost independently, a write tears between sectors, and a file system guarantees no order
 of its own.
 
+A file (``Inode``) has its ``durable`` content, and the ``changes`` since its last sync. The
+``weight`` of a write is its length, and that of a resize is 1. The disk's ``journal`` has the
+unsynced changes of names, in atomic *steps*.
+
 Rules:
 
 - Synced changes survive everything.

@@ -72,6 +72,8 @@ class Lookup:
 
     Args:
         store: runs the requests. It is blocking for ``call``, and for asyncio for ``call_async``.
+        breaker: a circuit breaker. While the ring would make calls wait for a timeout, it
+            ``admits`` none, and the function runs without its cache.
         scope: of the cache.
         wait_seconds_max: how long the call may wait for other callers.
     """
@@ -161,6 +163,7 @@ class Lookup:
         scheduler = self._session.scheduler()
         seconds = self._seconds_left()
         begin = partial(await_change, scheduler, self._scope, self._key, seen, seconds)
+        # The result is True after a change or after ``seconds``, and False if the watch has failed.
         if (yield Until(scheduler, begin)):
             self._pause = 0.0
             self._backoff.reset()
@@ -205,6 +208,8 @@ class Lookup:
             self.close()
             scheduler = self._session.scheduler()
             self._claim = ResultClaim(scheduler, self._scope, self._key, self._claim_ttl_ms)
+            # A compare-and-set, in which 0 means no value. If it is refused, ``found`` is what the
+            # key holds instead.
             found = yield from self._claim.take(found.version if found.content else 0)
             if found.applied:
                 return None
@@ -244,10 +249,13 @@ class Lookup:
     def _store_large(self, claim: ResultClaim, data: bytes) -> Call[None]:
         large = LargeEntries(self._session, self._scope)
         ttl = self._scope.ttl_ms / 1000
+        # ``fulfil`` replaces the claim by the head, which names the parts. Earlier releases read
+        # ``UNDECODABLE`` in place of the result, and so compute it again.
         return large.write(self._key, data, ttl, claim.fulfil, heads.UNDECODABLE)
 
     @contextlib.contextmanager
     def _computing(self) -> Iterator[None]:
+        """Count a miss, and list the claim in ``_own_claims`` while the function runs."""
         self._scope.lookups.misses += 1
         outer = _own_claims.get()
         inner = (*outer, self._claim.content) if self._claim else outer
@@ -260,4 +268,5 @@ class Lookup:
                 _own_claims.set(outer)
 
     def _tolerating_outages(self) -> AbstractContextManager[None]:
+        """An outage of the ring ends the block without an error, and may open the breaker."""
         return self._breaker.tolerating(self._session, self._scope, self._key)

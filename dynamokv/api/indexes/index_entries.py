@@ -9,6 +9,10 @@ An *entry* is an atomic item in a reserved bucket (``docs/formats/indexes.md``):
 A unique index has no tie-breaker, so two items with the same value compete for one entry. This
 module also looks an index up by its name.
 
+A ``KeyCopy`` is the *state* of a key in a transaction: its version, content and expiry. Its
+``ttl_ms`` is 0 unless the transaction has set one. ``space[name]`` is the state that the
+transaction sees, and makes it read that key.
+
 Rules:
     - A write changes an item and its entries in one transaction (``index_upkeep``).
     - An *odd* item, whose value cannot be indexed, has no entries. No write makes one, but one that
@@ -142,8 +146,9 @@ class IndexEntries:
     def changes(
         self, space: Workspace, item: bytes, after: KeyCopy, *, is_complete: bool
     ) -> dict[bytes, KeyCopy]:
-        """The new states of the entries that change with an item. Unless the index ``is_complete``,
-        those that should stay are looked at too. Raises ``UniqueViolation`` or ``UsageError``."""
+        """The new states of the entries that change with an item. ``is_complete`` says that all
+        items have their entries. Otherwise those that should stay are read too, and written if they
+        are missing. Raises ``UniqueViolation`` or ``UsageError``."""
         before = space[item]
         is_unique = self.is_unique
         changes = {}
@@ -154,6 +159,7 @@ class IndexEntries:
         if is_complete and keeps_expiry and new == old:
             return {}
         for entry in sorted(old - new):
+            # A unique entry may point at another item with the same value, and then stays.
             if not is_unique or self.holder_of(space, entry) == item:
                 changes[entry] = NO_ENTRY
         for entry in sorted(new):
@@ -170,7 +176,8 @@ class IndexEntries:
         return changes
 
     def _check_decoding(self, space: Workspace, entry: bytes, item: bytes) -> None:
-        """Raise ``UsageError`` if the entry points at another item that the function cannot get."""
+        """Raise ``UsageError`` if the entry points at another item that cannot be decoded for the
+        index's function. That item would count as odd, and lose its unique value."""
         if self.index.key is None or not (pointer := space[entry].content):
             return
         if (other := self.item_in(pointer)) != item and (content := space[other].content):
@@ -181,7 +188,8 @@ class IndexEntries:
 
 
 def _serves(found: KeyCopy, pointer: KeyCopy) -> bool:
-    """Whether an entry points at the same item as this pointer, for at least as long."""
+    """Whether an entry points at the same item as this pointer, for at least as long. It may end
+    ``MARGIN_MS`` before the pointer, because it then still lasts as long as the item."""
     lasts = not found.expires_ms or 0 < pointer.expires_ms <= found.expires_ms + MARGIN_MS
     return found.content == pointer.content and lasts
 
@@ -247,6 +255,7 @@ def warn_if_overruled(declared: Index | None, stored: StoredIndex, scope: Scope)
 
 
 def _with_function(stored: StoredIndex, declared: Index | None, scope: Scope) -> Index:
+    """The declaration that supplies the function of a stored index. Raises ``UsageError``."""
     if declared is None or declared.unique != stored.unique:
         unique = ", unique=True" if stored.unique else ""
         raise errors.UsageError(
@@ -277,12 +286,12 @@ def check_serializer(scope: Scope, index: Index) -> None:
 
 def check_whole_bucket(scope: Scope) -> None:
     """Raise ``UsageError`` for a bucket object that cannot query, check, create or drop indexes."""
-    if scope.intercept is not None:
+    if scope.intercept is not None:  # the bucket object belongs to a transaction
         raise errors.UsageError(
             "a transaction cannot query, check or change an index: do that without tx, and pass it "
             "the keys"
         )
-    if scope.kind is ITEM:
+    if scope.kind is ITEM:  # it comes from ``ordered``
         raise errors.UsageError(
             "an index covers the items of all partition keys: call this on the bucket, without "
             "ordered(). To search within one partition key, make that the index's partition key too"

@@ -83,7 +83,7 @@ class Copy:
         state: what the watch has reported last; None before that, and after the copy has ended.
         subscription: says up to when the state is confirmed.
         doubts: for each read, its record without values. None for a write.
-        hold: the hold time of its watch; infinite before that has begun.
+        hold: the seconds between two confirmations of its watch; infinite before that has begun.
         used: when a ``get`` has last asked for it, on the monotonic clock.
     """
 

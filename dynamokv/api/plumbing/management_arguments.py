@@ -48,7 +48,7 @@ def checked(
     try:
         return [member(name) for name in names], seconds
     except ValueError as error:
-        raise_interrupt(error)
+        raise_interrupt(error)  # an error that a signal handler has raised stays what it is
         advice = ". To remove a key, use delete()" if action is Management.REMOVE else ""
         raise UsageError(f"member {error}; a prefix of its id also works{advice}") from None
 

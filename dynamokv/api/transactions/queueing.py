@@ -38,7 +38,8 @@ class TransactionTurn:
         self._turn: Turn | None = None
 
     def enter(self, name: bytes | None) -> bool:
-        """Join a queue, unless that is done. Returns whether it has joined behind other callers."""
+        """Join the queue of the key with this name, unless it is None or a queue was joined before.
+        Returns whether it has joined behind other callers."""
         if self._turn is not None or name is None:
             return False
         self._turn = Turn(self._handle, name)
@@ -68,6 +69,8 @@ class TransactionTurn:
                 )
             return seconds
 
+        # The first argument is the time after which a caller ahead loses its turn. The second cuts
+        # each pause to the time that is left, or raises.
         yield from turn.wait(min(TURN_SECONDS_MAX, left() / 2), lambda it: min(it, left()))
         return now() + left()
 

@@ -82,6 +82,9 @@ class SloppyPut(PutOp):
         writes: the keys and their new records.
         quorum: the count of this round. Its ``owners`` are all members that are asked.
         stored: the local write is durable.
+        fallbacks: in an ordinary round, the unreachable owners and those that stand in for them.
+        abstains: in an ordinary round, this node stores the records but does not count towards W.
+        cause: the flag by which a failure tells its caller's code the reason.
         spreads: the present round counts the first reachable members, and not the owners.
         hinted: the owners for which this node has stored a hint in such a round.
         passed_over: the members that have failed this put, and why.
@@ -208,7 +211,7 @@ class SloppyPut(PutOp):
         ]
 
     def _send_hint(self, state: NodeState, fallback: NodeId, hint: m.Hint) -> Send:
-        """The message that asks a fallback member to keep the records."""
+        """The message that asks a fallback member to keep the records. A touch overrides it."""
         return Send(fallback, hint)
 
     def _local_rows(self, state: NodeState, away: list[NodeId]) -> list[Row] | None:
@@ -243,6 +246,7 @@ class SloppyPut(PutOp):
             if self._pass_over(state, silent):
                 return self._spread(state)
         if is_due:
+            # Nobody was passed over, so go on waiting, and check again later.
             self.silent_from = silent_at(state, self.deadline, ())
         effects = super().on_timer(state, now)
         if self.stage is REPLICATE and now < self.silent_from:

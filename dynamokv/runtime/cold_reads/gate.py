@@ -41,6 +41,8 @@ class _ForRow(e.WaitCondition):
         self.is_fetching = is_fetching
 
     def may_go(self) -> bool:
+        # A core that is closing, refuses to serve or has a stalled disk reads no row: it refuses or
+        # forwards the message at once.
         return not (self.is_fetching and needs.core_uses_store(self._state))
 
 
@@ -84,6 +86,7 @@ class ColdReadGate:
         yield from state.reader.staged
 
     def on_tick(self) -> None:
+        """Now and then, let the working set drop the fetched rows that nobody has come back for."""
         if (now := self._state.clock.monotonic()) >= self._expires_at:
             self._expires_at = now + EXPIRY_SECONDS
             self._rows.expire()

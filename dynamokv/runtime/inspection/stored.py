@@ -75,6 +75,7 @@ def serve(
     """Answer a question, now or when its rows have been fetched."""
     origin, request = asked
     try:
+        # Within ``attempt``, a row that is not in memory raises, and does not block the loop.
         reply = state.reader.working_set.attempt(reply_to, state, known, origin.id, request)
     except WouldBlock as miss:
         fetch = miss.args[0]  # the read of the missing row; None if too many are under way
@@ -154,6 +155,7 @@ def _versions(state: NodeState, key: bytes, record: bytes) -> list[dict[str, Any
         return [_described(it, now_ms) for it in versions]
     content = register.content
     dot = versions[0].dot
+    # The version is the time of the change. It stays if a coordinator writes the value again.
     dot = dot._replace(time=register.version or dot.time)
     # The content is a byte for its kind, and then the value. A deleted key has none.
     version = Version(dot, content[1:], tombstone=not content, expires_ms=register.expires_ms)
@@ -172,6 +174,7 @@ def _counter_state(record: bytes, now_ms: int) -> str:
     parts = CounterParts.of(record)
     if parts.count(now_ms):
         return "value"
+    # ``sums`` has the totals that no reset has removed, including those that have expired.
     return "expired" if parts.sums(parts.shares) else "deleted"
 
 
@@ -279,4 +282,5 @@ def _bytes_of_parts(record: bytes) -> int:
     """The size of the parts of a large value; 0 for any other. It is read from their names, or
     estimated if an earlier release has named them."""
     parts = parts_of(record)
+    # ``parts_beside`` gives the sizes of all parts from the name of one, or else nothing.
     return (sum(parts_beside(parts[0]).values()) or len(parts) * PART_BYTES) if parts else 0

@@ -42,6 +42,7 @@ def advice(core: MemberNode) -> str:
     """What the operator should know or do about the copies; mostly empty."""
     if (record := core.state.ring.topology) is None:
         return ""
+    # ``caveats`` say why the ring leaves copies out, and which copies put it at risk.
     return "; ".join([*caveats(record), *_too_few_voters(record)]) or _to_raise_n(core, record)
 
 
@@ -72,6 +73,7 @@ def _to_raise_n(core: MemberNode, record: RingRecord) -> str:
     if n <= record.n or n < limits.SAFE_COPIES or not owned:
         return ""
     saved = saved_reads(traffic, members, owned, n / members)
+    # ``change-n`` needs release 0.8 at all members.
     if not saved or not state.features.all_had(Feature.RELEASE_0_8):
         return ""
     if lacking_for_all(record, rooms):  # some member has no room for all data

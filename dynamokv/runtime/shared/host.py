@@ -5,6 +5,11 @@ A *worker* is a process that sends its calls to that member. Each has a ``Host``
 lock files in the member's directory. Whoever can ``take`` the lock opens the member, and the local
 server (``Workers``) through which all call it.
 
+When its host is about to stop, the member *hands over* its data to the other members. It is then
+*drained*, which the file ``directory.drained`` tells the next process that runs it. That mark
+expires, so a host that does not stop after all returns to the ring. A member that has left for good
+is marked by a lock file instead (``lock_if_left``).
+
 Rules:
     - Each process is a worker, also the one that runs the member. So nothing changes for its calls
       when another process takes over.
@@ -60,6 +65,7 @@ class Host:
         self.workers: Workers | None = None
         self.failure: DynamoKVError | None = None
         self._progress = ""
+        # Hands over on signs of a shutdown. None if the settings need no hand-over.
         self._stop: SharedStop | None = None
         # When a member that has handed over starts again, if its host has not stopped by then.
         self._returns_at: float | None = None
@@ -100,6 +106,7 @@ class Host:
     async def _run_member(self, directory: SharedDirectory) -> None:
         directory.publish(Start(progress="", waits_for="it is opening its store"))
         follows_kill = directory.has_socket()  # a member that closes deletes the file
+        # Delete a dead member's socket, but not that of one which still runs at this path.
         if not directory.is_open():
             with suppress(OSError):
                 directory.socket.unlink()
@@ -118,6 +125,7 @@ class Host:
             await member.close()
             raise
         directory.publish(None)
+        # This future is done when the member has lost its place in the ring, or its directory.
         member.needs_successor.add_done_callback(self._on_place_lost)
         self.member = member
         if directory.drained.is_stop_due() and not directory.config.leave_on_exit:
@@ -153,7 +161,8 @@ class Host:
         # A member that has left is missing from its own stored topology.
         if stored is None or stored.member(member.node_id):
             return
-        # This file says that the member has handed over. It holds for ``seconds`` after it is made.
+        # The mark holds for ``seconds`` after it is made. A process that is about to end stays out
+        # that long in any case.
         mark = directory.drained
         stay_out_seconds = mark.seconds if self._is_stop_due() else mark.seconds_left()
         if stay_out_seconds:
@@ -163,6 +172,7 @@ class Host:
             member.on_ready()  # ends its start; it then forwards all calls
 
     def _is_stop_due(self) -> bool:
+        """Whether this process is about to end."""
         return leaving.is_stop_due(self._directory.program)
 
     def _note_leaving(self) -> None:
@@ -179,6 +189,7 @@ class Host:
         has_left = self.member is not None and self.member.core.life.phase is Phase.LEFT
         if has_left and self._stop is not None and self._stop.returns_at is not None:
             self._returns_at = self._stop.returns_at
+        # ``knows`` creates the lock file: the member has left, and is not to return.
         with suppress(StorageError):  # its directory may be deleted by then
             directory.lock_if_left(knows=has_left and self._returns_at is None)
 
@@ -240,6 +251,7 @@ class Host:
             self._wake.clear()
             with suppress(TimeoutError):
                 now = asyncio.get_running_loop().time()
+                # Wake at a multiple of the pause, together with the other periodic jobs.
                 async with asyncio.timeout_at(next_beat(now + pause / 2, pause)):
                     await self._wake.wait()
 
@@ -247,7 +259,9 @@ class Host:
         directory = self._directory
         self._note_leaving()
         is_stop_due = self._is_stop_due()
+        # A process that is about to end no longer counts as a user, for which a hand-over waits.
         directory.note_stop(is_due=is_stop_due)
+        # False while the directory is deleted or replaced, and its locks cannot be taken again yet.
         if not directory.renew_locks():
             return
         if self.member is None:
@@ -257,6 +271,7 @@ class Host:
             log.info("a server, or a process with a fixed address, takes over the shared member")
             await self._give_up()
         elif self._returns_at and monotonic() > self._returns_at and not is_stop_due:
+            # The host has not stopped after all. Close the member, so that its next start joins.
             log.warning(leaving.RETURNS)
             directory.drained.clear()
             await self._give_up()
@@ -264,6 +279,7 @@ class Host:
             if not directory.has_socket():
                 directory.find_socket()  # a cleaner of /tmp has deleted it, and perhaps its folder
                 self.workers.bind_again()
+            # The second socket, through which threads of workers call without their event loop.
             if not self.workers.direct.is_visible():
                 self.workers.direct.bind_again()
 
@@ -286,7 +302,8 @@ class Host:
         self.wake()
 
     async def after_failed_start(self, error: BaseException) -> None:
-        """The worker's start may have been cancelled just after the member's has succeeded."""
+        """If the worker's start was cancelled just after the member's has succeeded, hand over,
+        provided that the application ends."""
         if isinstance(error, asyncio.CancelledError) and self.member and self._stop:
             await self._stop.hand_over_if_it_ends()
 

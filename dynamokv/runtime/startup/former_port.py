@@ -60,4 +60,5 @@ def is_original(directory: Path) -> bool:
         if text := (directory / STAMP).read_bytes():
             inode, _, path = text.removesuffix(b"\n").partition(b" ")
             return not {inode, path}.isdisjoint(_identity(directory))
+    # Only the folder into which a removed member's store was moved has this file.
     return not (directory / ADDRESSES).exists()

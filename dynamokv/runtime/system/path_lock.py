@@ -32,6 +32,8 @@ _F_OFD_GETLK = 36
 _F_OFD_SETLK = 37
 
 _descriptors: Final[dict[PathLock, int]] = {}
+"""The open files of this process's locks. A forked child closes its copies, which would keep a lock
+after the parent has ended."""
 
 
 class PathLock:
@@ -69,7 +71,8 @@ def is_path_locked(directory: Path) -> bool:
 
 
 def _open(directory: Path) -> int:
-    """Root uses the file of the user in whose directory the data directory is."""
+    """Open this user's file of path locks. Root uses that of the user who owns the nearest existing
+    parent of the data directory."""
     if sys.platform != "linux":
         raise OSError("only Linux has these locks")
     owners = (owner for owner in map(owner_of, directory.parents) if owner is not None)
@@ -80,6 +83,7 @@ def _open(directory: Path) -> int:
 def _byte_of(directory: Path) -> bytes:
     """A write lock on the byte that stands for this path, as a ``struct flock``."""
     namespace = Path("/proc/self/ns/mnt").stat().st_ino
+    # The hash is cut to 62 bits, because a file offset is a signed 64-bit number.
     offset = xxh3_64_intdigest(os.fsencode(directory), namespace) >> 2
     return _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, offset, 1, 0)
 

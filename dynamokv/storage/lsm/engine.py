@@ -140,7 +140,8 @@ class LSMEngine:
         self.store = TableStore(self._files, directory, options, self.manifest, self.log.stop)
         self._get_cached = self.store.rows.get
         self._closed = self._fenced = False
-        self._start_key = room.start_key  # of the member's first write, until that is applied
+        # The key of the row that a member must write before it can serve; None once it is applied.
+        self._start_key = room.start_key
         self._fitted_bytes = 0  # the space for which the options are scaled down; 0 if they are not
         # Calls of ``get``, and those that read a block from a file. Exact while one thread reads.
         self.reads = self.disk_reads = 0
@@ -187,6 +188,7 @@ class LSMEngine:
         try:
             self._files.make_dir(directory)
             self._lock = lock(directory)
+            # Recover the store from its files, and repair it if necessary.
             opening = Opening(self.store, self.wal, self._salt)
             opening.run()
             self.opened_at = self.log.sequence
@@ -196,6 +198,7 @@ class LSMEngine:
             self.files_damaged = opening.files_damaged
             self.set_aside = opening.set_aside
             if self._start_key is not None:
+                # Take back the disk space that ``_make_room_to_start`` has freed in earlier runs.
                 self.manifest.refill_reserve()
             self.space.open()
             self._fit_options()
@@ -233,6 +236,7 @@ class LSMEngine:
         hold the GIL of this one."""
 
         def perform(task: CompactionTask) -> Outcome:
+            # A worker with a ``pid`` has started its child already, so it takes small jobs too.
             if worker is not None and (worker.pid or job_bytes(task.job) >= CHILD_BYTES_MIN):
                 return worker.run(task)
             return run(task, self._files, self.directory, self._salt)
@@ -450,6 +454,7 @@ class LSMEngine:
         if log.failure is not None:
             log.check()
         if self.space.full is not None:
+            # Raises if repair would bring cache entries far beyond the limit of a full store.
             self.space.check_cache_entries(batch)
         if self._start_key is not None and self._start_key in dict(batch):
             self._make_room_to_start()
@@ -465,10 +470,13 @@ class LSMEngine:
         self.store.view.active.apply(batch)
 
     def _make_room_to_start(self) -> None:
-        """A member's first write waits for no compaction, which a full disk could not finish."""
+        """A member's first write waits for no compaction, which a full disk could not finish. If
+        the disk lacks room for it, a part of the manifest's reserve file is freed."""
         if self.space.free_bytes < LENT_BYTES:
             self.manifest.lend_reserve()
         self._start_key = None
+        # A start on a full disk has left the torn tail of the log. ``make_room`` records that loss
+        # and cuts the tail off, which has to precede any write.
         if self.wal.torn:
             self.write_stall.make_room()
 
@@ -497,7 +505,7 @@ class LSMEngine:
         self._delete([key for key, value in view.memory_rows(start, end) if value is not None])
         self.log.sync()
         self.store.drop([(start, end)])
-        self.write_stall.work_off()
+        self.write_stall.work_off()  # without background threads, this runs the due jobs
 
     def heal(self, ranges: Sequence[Range]) -> None:
         """Lift the quarantine of these ranges, after their rows were written again or abandoned.

@@ -147,7 +147,8 @@ class ChangeRequest(NamedTuple):
 
 
 LEAVING_IF_SPARE: Final = 100
-"""Leaving, but only if ``n`` other members stay. Earlier releases refuse it as an unknown state."""
+"""Leaving, but only if ``safe_n`` other members are up and stay. Earlier releases refuse it as an
+unknown state."""
 
 STAYING: Final = 101
 """``UP``, because an operator calls the leave off. Releases before 0.8 refuse it likewise."""
@@ -172,7 +173,8 @@ class WantN(NamedTuple):
 
 @message(156)
 class WantRegrouping(NamedTuple):
-    """Asks the leader to regroup without the usual wait. It needs ``Feature.REGROUPING``."""
+    """Asks the leader to *regroup*, that is to gather the partitions in few sets of owners, without
+    the usual wait. It needs ``Feature.REGROUPING``."""
 
 
 @message(157)
@@ -281,7 +283,7 @@ class Management(IntEnum):
     """Only from workers of the member: sets a rate limit. ``members`` has the limit, or an empty
     text for none, then its bucket, and then a further text if it applies to each client."""
     LEAVE_IF_SPARE = 6
-    """``LEAVE``, but refused unless ``n`` other members stay."""
+    """``LEAVE``, but refused unless ``safe_n`` other members are up and stay."""
     HAND_OVER = 7
     """The member that is asked stops permanently, and has only its grace period to leave."""
     STEP_ASIDE = 8

@@ -135,6 +135,7 @@ async def suspend_task(
         if bridge is None:
             for message in messages:
                 future: Future[Any] = Future(loop=runtime.loop)
+                # An empty context, so that the runtime's work keeps none of the caller's variables.
                 tickets[future] = Context().run(runtime.calls.submit, message, future)
             # No timeout: if this loop runs at all, it answers each request by its deadline.
             replies = [await it for it in tickets] if len(tickets) != 1 else [await future]
@@ -207,6 +208,8 @@ def _raise_outcome(error: BaseException, messages: list[Any], tickets: list[int]
     if isinstance(error, ClosedError):
         # Only requests with a ticket were started, but a stopped loop may start the others later.
         started = messages if isinstance(error, LoopStopped) else compress(messages, tickets)
+        # A repeated write may have been applied by an earlier attempt, even if this one was not
+        # started. The error says that 1 answer was needed, 0 came, and no replica failed.
         if any(map(is_write, started)) or any(map(is_repeated_write, messages)):
             raise ClosedDuringWrite(1, 0, (), str(error)) from None
     elif type(error) is TimeoutError:

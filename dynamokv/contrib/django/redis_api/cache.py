@@ -5,7 +5,8 @@ adapt the arguments or the result of the inherited one. They share three convent
 
 - ``@command`` refuses the argument ``client``, and makes each error one of redis-py's too.
 - ``with self._ignoring()`` swallows an error of the ring under ``IGNORE_EXCEPTIONS``. The method
-  then reaches its final ``return None``.
+  then reaches its final ``return None``. It is given the key where that may be a session's: errors
+  are always ignored for the sessions of the engine ``cached_db``, and never for those of ``cache``.
 - A key is *made* if it has its prefix and version already, as from ``client.make_key``.
 """
 
@@ -106,11 +107,14 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         """Take any key without a warning, as django-redis does."""
 
     def _key(self, key: str, version: int | None) -> str:
+        """The key in ``_bucket``, the atomic bucket of this ``KEY_PREFIX``. ``_fitted`` replaces a
+        name that is too long by its hash."""
         if type(key) is not str and is_made(key):
             return plain._fitted(str.__str__(key), limits.KEY_BYTES_MAX)
         return super()._key(key, version)
 
     def _report(self, error: DynamoKVError) -> None:
+        """Log an ignored error, to django-redis's logger if its settings ask for that."""
         if self._logger is None:
             super()._report(error)
         else:
@@ -140,6 +144,7 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         with self._ignoring():
             found = self._bucket.look_up_all(names)
             load = self._encoding.load
+            # A set, a hash or a sorted set is stored as a list.
             values = {names[name]: load(it) for name, it in found.items() if type(it) is not list}
             found.raise_for_errors()
         return values
@@ -192,10 +197,14 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         return None
 
     def _set(self, key: str, name: Key, value: Any, ttl: float | None) -> bool:
+        """Write a value, and return whether it was cached. ``_bucket_for`` decides whether it may
+        be evicted."""
         bucket = self._bucket_for(key, value)
         try:
             bucket.put(name, self._dump(value), ttl=ttl)
         except DynamoKVError as error:
+            # A cache does without a value that is too large, or is evictable and finds no room.
+            # ``_skip`` then deletes the older value; for a session, it raises.
             if not bucket.may_skip(error):
                 raise
             self._skip(key, name, error)
@@ -231,6 +240,7 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
             return super().delete(key, version)
         name = self.key_func(key, prefix, self.version if version is None else version)
         with self._ignoring():
+            # ``hurried``: if errors are ignored, wait only for the first attempt to open the store.
             bucket = plain._bucket_of(self._source.store(hurried=self._ignores_all), prefix)
             return bucket.delete(plain._fitted(name, limits.KEY_BYTES_MAX))
         return None
@@ -398,9 +408,11 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
             yield from super().iter_keys(search, itersize, version)
 
     def _pattern(self, pattern: str, prefix: str, version: int | None) -> str:
+        """For the inherited listings: the pattern with its prefix and version."""
         return pattern if is_made(pattern) else super()._pattern(pattern, prefix, version)
 
     def _original_key(self, name: str, version: int | None) -> str:
+        """For the inherited listings: the application's key for a stored name."""
         if self._reverse_key:
             return str(self._reverse_key(name))
         if self.key_func is default_key_func:  # A made key or pattern may have any version.
@@ -439,6 +451,8 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         )
 
     def _own_methods(self) -> dict[str, Any]:
+        """The read methods as this class defines them. ``aget`` and its like read on the event loop
+        only while a project has not overridden or patched these."""
         return _OWN_METHODS
 
 

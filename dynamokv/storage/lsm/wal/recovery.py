@@ -1,6 +1,6 @@
 """Log recovery: reads the write-ahead logs after a crash, and tells a torn tail from damage.
 
-This module changes no file, so that an opening that fails has changed nothing.
+This module changes no file, so that a failed *opening*, or start of the store, has changed nothing.
 
 The rules, which ``docs/formats/wal.md`` explains:
 
@@ -9,7 +9,8 @@ The rules, which ``docs/formats/wal.md`` explains:
 - Invalid bytes at the end of a log are a torn tail: a write that a crash interrupted. They are
   ignored. But if the next log starts at a later sequence, they were a complete record, which is
   lost.
-- So were those below the synced mark (``synced_mark.py``), also at the end of the last log.
+- Invalid bytes are a lost record too, even at the end of the last log, if they lie below the
+  *synced mark*: the sequence up to which the log is known to have been on the disk.
 - An interrupted opening leaves a next log as well. Its header claims only the batches in tables,
   because what that opening read may never have been on the disk. So such a log proves no loss.
 - All other invalid bytes are damage. The valid rows around them count, and the file is kept for
@@ -83,6 +84,7 @@ class _Recovery:
         self.found = FoundLogs(sequence=sequence)
 
     def replay(self, number: int, *, last: bool) -> None:
+        """Apply the records of one log to ``found``, and note its faults and its tail."""
         found = self.found
         name = file_name(FileType.WAL, number)
         data, fault = read_or_fault(self._files, self._directory, name)
@@ -107,6 +109,7 @@ class _Recovery:
             if isinstance(item, FramedRecord):
                 self._replay_record(name, item)
             elif item.end == len(data) and not item.gave_up:
+                # A tail, unless the search for a further valid record ``gave_up`` before the end.
                 end = item.offset
                 found.cut_bytes += item.end - item.offset
                 self._tail = item

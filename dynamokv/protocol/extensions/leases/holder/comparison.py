@@ -95,6 +95,8 @@ class Comparisons:
         """Begin a pass, or go on with one. Call it with each renewal."""
         settled = self._settled
         lease_seconds = self._state.settings.read_lease
+        # ``unsettled`` has the keys that must not be read locally, each with the time since when.
+        # If they stay too many, ``prune`` forgets what is proved of their partitions.
         if len(settled.unsettled) > UNSETTLED_MAX:
             settled.prune()
         if self._losses != settled.losses:
@@ -111,7 +113,8 @@ class Comparisons:
         return self._ask(now)
 
     def _plan(self, overdue: float) -> None:
-        """Queue the partitions with an unproved branch, or a key unsettled since before then."""
+        """Queue the partitions that have an unproved branch, or a key that has been unsettled since
+        before the time ``overdue``."""
         state = self._state
         settled = self._settled
         settled.prune()
