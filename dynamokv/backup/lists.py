@@ -1,6 +1,7 @@
 """Key lists: for each key of a backup, its record without values, and where the record is.
 
-::
+A backup's files consist of *frames*, each with one compressed CBOR *item* (``frames.py``). A *data
+frame* holds whole records. A *list frame* holds a part of a key list, in five columns::
 
     item    [frames, keys, records, refs, indexes]
     frames  [file, offset, length, number of records], the data frames that these keys refer to

@@ -87,12 +87,13 @@ class RingRows:
     Attributes:
         scope: the client's, for all buckets and all siblings.
         done: the part of the rows that were listed, from 0 to 1.
-        with_values: whether the next pages are to bring their values along, for ``records``.
+        with_values: whether the next pages are to bring their values along, for ``records``. The
+            caller clears it while it expects to want few of the records.
         fingerprints: for each partition that was listed, that of the state which its rows show;
             ``UNKNOWN`` if they show no single state.
         position: the row key at which the next page begins.
-        is_consistent: the atomic keys are of one instant.
-        skips_atomic: the members are asked only for the ordinary keys.
+        is_consistent: the atomic keys are of one instant. Only a subclass sets it.
+        skips_atomic: the members are asked only for the ordinary keys. Only a subclass sets it.
     """
 
     is_consistent = False
@@ -108,6 +109,7 @@ class RingRows:
         self.fingerprints: dict[int, bytes] = {}
         self._last_page: m.Scanned | m.Page | None = None
         self._brought: dict[bytes, bytes] = {}  # the whole records of the last page
+        # ``pace.run`` runs a call with retries. With ``rests``, it pauses afterwards.
         self._pace = pace
 
     @property
@@ -128,7 +130,7 @@ class RingRows:
     def has_atomic_rows(self, prefix: bytes, without: Container[int] = ()) -> bool:
         """Whether an atomic key other than a lock has this prefix, outside the partitions
         ``without``. Deleted ones count, because the transaction that deleted one may have created
-        another in a partition that is passed."""
+        another in a partition that the search has passed already."""
         if prefix and prefix[0] < _ATOMIC:
             return False
         # A partition's atomic rows follow its ordinary ones, so a search for any begins there.
@@ -202,7 +204,9 @@ class RingRows:
         return {name: record for name, record in found.items() if record}
 
     def _is_deleted_counter(self, key: bytes, record: bytes) -> bool:
-        """A listing shows such a counter for as long as its reset is needed."""
+        """Whether a row is a counter without a count. Deleting a counter writes a *reset*, which a
+        listing takes for a value. A row that also has ``foreign`` values, which are no part of a
+        counter, is kept."""
         if kind_of(key[ROW_PREFIX_BYTES:]) is not KeyKind.COUNTER:
             return False
         parts = CounterParts.of(record)
@@ -215,6 +219,7 @@ class RingRows:
         return [(partition_range(run[0])[0], run[-1] + 1) for run in wanted]
 
     def _request_rows(self, start: bytes, until: int) -> m.ReadPage:
+        # The values of skipped atomic rows would be sent in vain.
         with_values = self.with_values and not self._is_mostly_skipped
         content = Content.RECORDS if with_values else Content.HEADS
         return self._request(content, start, until, self.scope.prefix)
@@ -239,6 +244,8 @@ class RingRows:
         )
 
     def _read(self, rows: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
+        """Fetch the records of listed rows, by row key. It leaves out those without a living value,
+        and the catalogs of buckets that have no index any more."""
         names = {key[ROW_PREFIX_BYTES:]: key for key, _ in rows}
         atomic = [name for name in names if is_atomic_name(name)]
         found = {}
@@ -311,6 +318,7 @@ def ask_atomic(
 ) -> Call[m.AtomicDone]:
     """One request for an atomic key, by its storage name."""
     prefix, key = split_name(name)
+    # With ``kind=None``, the key is taken as it is stored.
     bucket = scope._replace(prefix=prefix, kind=None)
     return atomic_calls.ask(bucket, key, None, action, content, expected, ttl_ms)
 

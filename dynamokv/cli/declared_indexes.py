@@ -24,12 +24,14 @@ from dynamokv.cli.text import printable, quoted
 
 @contextmanager
 def advice_on_functions(client: Store, bucket: bytes) -> Iterator[None]:
-    """Add a command's cure to the refusal of a write, whose own cure is to declare a function."""
+    """If a write is refused, and the bucket has an index by a function, add advice to the error.
+    The error itself says to declare that function, which no command can do."""
     try:
         yield
     except UsageError as error:
         with suppress(QuorumError, Overloaded):
             for it in client.atomic(bucket, timeout=PAGE_MS / 1000).indexes():
+                # An index by a function has no ``definition``, because the function is not stored.
                 if it.definition is None and it.state != "dropping":
                     error.args = (f"{error}. {no_function(it.name)}",)
                     break
@@ -46,9 +48,11 @@ def no_function(index: str) -> str:
 
 def warn_of_declared_indexes(client: Store, bucket: bytes) -> None:
     """Say so if this atomic bucket has entries of an index that is not stored in the ring."""
+    # Entries are written in transactions, so a ring without those has none.
     if not (ring := Internals(client)).has_transactions():
         return
     try:
+        # ``stem`` begins the partition keys of the entries of the first such index.
         if (stem := ring.run(ring.declared_index(bucket, PAGE_MS))) is None:
             return
         what = f"{index_named(stem)} is not stored in the ring, so this command has not updated it"

@@ -66,6 +66,7 @@ def run(arguments: argparse.Namespace) -> int:
             opened = (closing(open_store(it, "rescue")) for it in arguments.directories)
             config = _found_ring_with([*map(stack.enter_context, opened)], Path(folder))
         with dynamokv.join(config=config) as member, reporting(sys.stderr) as report:
+            # ``share=1.0``: no pauses, since this ring serves nobody else.
             made = backup.create(member, arguments.target, share=1.0, progress=report)
     show(arguments, f"{made.name}: {made.keys:,} keys", made._asdict())
     for store in _kept_beside(arguments.directories):
@@ -76,6 +77,8 @@ def run(arguments: argparse.Namespace) -> int:
 def _kept_beside(named: list[Path]) -> list[Path]:
     """The other stores that former members have left in these data directories."""
     stores = {it.resolve() for it in named}
+    # A store that was set aside is in a folder ``removed*`` of its data directory (its home), and
+    # either may have been named. The file ``KEEP`` marks a store with possibly unique writes.
     homes = {it.parent if it.name.partition(".")[0] == REMOVED else it for it in stores}
     return sorted({it.parent for home in homes for it in home.glob(f"{REMOVED}*/{KEEP}")} - stores)
 
@@ -97,6 +100,7 @@ def _found_ring_with(stores: list[LSMEngine], directory: Path) -> dynamokv.NodeC
         n=1,
         secret=secret,
     )
+    # This founds an empty ring, whose stored topology is rewritten below.
     dynamokv.join(config=config).close()
     with closing(LSMEngine(directory)) as copy:
         # The seed of the hashes decides in which partition a key is looked for.
@@ -149,6 +153,7 @@ def _copies_in(store: LSMEngine) -> Iterator[tuple[bytes, bytes]]:
     """The row keys and records of a store's data and of its hints. A key may come several times."""
     yield from store.scan(b"", row_keys.END_OF_DATA)
     for row in store.scan(row_keys.HINTS, row_keys.END_OF_HINTS):
+        # A ``REFERENCE`` has only a digest. Its record is among the store's data rows.
         if (hint := StoredHint.read(*row)).kind != HintKind.REFERENCE:
             yield hint.key, hint.content
 

@@ -53,6 +53,7 @@ SLIDING: Final = b"sliding"
 NOT_ELASTIC: Final = "dynamokv has no elastic expiry, which limits 5 has removed: use fixed-window"
 
 _STORAGES: Final = Adapters("reset()", "key_prefix")
+"""The storages of this process, so that ``reset`` can warn if it deletes another one's limits."""
 
 
 @traced(

@@ -66,7 +66,15 @@ class RepeatedKey(ValueError):
 
 
 class TableSchema(NamedTuple):
-    """What the user has said about the columns of a file. Without ``keys``, it holds entries."""
+    """What the user has said about the columns of a file.
+
+    Attributes:
+        keys, sort_keys: the columns of the partition key and of the sort key. Without ``keys``, the
+            file is no table, but has *entries* as an export does, with the fields key and value.
+        expires: the column of the expiry. It is empty if the user has said that there is none, and
+            None if the user has said nothing.
+        types: those of ``--columns``, in their order.
+    """
 
     keys: tuple[str, ...]
     sort_keys: tuple[str, ...]
@@ -103,7 +111,8 @@ def table_rows(
         try:
             entry = _entry(row, schema)
             if schema.sort_keys and defaults.get("atomic"):
-                entry["atomic"] = True  # the default leaves the items of an export as they are
+                # ``row_of`` applies this default only to keys without a sort key.
+                entry["atomic"] = True
             name, record = row_of(scope, entry, defaults)
             if (
                 schema.expires is None
@@ -236,6 +245,7 @@ def _as_number(value: Any) -> Any:
 
 
 def _expiry(column: str, value: Any) -> datetime | None:
+    """The time in an expiry column; None for a value that means "never", such as 0 or -1."""
     if (found := _as_number(value)) in (None, "", "null", 0, -1):
         return None
     if type(found) in (int, float, Decimal) and UNIX_SECONDS_MIN <= found <= UNIX_SECONDS_MAX:

@@ -126,7 +126,8 @@ class Region(NamedTuple):
 
     Attributes:
         moves: only those that change the owners in this region.
-        first: the members of the first region, unless it is this one.
+        first: the members of the first region, unless it is this one. The planner needs them,
+            because no region may place more extra copies than the first (``extra_copies.py``).
     """
 
     n: int
@@ -173,6 +174,7 @@ def without_regions(record: RingRecord) -> RingRecord:
     counts the quorum, by the true record.
     """
     members = tuple([replace(member, region="") for member in record.members])
+    # ``widest`` is the most owners that a partition has in one region, and at least ``n``.
     return replace(
         record, n=record.widest * max(1, len(record.regions)), members=members, regions=()
     )

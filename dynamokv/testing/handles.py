@@ -38,7 +38,8 @@ class Participant(HandleWithSession):
     """Base of all members and clients.
 
     Attributes:
-        session: the session of its process, which survives restarts.
+        session: the session of its process, which survives restarts. Its ``running()`` returns the
+            process, and raises if that is down or paused.
     """
 
     def __init__(self, session: SimulatedSession, scope: Scope) -> None:
@@ -106,6 +107,8 @@ class _SimulatedMember(Participant, MemberRole):
         return cast("StatusT", self._status()[0])
 
     def _status(self) -> tuple[Status, list[int]]:
+        """The status, and the consistency levels that the member can reach now. It always reports
+        the background jobs as ``sound``, that is, as not failing."""
         process = self.session.running()
         core = process.core
         committer = process.committer
@@ -131,6 +134,7 @@ class _SimulatedMember(Participant, MemberRole):
             **process.state.counters,
             **process.executor.counters,
         }
+        # ``fraction`` is the used share of the disk's volume, which is not reported here.
         found = metrics.metrics_of(
             core,
             latencies=process.latencies,
@@ -161,7 +165,8 @@ class SimulatedNode(_SimulatedMember, _Blocking, BlockingMemberRole):
     def __init__(self, session: SimulatedSession, scope: Scope, config: NodeConfig) -> None:
         super().__init__(session, scope, config)
         self.asynchronous = AsyncSimulatedNode(session, scope, config)
-        session.apply_limits()
+        session.apply_limits()  # the rate limits of its settings
+        # The simulated process calls this to answer a request for its status.
         session.machine.describe = lambda: metrics.document_of(*self._status(), self.metrics())
 
 

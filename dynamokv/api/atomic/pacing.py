@@ -38,8 +38,8 @@ _FAILED: Final = object()
 
 
 def paced(scope: Scope, start: Callable[[], Call[T]], until: float = inf) -> Call[T]:
-    """Repeat a call while a rate limit refuses it: for the default timeout after the first wait,
-    and at most ``until`` this monotonic time."""
+    """Repeat a call while a rate limit refuses it. Gives up one default timeout after the end of
+    the first wait, or at the monotonic time ``until`` if that is earlier."""
     while True:
         try:
             return (yield from start())
@@ -78,7 +78,7 @@ class Persistence:
     """The retries of a call that creates or drops an index, which outlasts faults of the ring.
 
     Args:
-        unfinished: begins its errors and warnings.
+        unfinished: the text that begins its errors and warnings, such as "the index is not ready".
         seconds: its timeout; None for no limit.
 
     Attributes:
@@ -103,6 +103,8 @@ class Persistence:
             except RateLimited as error:
                 yield from self.wait(error.retry_after, str(error))
             except (QuorumError, Overloaded) as error:
+                # A retry does not help if a member is full (``no_room``), or if the handle is
+                # closed or was opened before a fork.
                 if error.no_room or isinstance(error, HandleError):
                     raise
                 if self._now() >= warn_at:

@@ -29,7 +29,7 @@ else:
 
 
 class Parameters:
-    """Those of one function. Raises ``ValueError`` if it has no signature.
+    """The parameters of one function. Raises ``ValueError`` if it has no signature.
 
     Attributes:
         signature: with the defaults that apply.
@@ -38,6 +38,7 @@ class Parameters:
 
     def __init__(self, function: Callable[..., object]) -> None:
         shown = _shown_signature(function)
+        # ``unmemoized`` looks through ``functools.cache`` and ``lru_cache``.
         own = _own_signature(unmemoized(function))
         self.are_guessed = own is None or _layout(own) != _layout(shown)
         self.signature = shown if own is None or self.are_guessed else own
@@ -51,8 +52,10 @@ class Parameters:
         return str(inspect.Signature(bare))[1:-1]
 
     def spelling(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-        """That of a call that fits. It is empty if it cannot matter, and for the shortest one,
-        which passes no default, and no keyword where a position would do."""
+        """How a call that fits the signature is spelled, as text for its cache key. It is empty if
+        the parameters are not guessed, because all spellings are then one call. It is also empty
+        for the shortest spelling, which passes no default, and no keyword where a position would
+        do."""
         if not self.are_guessed:
             return ""
         passed = dict(zip(self._positional, args, strict=False))
@@ -87,6 +90,8 @@ def _is_default(parameter: Parameter, value: object) -> bool:
     if default is parameter.empty:
         return False
     try:
+        # ``canonical`` is the text that stands for a value in a cache key. ``whole=False`` leaves
+        # out the values of cached properties.
         return value is default or canonical(value, whole=False) == canonical(default, whole=False)
     except NoStableForm:
         return False
@@ -114,6 +119,7 @@ def _own_signature(function: Callable[..., object]) -> inspect.Signature | None:
     try:
         return inspect.signature(function, follow_wrapped=False, **UNEVALUATED)
     except ValueError as error:  # a decorator that is written in C
+        # Raises only if the error is an interrupt, or wraps one.
         raise_interrupt(error)
         return None
 

@@ -106,7 +106,12 @@ def drop_index(
 
 
 class _IndexChange:
-    """One call that creates or drops the index of this name."""
+    """One call that creates or drops the index of this name.
+
+    The bucket's *catalog* lists its indexes. Its *fence* makes owners refuse writers that know only
+    an earlier version of the catalog. ``_persist`` repeats a step until it succeeds, or the timeout
+    passes. The error then begins with the index and ``unfinished``, such as "is not ready".
+    """
 
     def __init__(
         self,
@@ -130,7 +135,7 @@ class _IndexChange:
         self._at_once = DELETES_AT_ONCE
 
     def begin(self, index: Index[Any] | StoredIndex) -> Call[StoredIndex]:
-        """Return once every write keeps this index."""
+        """Add this index to the catalog, and return once every write updates its entries."""
         if self._scope.bucket.startswith(_RESERVED):
             raise errors.UsageError(
                 f"names that begin with {_RESERVED!r} are reserved: use another"
@@ -165,6 +170,8 @@ class _IndexChange:
         """With all indexes back to building, if the catalog was lost, or if ready indexes lack
         their fence. Only from the level of release 0.9 on is a client sure to know the fences."""
         fence = catalogs.fence_of(self._scope)
+        # A fence is raised to a version of the catalog. So the catalog was lost if it is below the
+        # fence, and an index lacks its fence if it was ``created`` in a version above it.
         if catalog.version < fence or (
             any(it.state == "ready" and it.created > fence for it in catalog.indexes)
             and self._scope.catalogs.ring().record.level >= Feature.RELEASE_0_9
@@ -183,7 +190,9 @@ class _IndexChange:
         try:
             # A ready index is only checked and repaired, which the base class of a build does.
             report = yield from IndexCheck.run(build) if is_ready else build.run()
-        except errors.UsageError:  # if it was dropped, this call may have come after the drop
+        except errors.UsageError:
+            # The index may have been dropped meanwhile. That drop may have missed the entries of
+            # the build's last step, and this call may have raised the fence after it was lifted.
             with suppress(errors.DynamoKVError):
                 yield from self._delete(build.last_entries, None)
                 yield from self._lift_unused((yield from catalogs.load(self._scope)))
@@ -197,6 +206,7 @@ class _IndexChange:
                 report.left_out_count,
             )
         elif is_ready:
+            # No item is left out any more, so this clears ``was_declared``.
             yield from self._change(lambda it: it.with_ready(stored))
         return report
 
@@ -225,6 +235,8 @@ class _IndexChange:
             yield from self._persist(
                 partial(raise_fence, self._session, self._scope, catalog.version)
             )
+        # ``UpgradeRequired`` aside, a ``UsageError`` says that too many buckets have a fence. A
+        # drop then goes on without one.
         except errors.UpgradeRequired:
             raise
         except errors.UsageError:
@@ -242,6 +254,8 @@ class _IndexChange:
     def _finish_drop(
         self, catalog: IndexCatalog, index: StoredIndex, progress: Callable[[int], object] | None
     ) -> Call[IndexCatalog]:
+        """Delete the entries of a dropping index and the checkpoint of its build, and return the
+        catalog that has it as dropped. Unless it is dropped already, first stop its writers."""
         if not index.is_dropped:
             yield from self._raise_fence(catalog, index)
             items = Pages(self._scope.of_any_kind())
@@ -280,5 +294,6 @@ class _IndexChange:
             self._deleted += count
             if progress is not None:
                 progress(self._deleted)
+            # A pause of no length, which raises if the timeout has passed.
             yield from self._persist.wait(0.0, f"{self._deleted:,} entries are deleted")
         return not entries

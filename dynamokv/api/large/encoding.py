@@ -32,7 +32,8 @@ def encoded(dumps: Callable[[Any], Any], value: object) -> Any:
 
 
 def by_pickle(value: object, protocol: int = HIGHEST_PROTOCOL, mark: bytes = b"") -> bytes:
-    """``mark + pickle.dumps(value)``. Raises ``ValueTooLarge``."""
+    """``mark + pickle.dumps(value)``, where ``mark`` is a prefix such as cachelib's ``!``. Raises
+    ``ValueTooLarge``."""
     if issubclass(type(value), str):  # the only kind of value that pickle copies before it writes
         check_size(value, BYTES_MAX)
     output = _BoundedOutput(mark)
@@ -48,6 +49,7 @@ def by_json(serializer: Serializer, value: object) -> Any:
 
 def by_any(serializer: Any, value: object) -> Any:
     """The encoding by an application's serializer. Raises ``ValueTooLarge``."""
+    # Refuses a value that repeats shared parts so often that the serializer might never finish.
     check_for(serializer, value, BYTES_MAX)
     return serializer.dumps(value)
 

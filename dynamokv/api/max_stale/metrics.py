@@ -13,6 +13,7 @@ LATENCIES = ("read_latency_p99", "write_latency_p99")
 def with_own_metrics(metrics: dict[str, Any], session: Access, scope: Scope) -> dict[str, Any]:
     """A member's metrics, with the latencies, local copies and watches of this handle, and the
     lookups of this process's caches. Any thread may call."""
+    # The objects that a process has one of, by class. It is empty while the handle is not open.
     parts = session.parts()
     copies = parts.get(Copies)
     keys = ()

@@ -32,7 +32,9 @@ def changeable(default: Any, serializer: Serializer) -> Any:
     """A default for a function that may change it: a copy, unless it is a marker."""
     if type(default) not in PLAIN:
         with ignoring(Exception):  # an object of the application that cannot be copied
-            check_repeats(default)  # both walks enter a shared tuple for each reference
+            # Raises if the default repeats shared parts very often. ``_is_marker`` and ``deepcopy``
+            # would both walk through a shared tuple once for each reference to it.
+            check_repeats(default)
             if not _is_marker(default, serializer):
                 return deepcopy(default)
     return default
@@ -45,7 +47,8 @@ def unshared(default: Any, serializer: Serializer) -> Any:
 
 
 def apply_to_marker(function: Callable[[Any], Any], marker: Any) -> tuple[Any, Any]:
-    """The marker as the function has left it, and the result. The marker itself is restored."""
+    """Call an update's function with a marker. Returns the marker and the function's result. If the
+    function has changed the marker's labels, it returns copies of both, and restores the marker."""
     before = _labels(marker)
     try:
         outcome = marker, function(marker)
@@ -69,6 +72,7 @@ def _is_marker(default: Any, serializer: Serializer) -> bool:
 
 
 def _is_constant(value: Any) -> bool:
+    """Whether a value is immutable throughout, or is a hashable object without any state."""
     if isinstance(value, (tuple, frozenset)):
         return all(map(_is_constant, value))
     if isinstance(value, (Number, Collection)):

@@ -43,6 +43,7 @@ class TracedClass(NamedTuple):
 
     Attributes:
         reads: the methods that local memory may answer.
+        others: those that are in none of the other lists.
         listings: those that return an iterator.
         generators: those that return a call for ``drivers.py`` to run.
         store: the attribute with an instance's handle or bucket; empty if it is one itself, and
@@ -70,7 +71,7 @@ Tracer: TypeAlias = Callable[[TracedClass, str, Function], Function]
 declared: Final[list[TracedClass]] = []
 
 untraced: Final[dict[Function, Function]] = {}
-"""The method within each wrapper."""
+"""The original method of each wrapper, by which an adapter tells a wrapper from an override."""
 
 _tracers: Final[list[Tracer]] = []
 _replaced: Final[list[tuple[type, str, Function, Function | None]]] = []

@@ -101,12 +101,14 @@ class Rerunnable:
         return kept if self._stand_ins_made > made_before else thing
 
     def _copy(self, fn: Any) -> Any:
-        """The function with stand-ins. Its own cells belong to other code too."""
+        """A copy of the function, with stand-ins in its closure and defaults. The original's cells
+        are not changed, because other code shares them."""
         cells = [*(fn.__closure__ or ())]
         wrapped = getattr(fn, "__wrapped__", None)
         for at, cell in enumerate(cells):
             with suppress(ValueError):  # the cell is empty
                 value = cell.cell_contents
+                # A decorator's closure holds the function that it wraps, which is searched too.
                 kept = self._with_stand_ins(value) if value is wrapped else self._captured(value)
                 if kept is not value and not _assigns(fn, fn.__code__.co_freevars[at]):
                     cells[at] = CellType(kept)
@@ -204,7 +206,8 @@ class _Lender:
         return self._lent.setdefault(id(target), stand_in)
 
     def lend_part(self, value: Any) -> Any:
-        """An attribute or a result; a stand-in if it is such as the stream of an upload."""
+        """An attribute or a result of the source, as the function gets it: a stand-in if it is a
+        file, such as the stream of an upload, or was lent before. Otherwise the value itself."""
         is_part = id(value) in self._lent or _file_in(value) is not None
         return self.lend(value) if is_part else value
 
@@ -215,7 +218,8 @@ class _Lender:
 
     def _rewind(self) -> None:
         """Prepare the next attempt. This base class can undo nothing. So it raises, unless the
-        function has taken nothing, or has begun by choosing its place, as it will again."""
+        function has taken nothing, or its first call was a file's ``seek`` or a cursor's
+        ``execute``. The next attempt repeats that call, and so begins at the same place."""
         calls = [*self._calls]
         self._calls = {}
         if not all(map(_HARMLESS.match, calls)) and calls[0] not in ("seek", "execute"):
@@ -284,11 +288,14 @@ class _Replay(_Lender):
         except Exception as error:
             self._outcomes.append((None, error))
             raise
-        except BaseException:  # a cancellation is thrown into the generator, and ends it
+        except BaseException:
+            # A cancellation is thrown into the generator, and ends it. It is noted as a call that
+            # is not harmless, so that ``_rewind`` raises.
             self._calls["throw"] = None
             raise
 
     def _rewind(self) -> None:
+        # The function positions the source itself, so its items are read anew, and not replayed.
         if {"seek", "execute"} & self._calls.keys():
             self._outcomes = []
         self._again = deque(self._outcomes)
@@ -307,6 +314,7 @@ class _LentFile(_Replay):
         """``_Lender.call``. Text is iterated by ``readline``, since ``next`` disables ``tell``."""
         if not self._can_tell:
             return super().call(target, name, *arguments, **keywords)
+        # A named temporary file iterates over its inner file, so that gets the stand-in.
         if name == "__iter__" and type(target).__name__ == "_TemporaryFileWrapper":
             return self.lend(target.file)
         if name == "__next__" and isinstance(target, TextIOWrapper):

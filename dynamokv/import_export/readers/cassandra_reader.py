@@ -38,6 +38,7 @@ EXCERPT_CHARACTERS: Final = 12
 _ESCAPE: Final = re.compile(r"\\(x[0-9a-f]{2}|.?)", re.DOTALL)
 _ESCAPED: Final = {"\\": "\\", '"': '"', "n": "\n", "r": "\r", "t": "\t"}
 _ROW: Final = re.compile(r'(?:[^"\\\r\n]++|\\.|"(?:[^"\\]++|\\.)*+")*+', re.DOTALL)
+"""Matches up to the first line end that is neither escaped nor in quotes."""
 _NAME: Final = re.compile(r" *[^\W\d][\w ]*")
 
 _log = get_logger("dynamokv.backup")
@@ -53,14 +54,14 @@ def read_copy(
     is_order_in_doubt = False  # there is no header, and no row has shown the order of the columns
     begins_spaced = False  # in the first row, a space follows each delimiter
     with located(lambda: f"line {start}"):
-        skip_preamble(text)
+        skip_preamble(text)  # what spreadsheets put before the first row
         while True:
             start = text.line
             if (row := _next_row(text)) is None:
                 return
             if not row.strip(f" {delimiter or ''}"):
                 continue
-            text.begin_entry()
+            text.begin_entry()  # the size of an entry is counted from here
             if not delimiter:
                 delimiter = _delimiter(row, schema)
                 begins_spaced = _is_spaced(row, delimiter)
@@ -84,6 +85,8 @@ def read_copy(
             if is_order_in_doubt:
                 is_order_in_doubt = not _check_order(cells, schema, backslashes)
             found = _typed(names, cells, schema, backslashes)
+            # Refuse a key such as ``1.2E+15``, which a spreadsheet has rounded, unless it is
+            # quoted.
             for name in (*(schema.keys or ["key"]), *schema.sort_keys):
                 if type(key := found[name]) is str and f'"{key}"' not in row:
                     refuse_rounded(key)
@@ -106,6 +109,8 @@ def _next_row(text: Text) -> str | None:
 
 @cache
 def _cell_pattern(delimiter: str) -> re.Pattern[str]:
+    """Matches one cell. Its groups are the text of a quoted cell with escapes, that of one with
+    doubled quotes, that of a bare cell, and the delimiter, which is empty after the last cell."""
     mark = re.escape(delimiter)
     escaped = r'"((?:[^"\\]++|\\.)*+)"'
     doubled = r'"((?:[^"\\]++|"")*+)"'

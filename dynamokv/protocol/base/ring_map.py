@@ -39,7 +39,8 @@ class RingMap:
         in_memory: the members without a data directory, lost ones included.
         members_epoch: the epoch at which ``member_ids`` last changed.
         copying: partitions that this node copies as a next owner, each with the epoch at which the
-            move began. A partition is entered once the rows of any earlier copy are deleted.
+            move began. A partition is entered once the rows of any earlier copy are deleted, by
+            ``range_transfer/leftovers.py``.
         owns_data: this node is an owner of some partition.
         owns_all: it is one of the ``shared_owners``.
         unprepared: partitions in whose quorums this node is, although it still has to delete the
@@ -50,7 +51,7 @@ class RingMap:
         seed, shift, prefixes: the hash seed, the shift that turns a hash into a partition, and each
             partition's row key prefix. They are public for hot paths that inline ``locate``.
         stored_epoch: the latest epoch whose topology is durable here, and with it all writes that
-            were accepted before.
+            were accepted before. ``Lifecycle`` sets it.
         far: members outside this process's zone, if another member is inside it.
         region: the one in which this process makes its calls.
         abroad: the members of other regions.
@@ -99,7 +100,7 @@ class RingMap:
         self.version = max(topology.versions)
         self.clears = topology.clears
         self.fences = dict(topology.fences)
-        # The wish ends once the ring has raised its level.
+        # ``RING_LEVELS`` is the level to which a ring rises on request, so the wish ends there.
         self.wants_level &= topology.level < Feature.RING_LEVELS
         member_ids = tuple([m.node_id for m in topology.members if m.state is not MemberState.LOST])
         if set(member_ids) != set(self.member_ids):
@@ -142,6 +143,8 @@ class RingMap:
         self.regional = REGIONAL if self.is_idle or len(topology.regions) > 1 else frozenset()
 
     def forget_topology(self) -> None:
+        """Be without a ring again, as a newcomer is that has lost its place before it owned any
+        data."""
         self.topology = None
         self.epoch = 0
         self.version = 0

@@ -124,6 +124,7 @@ class Fallbacks:
     def why_owner_failed(self, reason: str) -> str:
         """The reason to note for an owner, if its fallback member has failed for this one."""
         text = f"down, and its fallback member failed: {reason}"
+        # A lack of credit has a constant of its own, by which the put recognizes an overload.
         return NotAsked.FALLBACK_NO_CREDIT if reason is NotAsked.NO_CREDIT else text
 
     def on_acknowledged(self, quorum: Quorum, fallback: NodeId) -> None:

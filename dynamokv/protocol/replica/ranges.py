@@ -42,6 +42,7 @@ STEP_SECONDS: Final = 0.001
 
 
 def serve_range(state: NodeState, peer: bytes, message: FetchRange) -> list[Effect]:
+    """Answer a coordinator. The message's only key is the prefix of the items' row keys."""
     try:
         return [Send(peer, read_range(state, message.keys[0], message))]
     except StorageError as error:

@@ -25,13 +25,18 @@ IDLE_SECONDS: Final = 5.0
 """A thread ends after this time without work."""
 
 ROUND_SECONDS: Final = 0.0003
-"""Time for polls and results in one round of the loop. Other calls run in between."""
+"""Time for the queued callbacks in one round of the loop. Other calls run in between."""
 
 _Action: TypeAlias = Callable[[], None]
 
 
 class ReadPool:
-    """The reading threads of one member. ``end_round`` is called after the results of a round."""
+    """The reading threads of one member.
+
+    Attributes:
+        end_round: is called after the callbacks of each round, to send what they have led to. The
+            member's start sets it (``startup/cold_reads.py``).
+    """
 
     end_round: _Action
 
@@ -66,7 +71,7 @@ class ReadPool:
             self._loop.call_soon(self._run_due)
 
     def poll(self) -> None:
-        """Handle results before the loop reports them."""
+        """Run queued callbacks now, on the event loop, ahead of their scheduled round."""
         if self._due:
             self._run_due()
 

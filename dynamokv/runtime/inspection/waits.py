@@ -100,7 +100,7 @@ class WaitLog:
         last = self._sampled
         if (late := now - last - self._interval) > LATE_SECONDS:
             cause = "gil" if HAS_GIL and cpu - self._cpu > late * SHARE_MIN else "stall"
-            # It has begun before the timer was due.
+            # The delay began before the timer was due, so it is estimated at twice the lateness.
             since = max(last, now - 2 * late)
             self._stalls.append(_WaitSpan(Blame(cause, (self._runtime.node_id,)), since, now))
         self._sampled = now
@@ -153,6 +153,7 @@ class WaitLog:
             queued = [it for it in spans if it.blame.cause in ("queue", "start")]
             waits += [replace(it, until=min(it.until, waits[0].since)) for it in queued]
         seconds = _durations(waits or [it for it in spans if not it.names], stalls, since, until)
+        # A cause is named only if the waits explain more than this share of the call's duration.
         is_known = seconds and sum(seconds.values()) > (until - since) * SHARE_MIN
         return max(seconds, key=seconds.__getitem__) if is_known else None
 

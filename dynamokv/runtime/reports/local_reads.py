@@ -111,7 +111,7 @@ def _share(hits: int, misses: int) -> float | None:
 
 
 def _borrowed(borrower: Borrower | None) -> dict[str, int]:
-    """The number of keys from each lender."""
+    """The number of keys from each lender that has granted a loan, which gives it a generation."""
     loans = borrower.loans.copy() if borrower else {}
     return {peer.hex(): len(it.names) for peer, it in loans.items() if it.generation is not None}
 
@@ -122,6 +122,7 @@ def read_leases(core: MemberNode) -> dict[str, Any]:
     state = core.state
     holder = core.read_leases.holder
     now = state.clock.monotonic()
+    # A lease that ``is_assumed`` is one that this member may have granted before its restart.
     grants = state.leases.grants
     counted = read_counters(core)
     waits = state.counters.get("held_answers", 0)  # answers that have waited for a holder
@@ -133,6 +134,8 @@ def read_leases(core: MemberNode) -> dict[str, Any]:
     ]
     # ``pauses`` has when the pause of each borrower ends, by the id of its run.
     paused = [run for run, (end, _) in state.leases.loans.pauses.items() if end > now]
+    # The keys that a write or a proposal keeps from being read locally. Locks and the member's own
+    # rows (from ``END_OF_DATA`` on) are never read so, and are not counted.
     unsettled = copies.settled.unsettled if copies.partitions else {}
     return {
         "held_from": sorted(peer.hex() for peer in holder.grantors) if holder else [],

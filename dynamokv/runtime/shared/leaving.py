@@ -42,29 +42,34 @@ class MemberLink(Protocol):
 
 
 class SharedStop(MemberStop):
-    """The stop of a shared member, in the process that runs it."""
+    """The stop of a shared member, in the process that runs it. The base class polls for signs of a
+    shutdown, keeps the program in ``_program``, and calls the three methods below."""
 
     def __init__(self, member: MemberRuntime, directory: SharedDirectory) -> None:
         super().__init__(member, directory.config, directory.program)
         self._directory = directory
 
     async def _application_ends(self) -> bool:
+        """This process is about to end. Returns whether the member should hand over now."""
         directory = self._directory
         program = self._program
         if directory.state >= UseState.CLOSING:
             return False  # ``SharedExit`` decides
         if await program.goes_on():
             return False
-        directory.note_stop(is_due=True)
+        directory.note_stop(is_due=True)  # this process no longer counts as a user
         if program.is_stopping():
-            return not directory.is_used(by_others=True)
+            return not directory.is_used(by_others=True)  # by other applications
         return not await lasts(directory.is_used)  # the other users get a moment to close
 
     def _on_drain(self) -> None:
+        """The command ``drain`` has come. Write the file ``drained``, which keeps a worker that
+        takes the member over from joining the ring just before the host stops."""
         self._directory.drained.renew()
 
     def _return(self) -> None:
-        """Nothing: the process's ``Host`` starts the member again, because it outlives this run."""
+        """The host has not stopped after all. Do nothing: the process's ``Host``, which outlives
+        this run, starts the member again."""
 
 
 class SharedExit:
@@ -76,7 +81,7 @@ class SharedExit:
         self._program = directory.program
         # The member leaves the ring. Otherwise it steps aside, and will return with its disk.
         self._for_good = directory.config.leave_on_exit
-        self._has_begun = False
+        self._has_begun = False  # ``run`` has found that a hand-over may be needed
 
     def takes_long(self) -> bool:
         """Whether the close may exceed its time limit, because of a hand-over."""
@@ -89,11 +94,13 @@ class SharedExit:
         if self._program.is_stopping() and not directory.is_used(by_others=True):
             if await self._check_need_again():
                 await self._drain()
+            # With ``stops_to_reload``, this stop may be only a reload. So the last process deletes
+            # the file ``drained``, which would keep the new workers from joining the ring.
             if await self._close_and_claim_last() and self._program.stops_to_reload:
                 directory.drained.clear()
         elif await self._close_and_claim_last() and await self._check_need_again():
-            # ``drained`` is a file which says that the member has handed over, for a stop that is
-            # due.
+            # The file ``drained`` says that the member has handed over before, as for the command
+            # ``drain``. Its host is expected to stop within one grace period of that.
             was_drained = directory.drained.is_stop_due()
             if was_drained and not self._for_good:
                 await self._drain()
@@ -103,6 +110,7 @@ class SharedExit:
                     directory.drained.clear()  # after a wrong guess, the next worker joins at once
 
     async def _drain(self) -> None:
+        """Hand over. ``may_go_on`` says whether the end of the application is only a guess."""
         await self._worker.drain(for_good=self._for_good, is_guess=self._program.may_go_on)
 
     def _is_needed(self) -> bool:
@@ -111,6 +119,7 @@ class SharedExit:
     async def _check_need_again(self) -> bool:
         """Fetch the latest topology, and return whether the ring needs a hand-over."""
         if not self._directory.is_ours:
+            # Another process runs the member. Wait out a takeover only if a hand-over is likely.
             await self._worker.catch_up(waits=self._has_begun)
         is_needed = self._is_needed()
         self._has_begun |= is_needed
@@ -120,6 +129,8 @@ class SharedExit:
         """Stop being a user. Returns whether this process is the last one."""
         directory = self._directory
         program = self._program
+        # This process is a worker of a server that may be stopping. If it also runs the member
+        # (``is_ours``), it tries to be the last, which saves a takeover.
         may_stop = program.master is not None and program.is_stopping() is not False
         with suppress(StorageError):  # the directory is gone, so no other process can find it
             if may_stop and directory.is_ours and self._is_needed():

@@ -62,8 +62,9 @@ class DirectoryWatch:
 
     def __call__(self) -> None:
         runtime = self._runtime
-        # A loss is handled one turn later, so that the command that deletes the directory
-        # can finish. The probe runs on the commit thread, because the disk may hang.
+        # The probe sets ``guard.loss`` if the directory is gone. It runs on the commit thread,
+        # because the disk may hang. A loss is handled one call after it was seen, so that the
+        # command that deletes the directory can finish.
         is_due = self._was_lost
         self._was_lost = bool(self._guard.loss)
         runtime.committer.probe(self._guard.probe)
@@ -76,6 +77,7 @@ class DirectoryWatch:
             return
         if not runtime.state.settings.durable or self._prepare():
             log.warning("this member has lost its data directory, and starts again as a new one")
+            # This completes ``needs_successor``, for which whoever opened the member waits.
             runtime.ask_for_successor()
 
     def _prepare(self) -> bool:

@@ -20,8 +20,8 @@ SYNCED: Final = "SYNCED"
 """Says how far the logs were on the disk."""
 
 TEMPORARY: Final = ".tmp"
-"""Suffix of unfinished files, and of replaced tables that still have a reader. The next opening
-deletes them."""
+"""Suffix of unfinished files, and of replaced tables that still have a reader. They are deleted
+when the store is next opened."""
 
 DAMAGED: Final = ".damaged"
 """Suffix of damaged files that were set aside for inspection. The store never reads them again."""
@@ -46,7 +46,8 @@ def file_name(kind: FileType, number: int) -> str:
 
 
 def build_name(tag: str, index: int) -> str:
-    """The temporary name of a new SSTable of a task."""
+    """The temporary name of a new SSTable of a task, such as a compaction. ``tag`` is unique for
+    each attempt of the task, and ``index`` counts its tables."""
     return f"{build_prefix(tag)}{index:04d}{TEMPORARY}"
 
 
@@ -62,7 +63,7 @@ def parse_name(name: str) -> tuple[FileType, int] | None:
 
 
 def is_ours(name: str) -> bool:
-    """Whether the file is numbered or unfinished. An opening may delete such a file."""
+    """Whether the file is numbered or unfinished. Opening the store may delete such a file."""
     begun = name.removesuffix(TEMPORARY)
     if begun == name:
         return parse_name(name) is not None

@@ -52,6 +52,7 @@ class DictTable:
         self._until = monotonic, wall_ms
 
     def note_uses(self, slots: int) -> None:
+        """From now on, let ``get`` note each use. A dict needs no number of ``slots``."""
         self._uses = self._uses or {}
 
     def last_use(self, name: bytes) -> int:

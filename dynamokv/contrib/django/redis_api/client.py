@@ -48,6 +48,7 @@ class CacheClient:
         """The pattern with its prefix and version. ``keys``, ``iter_keys`` and ``delete_pattern``
         take it as it is."""
         self._check_prefix(prefix)
+        # ``_pattern`` applies the cache's key function, with wildcards in the prefix escaped.
         return CacheKey(self._backend._pattern(pattern, self._backend.key_prefix, version))
 
     def reverse_key(self, key: str) -> str:
@@ -72,6 +73,7 @@ class CacheClient:
 
     def disconnect(self, index: int = 0, client: None = None) -> None:
         """Do nothing: all caches of a process share its connections to the ring."""
+        # Raises unless ``client``, a Redis connection or pipeline, is None.
         refuse_client(client)
 
     def do_close_clients(self) -> None:

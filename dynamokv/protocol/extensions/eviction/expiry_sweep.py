@@ -39,7 +39,12 @@ from dynamokv.records.keys import partition_of
 
 
 class ExpirySweep(BackgroundTask):
-    """The sweep of one member."""
+    """The sweep of one member.
+
+    The base class calls ``step`` at the time ``due``, which is ``inf`` between two sweeps, as
+    ``sleep`` leaves it. Its ``look_up`` and ``scan`` read one page, and call ``on_damage`` if that
+    fails.
+    """
 
     name = "freeing"
     state: ExtendedState
@@ -87,6 +92,7 @@ class ExpirySweep(BackgroundTask):
         return []
 
     def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
+        """Skip the rest of a partition that cannot be read. The next sweep begins it anew."""
         self._read_up_to.pop(partition, None)
         self._keys = []
         self._ranges = []

@@ -68,6 +68,7 @@ def region_fault(record: RingRecord, region: RegionHealth, contact: str) -> tupl
     if not region.is_cut_off:
         return "", ""
     command = f"`python -m dynamokv drop-region {contact} {quote(region.name)} --accept-loss`"
+    # A first region without a name is given up by the addresses of its members instead.
     if not region.name:
         command = recover_command(contact, [it.address for it in record.members if not it.region])
     return f"{title} is cut off", (

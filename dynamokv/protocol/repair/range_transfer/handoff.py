@@ -62,6 +62,11 @@ class _Shipment:
 class OwnershipHandoff(BackgroundTask):
     """The handoff of one member: a background task, which sends one page in a step.
 
+    The base class calls ``step`` at the time ``due``, which ``sleep`` puts off and ``wake`` brings
+    forward. ``has_turn`` says whether the rate limit of background work allows a read. ``back_off``
+    enters a partition in ``failed``, and returns its failures in a row. It is then left alone until
+    ``retry_at``.
+
     Args:
         custody: knows the partitions that are owed, and which of their rows the owners may lack.
         on_released: called when a partition's rows may be deleted.
@@ -92,7 +97,7 @@ class OwnershipHandoff(BackgroundTask):
         if not changed.isdisjoint(self._page.following) or self.state.ring.topology is None:
             self._calls.cancel_all()
             self._page = _Shipment()
-        # ``failed`` has the backoff of each partition whose last page has failed.
+        # A partition with other owners or moves is tried again at once.
         self.failed = {p: it for p, it in self.failed.items() if p not in changed}
         self.wake()
 
@@ -184,6 +189,7 @@ class OwnershipHandoff(BackgroundTask):
         self._rate.spend(now, size, len(rows))
         state.counters["rows_handed_off"] += len(rows)
         message = message._replace(budget_ms=round(seconds * 1000))
+        # The owner is both the key of the call in ``open`` and its recipient.
         return self._calls.send(owner, owner, message, seconds)
 
     def _on_outcome(self, call: Rpc[NodeId], answer: RpcResult) -> list[Effect]:

@@ -100,11 +100,13 @@ class _Replayer:
             end = offset + RECORD_BYTES + length
             if end > size:
                 break
-            body = data[offset + 8 : end]
+            body = data[offset + 8 : end]  # all after the checksum, which has 8 bytes
             if checksum != xxh3_64_intdigest(body, seed):
                 raise CorruptionError(f"batch {sequence} of the write-ahead log fails its checksum")
             if type != _BATCH or found != sequence:
                 raise CorruptionError(f"batch {sequence} of the write-ahead log is out of sequence")
+            # ``FIXED`` is the size of the fields from ``count`` to ``value_bytes``, and ``ROW_AT``
+            # is the offset of the key in ``body``.
             # A deletion has a marker in place of ``value_bytes``, so it takes the second branch.
             if count == 1 and FIXED + key_bytes + value_bytes == length:
                 value_at = ROW_AT + key_bytes

@@ -110,6 +110,7 @@ class LeaseHolder:
     """The leases that one member holds.
 
     Args:
+        gate: keeps the read table open until the first lease or loan of this process ends.
         copies: the records that may be read locally. This class tells it which ``partitions`` have
             all their leases, ``until`` when, and which owners it goes ``without``.
         term: how long a lease lasts.
@@ -120,6 +121,7 @@ class LeaseHolder:
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
         misses: reads of its own keys that no copy could answer.
         why_not: why some or all of its partitions have no leases; empty if all have.
+        handlers: the method for each type of message that it receives.
     """
 
     def __init__(
@@ -147,6 +149,7 @@ class LeaseHolder:
         self._term = term
         self._run = run
         self._lease_seconds = state.settings.read_lease
+        # Weighs the reads that leases save against their cost, and says whether they pay.
         self._balance = balance.Balance(state.settings.lease_reads_min)
         self._copies_per_renewal = ceil(balance.COPIES_PER_SECOND * self._lease_seconds / RENEWALS)
         self._grantors: dict[NodeId, _HeldLease] = {}
@@ -195,10 +198,11 @@ class LeaseHolder:
     def on_borrowed(self, count: int) -> None:
         """Count reads of its borrowers, which need its leases too."""
         self._borrowers_reads += count
-        self.on_miss(0)
+        self.on_miss(0)  # starts the timer, unless it runs
 
     def is_outweighed(self, reads: int) -> bool:
-        """Whether writes would keep leases from paying, even with this many further reads."""
+        """Whether writes would keep leases from paying, even with this many further reads. The
+        lender asks this for a borrower. ``deficit`` is by how much writes have outweighed reads."""
         return self._balance.deficit > reads + self._state.settings.lease_reads_min
 
     def tick(self, now: float) -> list[Effect]:
@@ -216,6 +220,7 @@ class LeaseHolder:
         idle_seconds = limits.READ_LEASE_IDLE_SECONDS * self._state.settings.lease_time_scale
         if now - self._last_read >= idle_seconds:
             return self._go_idle()
+        # The records of this member's own atomic writes that have ended become copies again.
         self._copies.settle_ended()
         return self._renew(now) + self._comparisons.tick(now)
 
@@ -440,6 +445,7 @@ class LeaseHolder:
         return self._comparisons.tick(now) if before and is_extended else []
 
     def on_refused(self, peer: bytes, message: wire.LeaseRefused) -> list[Effect]:
+        """Do not ask this grantor during the pause that it names, and choose anew at once."""
         if peer in self._grantors:
             now = self.due = self._state.clock.monotonic()
             text = _REFUSALS.get(message.reason, "refuses")
@@ -448,7 +454,7 @@ class LeaseHolder:
         return []
 
     def on_features(self, peer: NodeId) -> None:
-        """A member has named its release."""
+        """A member has named its release. If that has no leases, no grant counts any more."""
         if self._state.features.lacks(peer, Feature.READ_LEASES):
             self._void_grants(self._grantors)  # they were asked before this answer came
 
@@ -459,7 +465,7 @@ class LeaseHolder:
             self._void_grants([peer])
 
     def on_peer_down(self, peer: NodeId) -> None:
-        """The member may return with other settings."""
+        """Forget this member's refusal, because it may return with other settings."""
         self._refusals.pop(peer, None)
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
@@ -484,7 +490,7 @@ class LeaseHolder:
             record.cluster_id, record.recoveries, ring.member_ids, ring.clears
         )  # fmt: skip
         if self._basis == before:
-            self._copies.withdraw(changed)
+            self._copies.withdraw(changed)  # only these partitions lose their leases
             # No grant will come for the partitions that have no other owner.
             self._copies.extend(self._complete())
         else:
