@@ -64,7 +64,7 @@ CLOCK_CEILING_SYNC_MS: Final = 8_000
 
 BALLOT_LEAD_MS: Final = 8_000
 """A node that may have lost Paxos promises refuses ballots up to this far ahead of its clock. All
-releases must agree on it, because each such bound has to exceed the earlier ones of all nodes."""
+releases must use the same lead, so that each such bound exceeds the earlier ones of all nodes."""
 
 # --- ring -----------------------------------------------------------------------------------------
 
@@ -86,7 +86,8 @@ INDEXED_BUCKETS_MAX: Final = 256
 """Buckets with stored indexes. Each has a fence in the ring record, which all members get."""
 
 CLEAR_LENGTHS_MAX: Final = 4
-"""Key lengths that a clear mark selects. The keys of a cached function have two."""
+"""A clear mark may cover only the keys of certain lengths, and names at most this many lengths. The
+keys of a cached function have two."""
 
 REPLICAS_MAX: Final = 9
 """Copies of a key. More copies cost more writes than any real failure rate justifies."""
@@ -383,7 +384,8 @@ READ_BARRIER_SECONDS: Final = ROUND_STEP_SECONDS / 2
 in time for the round's driver."""
 
 FENCE_SECONDS: Final = 12.0
-"""A round cannot finish after this time, which exceeds the timeouts of two steps."""
+"""How long the fence of a round lasts, by which an owner refuses old writes that it does not know.
+The round cannot finish after this time, which exceeds the timeouts of two steps."""
 
 CATCH_UP_ROWS: Final = 128
 CATCH_UP_SECONDS: Final = 2.0

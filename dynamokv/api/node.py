@@ -41,6 +41,8 @@ THREAD_NAME = "dynamokv-node"
 
 
 def _session(node: RealMember, seconds: float, hint: str) -> RingConnection:
+    """A member's connection, which is not open yet. ``seconds`` is the timeout of its join, and
+    ``hint`` the error message for a call that comes before it is opened."""
     interval = node.config.switch_interval
     hands_over = may_hand_over(node.config)
     if node.config.shared:
@@ -50,6 +52,7 @@ def _session(node: RealMember, seconds: float, hint: str) -> RingConnection:
             switch_interval=interval,
             hands_over=hands_over,
         )
+    # The connection calls ``rejoin`` if the member loses its place in the ring.
     return RingConnection(
         lambda hooks: open_node(node.config, seconds, hooks),
         hint,
@@ -92,6 +95,7 @@ class RealMember(MemberRole):
         named = {"seeds": seeds, "data_dir": data_dir, "cluster": cluster, "zone": zone}
         explicit = given({**named, "weight": weight, "config": config})
         self.config, in_url = load_member(address, {**explicit, **overrides})
+        # The identity shows that the caller gave no timeout. Only then does that of the URL count.
         if timeout is JOIN_SECONDS:
             timeout = in_url or timeout
         self._scope = scope_of(self.config)
@@ -109,6 +113,7 @@ class RealMember(MemberRole):
         return self._session.running()
 
     def _describe(self) -> str:
+        """The text within this object's ``repr``. It opens nothing, and never waits."""
         life, runtime = self._session.peek()
         address = (runtime and runtime.address) or self.config.address
         return f"{address} of ring {self.config.cluster!r}, {life.name.lower()}"
@@ -153,6 +158,8 @@ class RealMember(MemberRole):
     def _limit(
         self, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool
     ) -> None:
+        """Change a rate limit in the settings, and apply it on the runtime's loop (``view``). A
+        worker passes the change on to its shared member."""
         self.config = config = changed(self.config, limit, bucket, each_client)
         if config.shared:
             change = None if limit is None else rate_limit(limit), bucket, each_client
@@ -193,9 +200,11 @@ class AsyncNode(RealMember, AsyncMemberRole, AsyncClosing):
         await self._session.close()
 
     def _report(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
+        # This must not wait, so a worker returns the last report that it has fetched.
         found = (runtime := self._running()).last_report(part)
         if found is None or part == "metrics":
             return found
+        # Whether the member is healthy and ready depends on this handle's consistency level.
         return dict(reports.status_in(cast("WorkerRuntime", runtime).document, self._scope.level))
 
     async def _refresh(self) -> None:
@@ -219,6 +228,7 @@ class Node(RealMember, BlockingMemberRole, ThreadHandle):
             # A forked child opens it again.
             policy = SharingPolicy(lambda: self._new_session(seconds), THREAD_NAME)
             self._session = LazySession(policy)
+            # In the process from which uWSGI forks, ``keep_open`` leaves it to the workers.
             if uwsgi.is_preloading():
                 policy.keep_open()
             else:

@@ -146,7 +146,7 @@ class ObjectStoreTarget:
         """See ``Target``."""
 
     def _below(self, folder: str | None, after: str | None = None) -> list[Any]:
-        """The objects in a folder, at any depth."""
+        """The objects of backups in a folder, at any depth, whose keys sort behind ``after``."""
 
         def collect() -> list[Any]:
             pages = self._library.list(self._store, folder, offset=after, chunk_size=1000)

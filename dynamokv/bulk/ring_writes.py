@@ -222,6 +222,7 @@ class RingWrites:
             return
         if SEPARATOR in name:  # perhaps an ordered item, a counter or the entry of an index
             self.require_level(level_for(name))
+            # The entries of a stored index are not copied: ``finish`` builds them from the items.
             if self.indexes.is_left_to_build(name):
                 return
         if name.startswith(CATALOGS):
@@ -238,6 +239,7 @@ class RingWrites:
     def _queue(self, name: bytes, record: bytes) -> None:
         self._rows[name] = record
         self._bytes += len(record)
+        # A *passing* record has only tombstones and values that expire.
         if records.is_passing(record) or is_atomic_name(name) or COUNTERS in name:
             self._singles += 1
         is_full = len(self._rows) >= self._batch_keys or self._bytes >= WRITE_BYTES_AT_ONCE
@@ -312,6 +314,7 @@ class RingWrites:
         if atomic:
             written.update(self._restore_atomic(atomic, replaced))
         began = self._scope.clock.monotonic()
+        # This runs on another thread if it can, and is repeated while the ring is unavailable.
         end = self._pace.begin(lambda: self._write(plain, wall_ms, replaced, written))
         with_value = living.keys() - {name for name, count in counts.items() if not count}
         under_way.append(_RowBatch(set(rows), with_value, repeated, written, began, end))
@@ -344,7 +347,8 @@ class RingWrites:
         read = partial(self._store.read_records, sealed=True, partly=True)
         names = list(saved)
         while names:
-            # The ring's values may be far larger than the saved ones.
+            # The ring's values may be far larger than the saved ones. So with ``partly``, the read
+            # leaves out the names that do not fit into its answers, and they are read next.
             found = yield from read(names, Consistency.QUORUM)
             yield from self._write_over(found, saved, saved_ms, replaced, written)
             names = [name for name in names if name not in found]
@@ -555,9 +559,11 @@ def _write_key(
     a read, ``applied`` says that the key has a value."""
     found = yield from ask_atomic(scope, name, Action.READ)
     sizes.append(len(found.content))
+    # The key is an entry of an index, which is replaced only if that index is not stored.
     if found.applied and (index := index_of(name)):
         return overwrite and (yield from indexes.replace_entry(index, name, saved)), 0.0
     replaces = overwrite or not found.applied
+    # The ring has the saved value under a lower version. Writing it again raises the version.
     is_behind = found.content == saved.value and found.version < saved.dot.time
     if not (replaces or is_behind):
         return False, 0.0
@@ -633,7 +639,8 @@ def _versions_to_write(record: bytes, wall_ms: int) -> list[Version]:
 
 
 def _has_own_value(record: bytes, versions: Sequence[Version], wall_ms: int) -> bool:
-    """Whether the ring has values of its own, not only some of these siblings."""
+    """Whether the ring's ``record`` counts as a key that the ring has. It does not if it has no
+    value, or only some of these siblings and nothing else, as after an interrupted restore."""
     if not _has_value(record, wall_ms):
         return False
     live = records.live_values(record, wall_ms)

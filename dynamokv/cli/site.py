@@ -72,12 +72,16 @@ def _parse(argv: Sequence[str], cache_of: CacheOf) -> argparse.Namespace:
     arguments = _site_parser().parse_args(argv)
     cache = cache_of(arguments.cache, arguments.session, arguments.version)
     directory = getattr(cache.config, "data_dir", None)
+    # ``-`` is the command line's word for a ring that the settings name.
     ring = f"dynamokv://{quote(fsencode(directory.absolute()))}" if directory else "-"
     # Fill in the arguments that the parser has left out. Commands have three names for the ring.
     vars(arguments).update(ring=ring, address=ring, addresses=[ring])
+    # Where the arguments have ``site``, commands connect with those settings.
     vars(arguments).update(config=None, site=cache.config)
     if arguments.command not in _OF_KEYS:
         return arguments
+    # No option asks for a stored key, an ordered item or a counter, so the key is the cache's.
+    # ``put`` then encodes its value with ``stored_value``.
     if arguments.bucket is None and not (arguments.atomic or names_key_kind(arguments)):
         with warnings.catch_warnings(action="ignore"):  # of keys that memcached would refuse
             if arguments.command == "keys":

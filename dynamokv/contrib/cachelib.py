@@ -42,6 +42,7 @@ _KEY_BYTES_MAX: Final = 1024
 _BUCKET_NAME_BYTES_MAX: Final = 64
 """The documented limits of the store."""
 
+# The caches of this process, so that ``clear`` can warn if another has the same ring and prefix.
 _CACHES: Final = Adapters("clear()", "key_prefix (CACHE_KEY_PREFIX in Flask-Caching)")
 
 
@@ -104,6 +105,7 @@ class DynamoKVCache(BaseCache):
                 f"an open store takes no settings: remove {', '.join(settings)}, or pass a URL"
             )
         else:
+            # If the store is a shared member that is not open yet, this may start it early.
             start(store)
         self.store = store
         self.key_prefix = key_prefix or ""
@@ -128,6 +130,7 @@ class DynamoKVCache(BaseCache):
         if type(value) is int:
             return value
         if type(self.serializer) is RedisSerializer:
+            # The bytes that ``RedisSerializer`` would make, but with a bound on their size.
             return encoded(partial(by_pickle, mark=b"!"), value)
         data = encoded(partial(by_any, self.serializer), value)
         if data is None:
@@ -179,6 +182,8 @@ class DynamoKVCache(BaseCache):
         try:
             bucket.put(_key(key), self._dump(value), ttl=seconds or None)
         except dynamokv.DynamoKVError as error:
+            # An entry may be skipped if it is too large, or is evictable and has found no room.
+            # ``skip`` logs a warning, and deletes the key's older value.
             if not bucket.may_skip(error) or self._is_session(key, value):
                 raise
             bucket.skip(_key(key), error)

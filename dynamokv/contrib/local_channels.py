@@ -54,7 +54,8 @@ class Channel:
     """A channel on which this process receives.
 
     Attributes:
-        maker: the task that has called ``new_channel``, which a consumer runs in.
+        maker: the task that has called the layer's ``new_channel``, which sets this. A consumer
+            runs in that task.
         is_received: ``receive`` has been called.
         is_cancelled: its last use was a ``receive`` that was cancelled.
         used: the time of that use, on the monotonic clock.
@@ -185,7 +186,7 @@ class LocalChannels:
             self._sweep()
             receivers, item = self._after_gap() if payload is MISSED else self._route(payload)
         for channel in receivers:
-            if channel.mailbox.put(item):
+            if channel.mailbox.put(item):  # true if the mailbox is full, and begins to drop
                 _report_overflow(channel)
         if receivers and item is not MISSED:
             self._bytes_at_most += len(item)
@@ -199,7 +200,8 @@ class LocalChannels:
         self._read_groups()
 
     def _after_gap(self) -> tuple[list[Channel], Any]:
-        """Markers may have been lost, and the additions of other processes."""
+        """Payloads may have been lost. So apply the changes that await markers, and have the groups
+        of named channels read again. Returns all channels, and ``MISSED`` as their next item."""
         changes = self._changes
         self._changes = {}
         for _, change in changes.values():

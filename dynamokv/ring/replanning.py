@@ -120,6 +120,7 @@ class Replanning:
         """The planner's moves, as far as their new owners are available."""
         record = self.record
         working = self.presence.up - self.presence.full
+        # The planner is to take the exiting members for lost, so that their copies do not count.
         planned = yield from plan_region(
             record, working, dict.fromkeys(self.exiting, PlannedState.LOST)
         )
@@ -168,7 +169,9 @@ class Replanning:
         return len(following) > len(owners) and not is_riskier
 
     def _most_pressing(self, planned: dict[int, Owners]) -> dict[int, Owners]:
-        """Without the moves that would take bandwidth from a hand-over."""
+        """Without the moves that would take bandwidth from a hand-over: the copying from an exiting
+        member that is up, and still owns partitions. If its time is short, only the partitions of
+        such members move. Otherwise those do that lose an owner or have fewer than ``safe_n``."""
         owners = self.record.owners
         handing_over = (self.exiting & self.presence.up) & set[NodeId]().union(*owners)
         if handing_over & self.hurried:

@@ -57,6 +57,8 @@ class Latencies:
 
     def add(self, request: Any, seconds: float) -> None:
         """Count a request that took this long, if it is a read or a write. Any thread may call."""
+        # One type of request serves atomic reads and writes, so there ``is_write`` checks the
+        # action.
         if (kind := type(request)) in _WRITES and (kind not in _ATOMIC or is_write(request)):
             self.writes.add(seconds)
         elif kind in KEY_CALLS:

@@ -116,6 +116,8 @@ class RealFiles:
             file = RealReadFile(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
             self._last_read = directory, file.kind
             return file
+        # Only ``LOCAL`` file systems open a cached path without I/O. The type is known only for the
+        # directory of the last file that was opened by a thread that may wait.
         known, kind = self._last_read
         if directory != known or kind not in LOCAL:
             raise WouldBlock

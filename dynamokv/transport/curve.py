@@ -96,6 +96,8 @@ class KeyHandler(Watched):
         super().__init__(loop, socket)
 
     def handle(self, question: list[bytes]) -> None:
+        """Answer a ZAP request, whose parts ``_QUESTION_PARTS`` lists. The base class calls this
+        for each. An admitted key becomes the user id that libzmq attaches to its frames."""
         route, delimiter, version, id = question[:4]
         key = ""
         if len(question) == _QUESTION_PARTS and question[7] == b"CURVE":
@@ -142,8 +144,11 @@ class CheckedRouter(Router):
 
     def handle(self, message: Any) -> None:
         """Pass a frame on, if the key of its sender is admitted now."""
+        # ``_receive`` gives the route and the parts of the frame, and the user id, which is the
+        # key.
         (source, *received), key = message
         transport = self.transport
+        # A large frame comes in several parts. ``join`` returns None if they are malformed.
         frame = parts.join(received) if received[1:] else received[0]
         if frame is None:
             transport.frames_rejected += 1

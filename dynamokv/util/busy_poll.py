@@ -20,7 +20,8 @@ BACKOFF_MISSES_MAX: Final = 255
 
 
 class _BusyPoll(threading.local):
-    """A thread polls only while it has set ``is_allowed``, which is asked before each poll."""
+    """A thread polls only while it has set ``is_allowed``, which is asked before each poll. The
+    connection of a handle sets it for the duration of a local read."""
 
     is_allowed: Callable[[], bool] | None = None
     _misses_to_skip = 0  # before the next poll

@@ -120,7 +120,8 @@ class FrameReader:
         messages: list[Message] = []
         at = _FIRST_MESSAGE
         for left in _COUNTDOWNS.get(frame[_LIST_HEAD], ()):
-            # A reader appends its message, and returns where that ends; or else ``None``.
+            # The first ``KEY_BYTES`` of a message select the reader of its type. That appends the
+            # message, and returns where it ends; or else ``None``.
             read = _reader_of(frame[at : at + KEY_BYTES], read_nothing)
             end = read(frame, at, messages)
             if not end:

@@ -17,7 +17,12 @@ from dynamokv.api.plumbing.sessions.access import Access
 
 
 class AtomicRangePages(RangePages):
-    """One range of an ordered atomic bucket."""
+    """One range of an ordered atomic bucket.
+
+    The base class keeps what is left of the range. Its ``_list`` asks the owners for a page of keys
+    and moves past it, ``_take`` cuts a page to the caller's limit, and ``over`` says that no page
+    follows.
+    """
 
     def keys(self, session: Access) -> Call[list[Key]]:
         """The next page of sort keys. It may be empty."""
@@ -27,6 +32,7 @@ class AtomicRangePages(RangePages):
     def items(self, session: Access) -> Call[list[tuple[Key, Any]]]:
         """The next page of sort keys, with their values."""
         keys = yield from self._listed(session)
+        # A listed key without a value gets the default ``GONE``, and ``_take_items`` drops it.
         found = yield from batches.batch_get(session, self._scope, keys, GONE, None)
         return self._take_items(keys, found)
 
@@ -38,7 +44,8 @@ class AtomicRangePages(RangePages):
         return count
 
     def _listed(self, session: Access) -> Call[list[Key]]:
-        """The next page of keys that may exist. With ``wall_ms=0``, none counts as expired."""
+        """The next page of keys that may exist. With ``wall_ms=0``, none counts as expired.
+        ``_shown`` decodes them to text, unless the caller's prefix is bytes."""
         session.running()  # raises within a transaction
         return self._shown((yield from self._list(wall_ms=0)).sort_keys)
 

@@ -46,7 +46,8 @@ class InboxChannel:
     Attributes:
         add_calls: the calls that have added it, and have not failed.
         is_wanted: the application has not removed it.
-        is_confirmed: it has been confirmed once.
+        is_listening: it is registered with the process's ``Channels``, which calls its ``on_...``.
+        is_confirmed: the ring has confirmed its subscription at least once.
         error: why the ring has ended its subscription, until it is confirmed again.
         has_gap: messages may be missing before the next one that is put in.
         has_dropped: some are missing before the next one that is taken out.
@@ -65,7 +66,8 @@ class InboxChannel:
         self._subscription: FeedSubscription | None = None
 
     def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
-        """The subscription reports a record."""
+        """The subscription reports a record: a message, ``GAP`` if messages may have been lost, or
+        ``SUBSCRIBED``, the ring's confirmation."""
         self._subscription = subscription
         if record == GAP:
             self._inbox.note_gap(self)
@@ -115,7 +117,7 @@ class Inbox:
         self.scheduler = scheduler
         self.patience = scope.budget_ms / 1000
         self._now = scope.clock.monotonic
-        # The mutex guards these, and the marks of the sources. A signal handler may call again.
+        # The mutex guards these, and the marks of the channels. A signal handler may call again.
         self._mutex = threading.RLock()
         self._sources = {
             name: InboxChannel(self, name, channel) for name, channel in inherited.items()
@@ -131,6 +133,7 @@ class Inbox:
         self._troubled: dict[InboxChannel, None] = {}  # they have failed, or were silent
         # The channels that the next getter subscribes to again.
         self._lapsed = list(self._sources.values())
+        # An inherited channel counts as added and confirmed, but misses the messages until then.
         for source in self._lapsed:
             source.add_calls = 1
             source.is_confirmed = source.has_gap = True
@@ -270,6 +273,8 @@ class Inbox:
             self._wake(future, result=True)
 
     def _admits(self, future: Future) -> bool:
+        """Whether a caller may wait; if not, its future gets a ``ClosedError``. If so, also make
+        sure that this inbox closes with the handle, which ends the wait."""
         if self._is_closed or self.scheduler.closed:
             settle(future, ClosedError(CLOSED))
             return False
@@ -277,6 +282,8 @@ class Inbox:
         return True
 
     def _expire(self, future: Future) -> None:
+        """A getter's timeout has passed. It gets the error of a channel that is still in trouble,
+        or else False, for no message."""
         for source in list(self._troubled):
             if source.is_wanted and (error := source.trouble()):
                 self._wake(future, error)

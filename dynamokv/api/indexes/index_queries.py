@@ -5,7 +5,8 @@ key in hexadecimal. So a query is a range of an ordered bucket, and the base cla
 left of that range in ``_start``, ``_stop`` and ``over``.
 
 An index is *stored* if the bucket's catalog has it, and *declared* if the bucket object was given
-it as an argument.
+it as an argument. The topology has a *fence*, a number above 0, for each bucket with stored
+indexes.
 
 Rules:
     - The present value of an item decides whether it matches, and where. An entry only finds it.
@@ -105,7 +106,7 @@ class QueryPages(AtomicRangePages):
         reverse: bool,
         timeout: Duration | None,
     ) -> None:
-        index_named(bucket, index).close()  # checks these arguments
+        index_named(bucket, index).close()  # checks these arguments; its call is never run
         self._bucket = bucket._replace(budget_ms=bucket.budget_of(timeout))
         self._index = index
         self._catalog = IndexCatalog()  # the last one that was read
@@ -138,8 +139,9 @@ class QueryPages(AtomicRangePages):
     def matches(self, session: Access) -> Call[list[IndexMatch[Any]]]:
         """The next page. It may be empty."""
         session.running()  # raises within a transaction
+        # Entries are written by transactions, which need a certain feature level of the ring.
         if not has_transactions(session):
-            yield from self._look_up()  # its read also brings a topology with a higher level
+            yield from self._look_up()  # this also updates the topology, if the level has risen
             if not has_transactions(session):  # so no entry has been written yet
                 index_in(self._catalog, self._bucket, self._index)  # raises for an unknown name
                 self.over = True
@@ -217,6 +219,7 @@ class QueryPages(AtomicRangePages):
         if not self.over:  # the page ends where the rest begins
             start, stop = (self._stop, stop) if self._reverse else (start, self._start)
         items = yield from self._items_of(session, entries, keys)
+        # The bucket of the items. With ``kind=None`` it takes plain keys and ordered items alike.
         bucket = entries.items._replace(kind=None, budget_ms=scope.budget_ms)
         names = dict.fromkeys(split_name(it)[1] for it in items.values())
         found = yield from contents_of(session, bucket, [*names])
@@ -227,6 +230,7 @@ class QueryPages(AtomicRangePages):
                 key = entry.removeprefix(scope.prefix)
                 # Whether it has the partition key of the query, and lies within this page.
                 is_here = key != entry and start <= key and (not stop or key < stop)
+                # The item is still at its listed entry, or has moved to a free place in this page.
                 if entry == listed or (is_here and key not in page):
                     page[key] = item, value
         if self.over and self._undecoded and not self._has_decoded:
@@ -265,6 +269,8 @@ class QueryPages(AtomicRangePages):
         return None, ()
 
     def _check_bounds(self, request: ListRange, keys: list[bytes]) -> Call[None]:
+        """The base class calls this with the first listing. It logs a warning if the arguments of
+        the query seem to have other types than the entries."""
         return self._hints.check(request, keys)
 
 

@@ -54,7 +54,8 @@ class Head(NamedTuple):
         parts: their number.
         is_lasting: without an expiry, the parts stay even if nobody reads them.
         size: of the encoded value, before compression.
-        is_evictable: the ring may evict the head, its parts and its label, each by itself.
+        is_evictable: the ring may evict the head, its parts and its label, each by itself. The
+            *label* is a key beside the parts that names their entry, so that unused ones are found.
     """
 
     token: bytes
@@ -68,6 +69,7 @@ class Head(NamedTuple):
     def content(self, stand_in: bytes) -> bytes:
         """The content of the key. ``stand_in`` is a CBOR item, or a byte that begins none."""
         kind = evictable.HEAD if self.is_evictable else KIND
+        # The last field, ``is_evictable``, is not packed, because the first byte says it.
         return kind + stand_in + HEAD_FIELDS.pack(HEAD_FORMAT, *self[:-1]) + HEAD_TRAILER
 
     def joined(self, parts: list[bytes]) -> bytes | None:

@@ -148,6 +148,7 @@ class Turn:
         try:
             queue.remove(self)
         except ValueError as error:
+            # It has left already. Only an exception of a signal handler is raised again.
             raise_interrupt(error)
         first = queue[:1]
         if not first:
@@ -158,7 +159,8 @@ class Turn:
 
 
 class ForTurn(Wait):
-    """A wait until the turn may have come, for at most ``seconds`` of real time from now."""
+    """A wait until the turn may have come, for at most ``seconds`` of real time from now. The
+    driver of the call runs it: ``wait`` on a thread, ``wait_async`` in a task."""
 
     def __init__(self, turn: Turn, seconds: float) -> None:
         self._turn = turn

@@ -81,8 +81,10 @@ def transact(
     function = _Function(store, fn, arguments)
     yield from require_transactions(store._session, scope, budget_ms)
     until = None if timeout is None else scope.clock.monotonic() + budget_ms / 1000
+    # With a turn, this handle's transactions that lose at the same key queue for their retries.
     with TransactionTurn(scope, timeout) as turn:
         while True:
+            # From that release on, the ring takes commits of a single write, and larger intents.
             is_upgraded = has_release_0_8(store._session)
             try:
                 return (
@@ -96,6 +98,7 @@ def transact(
                     )
                 )
             except FenceRefusal as refusal:
+                # If the caller gave no timeout, the default one begins anew at the first refusal.
                 until = until or scope.clock.monotonic() + budget_ms / 1000
                 yield from function.learn(refusal.name, until)
 
@@ -116,13 +119,16 @@ class _Function(Wait):
         self._has_run = False
         self._was_refused = False  # by a fence, in the last attempt
         self._upkeeps: dict[bytes, IndexUpkeep] = {}
-        # Refuses the writes without ``tx`` by which the function would conflict with itself.
+        # Refuses the writes without ``tx`` by which the function would conflict with itself. While
+        # it is in the context variable ``call_guard``, it wraps each call that the function makes.
+        # Its ``outer`` is set if this transaction began within the function of another one.
         self._guard = OutsideWrites(store._session)
         if self._guard.outer is not None:
             _warn_of_nesting(fn)
 
     def attempt(self, space: Workspace) -> Call[_Outcome]:
-        """The ``Body`` of the transaction."""
+        """Fill the workspace of one attempt, and return the function's result and its exception.
+        ``run_transaction`` calls this, and then tries to commit."""
         if self._was_refused and (yield from self._repeat_writes(space)):
             return self._result, None
         self._space = space
@@ -135,7 +141,7 @@ class _Function(Wait):
             result, error = yield self  # the driver calls ``wait`` or ``wait_async``
         finally:
             self._guard.space = None
-        # A write that it has not waited for, or a failed batch that it has not checked.
+        # The attempt fails if the function has left a write unawaited, or a failed batch unchecked.
         if failure := self._session.unseen_failure(has_raised=error is not None):
             failure.__context__ = failure.__context__ or error
             return None, failure
@@ -143,7 +149,8 @@ class _Function(Wait):
         return result, error
 
     def learn(self, name: bytes, until: float) -> Call[None]:
-        """After the fence has refused the hold of the key with this name."""
+        """Load the stored indexes of a key's bucket, after the owners have refused to lock the key
+        because the write named an outdated version of them (``catalog_versions``)."""
         scope = next(scope for scope, item, _ in self._session.changes if item == name)
         upkeep = self._upkeeps.setdefault(bucket := split_name(name)[0], IndexUpkeep(scope))
         self._was_refused = True
@@ -155,6 +162,8 @@ class _Function(Wait):
         self._space = space
         self._was_refused = False
         space.reads = {**refused.reads}
+        # ``named`` are the keys that the function has asked for, and ``changes`` its writes: each
+        # has the settings of the bucket, the storage name, and the new state of the key.
         space.named = {*refused.named}
         try:
             for scope, item, after in self._session.changes:
@@ -173,6 +182,7 @@ class _Function(Wait):
         try:
             result = call.fn(Transaction(self._session), *call.arguments)
         except Exception as error:
+            # An exception of a signal handler is no outcome of the function, and is raised again.
             raise_interrupt(error)
             return None, error
         finally:

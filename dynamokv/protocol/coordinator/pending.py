@@ -137,6 +137,8 @@ class PendingRequests(Generic[State]):
             # ``intercept`` withholds a failure from the application if the call will be retried.
             return self.retries.intercept(operation, effects) if operation.has_failed else effects
         self.track(operation, now, size)
+        # ``stored_bytes`` is the size of the records that it has read from the store, and still
+        # holds.
         if operation.stored_bytes > LARGE_RECORDS_BYTES:
             state.load.large_records.hold(operation.id, operation.stored_bytes)
         return self._account(operation.id, operation, effects, now)
@@ -383,6 +385,7 @@ class PendingRequests(Generic[State]):
             effects += self._account(id, operation, operation.on_timer(self.state, now), now)
             if not operation.done and operation.id == id:
                 again = min(operation.turn, operation.deadline)
+                # A ``turn`` that has passed would fire again at once, so the deadline replaces it.
                 heapq.heappush(timers, (again if again > now else operation.deadline, operation.id))
         self._drop_timers()
         return effects
@@ -422,6 +425,7 @@ class PendingRequests(Generic[State]):
                 # Writes to other regions count as replication lag. Note them before ``charge``
                 # drops those without credit, because their receivers lack the write too.
                 note_writes(state, effects, now)
+            # ``charge`` takes the credit. ``sent`` keeps the messages for retransmission.
             effects = charge(state, operation, effects, now)
             operation.sent = [*operation.sent, *effects] if operation.id == id else effects
             if state.ring.abroad:

@@ -103,16 +103,21 @@ class ChangeOfN:
     def _why_no_room(self, n: int) -> str:
         """Why the members could never hold the copies that this ``n`` adds; empty if they could."""
         record = self._state.ring.record
+        # Only a raise needs room. A number above the limit is refused later, as invalid.
         if not record.n < n <= limits.REPLICAS_MAX // max(1, len(record.regions)):
             return ""
+        # ``with_level`` pretends that the ring's feature level allows the change already.
         return why_no_room(self._changes.rooms, with_level(record).with_n(n))
 
     def forget(self, origin: Origin) -> None:
+        """Stop serving a call, because it has ended, or its caller no longer waits."""
         self._until.pop(origin, None)
         self._granted.pop(origin, None)
         self._waiting.cancel(origin)
 
     def on_topology_changed(self) -> None:
+        """Note whether the new record is a verdict. If this member has proposed it, the calls in
+        that proposal are granted."""
         before = self._seen
         record = self._state.ring.topology
         self._seen = record
@@ -159,6 +164,7 @@ class ChangeOfN:
                 # This is no success yet: the caller raises the ring's level, and calls again.
                 if record.level < _LEVEL:
                     return [done(origin, {"needs_level": _LEVEL})]
+        # It cannot serve once it has left the ring, nor a client while it reaches too few voters.
         return give_up(origin) if cannot_serve(state, origin) else []
 
     def _ask_leader(self, want: WantN) -> list[Effect]:
@@ -180,6 +186,7 @@ class ChangeOfN:
         is_leader = state.ring.is_member(peer) and state.leader() == state.node_id
         if is_leader and state.ring.epoch >= want.since:
             steps = (partial(self._verdict, origin, want),)
+            # The leader applies ``steps`` to its next proposal, and answers ``origin`` once done.
             wanted = Wanted(steps, done=lambda _: origin in self._grants, origin=origin)
             # The key is unique to this call, so that a repeated request replaces the earlier one.
             self._changes.want(b"n %d %b" % (want.id, peer), wanted)

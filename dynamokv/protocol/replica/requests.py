@@ -270,6 +270,7 @@ def _write_part(
     keys = _ResumedKeys(message.keys)
     keys.merged = merged
     stored = PartMerged(peer, message._replace(keys=keys), stored=True)
+    # Until ``on_part_merged``, the message counts among this member's deferred writes.
     state.load.large_records.add_merges(1)
     return Write(state.reader.stage(rows), stored, stored._replace(stored=False))
 
@@ -384,7 +385,10 @@ def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
         text = "proposals from before the present topology are still on their way to the disk"
         return refuse(peer, message.id, RefusedReason.NOT_READY, text)
     try:
+        # ``attempt`` calls ``read_rows`` so that a cold row raises ``WouldBlock``, and blocks
+        # nothing.
         page = state.reader.working_set.attempt(read_rows, state, message, "listings of peers")
+        # If the reads have waited for the disk, the answer is delayed, which slows the peer down.
         return state.read_budget.paced("listings of peers", [Send(peer, page)])
     except StorageError as error:
         return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
@@ -441,7 +445,7 @@ def read_partitions(
     # ``ReadBudget.page``, inlined: this loop sets the speed of listings and backups.
     began, ends_at = state.read_budget.begin(), inf
     skipped = 0
-    following = b""
+    following = b""  # the key at which the next page begins; empty until this page ends
     seconds = STEP_SECONDS * max(1, pages / 2)
     for partition in (rest := iter(partitions)):
         if following or left <= 0 or room < 0 or monotonic() >= ends_at:
@@ -474,7 +478,7 @@ def read_partitions(
         except WouldBlock:
             _read_ahead(scan, rest if key == first else (), message.prefix)
             if not (keys or skipped) and (ends_at == inf or key == message.start):
-                raise  # There is no progress to answer with.
+                raise  # No row or partition is done, or the next page would begin as this one.
             # End the page at the cold row. It comes after ``key`` if that has been dealt with.
             following = key + b"\0" if key in (*keys[-1:], message.start) else key
         except StorageError:
@@ -499,7 +503,8 @@ def _enough_of(state: NodeState, key: bytes, head: bytes) -> bytes:
 def _read_ahead(
     scan: Callable[[bytes, bytes], Iterable[object]], partitions: Iterable[int], prefix: bytes
 ) -> None:
-    """Have the first rows of the next partitions fetched. Otherwise each would end a page."""
+    """Have the first rows of the next partitions fetched, after a partition was cold from its
+    start. Otherwise each would end a page."""
     for partition in islice(partitions, PARTITIONS_AHEAD):
         with suppress(StorageError, WouldBlock):
             any(scan(*prefix_range(partition, prefix)))

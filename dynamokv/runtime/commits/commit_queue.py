@@ -71,7 +71,8 @@ class CommitQueue(StoreView):
 
     From its base class, which serves the core's reads, it has the ``engine``, all ``staged`` rows,
     the ``_next_rows`` for the next batch, the ``_stored`` rows that these replace, and perhaps a
-    ``_cache`` of rows in front of the engine.
+    ``_cache`` of rows in front of the engine. A look-up in ``_stored`` reads a row that it lacks.
+    ``_heads`` reads the first bytes of rows, and ``_gaps`` has the ranges known to have no rows.
 
     Attributes:
         release: gets the effects that a finished batch releases. It is set later, because it leads
@@ -80,7 +81,8 @@ class CommitQueue(StoreView):
         extender: adds rows to a batch that must change atomically with it: the saved Merkle trees.
         watched: the keys that have a watch. A write of one also releases ``Changed``.
         guard: refuses all batches once the store has lost its directory.
-        images: of the snapshots for backups, until they are deleted. They see each batch first.
+        images: the copy-on-write of each snapshot for a backup, until it is deleted. Before a
+            batch, its ``keep`` copies the rows that the snapshot needs and the batch replaces.
         is_paused: whether one of those snapshots lets no batch begin now.
         last_error: the error of the last batch; empty if it succeeded.
         may_hang: the store is on a disk, so even a write without an fsync may block.
@@ -375,6 +377,8 @@ class CommitQueue(StoreView):
         (work, finish), changes = self._tasks.pop(0)
         if changes:
             for images in self.images:
+                # A task copies no rows for a snapshot, so this ends one that has rows in its
+                # ranges.
                 images.before_bypass(changes)
             work = self._after_sync(work, changes)
             if self._cache is not None:  # its rows in these ranges will be outdated

@@ -1,6 +1,11 @@
 """A worker's connections for direct calls (``unix_stream``).
 
+In a *direct call*, the calling thread itself sends its request to the shared member over a Unix
+socket, and bypasses the event loop. A new connection is used only after the member's *greeting*,
+the message that it sends when it accepts one.
+
 Rules:
+    - A connection closes when its last reference is dropped. So clearing ``_idle`` closes those.
     - The event loop opens connections, and a calling thread only takes one and puts it back. Each
       is a single operation on a list, so a signal handler that calls again needs no lock.
     - A connection whose call did not get its reply is closed, so that no other call gets it.
@@ -54,6 +59,7 @@ class UnixPool:
         self._ungreeted: UnixStream | None = None
         self._paused_until = 0.0
         self._closed = False
+        # By this set, a forked child recognises the connections that it has to drop.
         local_sockets.add(self._path)
 
     def exchange(self, request: Any, deadline: float) -> Any:
@@ -70,6 +76,7 @@ class UnixPool:
                 reply = NO_REPLY
                 reply = self._wait(stream, deadline)
         except OSError as error:
+            # The connection has ended. Only an exception of a signal handler is raised again.
             raise_interrupt(error)
         finally:
             if reply is NOT_SENT or reply is NO_REPLY:
@@ -87,10 +94,11 @@ class UnixPool:
         count = sum(stream.is_open for stream in self._streams)
         if count >= CONNECTIONS_MAX:
             return
-        self._paused_until = monotonic() + PAUSE_SECONDS  # unless it is greeted
+        self._paused_until = monotonic() + PAUSE_SECONDS  # the greeting ends this pause
         with suppress(OSError):
             connection = socket.socket(socket.AF_UNIX)
             stream = UnixStream(connection)
+            # It is kept only if this process has file descriptors to spare.
             if can_spare(connection, count):
                 connection.connect(self._path)
                 self._loop.add_reader(stream.descriptor, self._on_greeting, stream)

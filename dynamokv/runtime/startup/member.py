@@ -103,7 +103,8 @@ async def open_node(
     earlier run. ``make_stop``, ``start``: a shared member stops and starts in its own way.
 
     Under ``remove_after`` or ``leave_on_exit``, a member that finds that it has lost its place sets
-    its data aside, and joins as a new one. So does one that gives way to another history.
+    its data aside, and joins as a new one. So does one that meets another copy of its directory or
+    of its ring, and has to give way to that.
 
     Raises:
         JoinError: no ring, another ring, or a refusal.
@@ -117,8 +118,8 @@ async def open_node(
             member = await _build_member(config, timeout, hooks, make_stop, in_memory, follows_kill)
             is_durable = member.state.settings.durable
             try:
-                # If the member has lost its place in the ring, ``needs_successor`` is done
-                # afterwards.
+                # Afterwards, the future ``needs_successor`` is done if the member has lost its
+                # place in the ring.
                 await start(member, timeout)
             except JoinRefused:
                 if member.state.settings.replace and forget_replacement(config):
@@ -164,6 +165,7 @@ def _as_returning(config: NodeConfig, own: own_address.OwnAddress) -> dict[str, 
     and does not keep its application waiting while it copies."""
     former = tuple(former_ring(config))
     address = own.for_peers(config)
+    # The directory notes the first address that returns from it, and only that may ask the ring.
     if former and not claim_former_ring(config, address):
         former = (address,)  # it may be a copy, so it asks only its seeds, but founds no ring
     returning = {"former_ring": former, "replace": member_to_replace(config), "wait": False}
@@ -191,10 +193,11 @@ async def _build_member(
         compare(config, known.topology)
         await copies.open(config, budget.read_table_bytes, follows_kill=follows_kill)
         transport = ZeroMQTransport(loop, keyring=keys.ring if keys else None)
-        forked.watch(transport)
+        forked.watch(transport)  # so that forked children drop its sockets
         try:
             own = await own_address.find(config, transport.names, timeout, known.addresses)
             had_place = _had_place(config, known, own)
+            # Refuse a second site, whose address is served from another data directory.
             async with other_site.check_member(config, own, had_place=had_place):
                 bound = await _listen(transport, config, own.bind, known, timeout)
             committer = Committer(engine, config.durability, loop, cold_reads.working_set)
@@ -217,7 +220,7 @@ async def _build_member(
         bounded=engine if isinstance(engine, Bounded) else None,
         volume=_volume_of(engine, config),
     )
-    clock.serve(core.state)
+    clock.serve(core.state)  # connects the clock to the core's hybrid clock and health
     runtime = MemberRuntime(
         loop,
         core,
@@ -236,7 +239,7 @@ async def _build_member(
     _follow_space(runtime, is_new=known.topology is None)
     _start_disk_jobs(runtime, committer, config)
     apply_limits(runtime, config)
-    warn_of_others(config)
+    warn_of_others(config)  # if several workers of one server each have a ring of their own
     return runtime
 
 
@@ -268,7 +271,8 @@ def _settings(
     *,
     in_memory: bool,
 ) -> Settings:
-    """The settings of the core of a member that listens at the address ``bound``."""
+    """The settings of the core of a member that listens at the address ``bound``. With
+    ``has_witnesses``, its peers help to detect a start from a stale disk."""
     return core_settings(
         config,
         address=_own_address(known, config.advertise or own.advertise or bound),
@@ -356,6 +360,7 @@ async def _listen(
         transport.admit_only(users)
     try:
         async with asyncio.timeout(timeout):
+            # With port 0, try the port of the last run first, at which peers know this member.
             if former := former_port.address_to_try(address, config.data_dir, known.addresses):
                 with suppress(AddressInUse, ConfigError):
                     return await transport.listen(former)

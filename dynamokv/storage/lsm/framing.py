@@ -38,9 +38,9 @@ SEARCH_BUDGET: Final = 16
 """The search for records after damage reads at most this many times the size of the file. Without a
 bound, values that look like records would make it quadratic. Normally it reads the file once."""
 
-_HEADER = Struct(">8sHH8sQ")
+_HEADER = Struct(">8sHH8sQ")  # magic, version, kind, salt, sequence; a checksum follows
 _U64 = Struct(">Q")
-_BODY = Struct(">IBQ")
+_BODY = Struct(">IBQ")  # of a record, after its checksum: the payload's length, type, sequence
 
 HEADER_BYTES: Final = _HEADER.size + _U64.size
 RECORD_BYTES: Final = _U64.size + _BODY.size
@@ -175,9 +175,9 @@ def _search(
 ) -> tuple[FramedRecord | None, int]:
     """The next valid record at ``start`` or later, and the number of bytes that were examined.
 
-    Every record contains a type, and then the upper half of a sequence that is known within 2**32.
-    ``re`` finds these patterns at the speed of C. Only there are length and checksum worth
-    checking.
+    Every record contains a type, and then its sequence, which is less than 2**32 above ``lowest``.
+    So the upper half of the sequence has one of two values. ``re`` finds these patterns at the
+    speed of C. Only there are length and checksum worth checking.
     """
     upper = lowest >> 32
     uppers = (half.to_bytes(4, "big") for half in (upper, (upper + 1) & 0xFFFFFFFF))

@@ -32,7 +32,8 @@ class Feed(IntEnum):
     """Channels, with the messages that the member fans out itself. It serves other members."""
 
 
-# It waits at its member, so it takes no credit, and its latency says nothing.
+# A poll waits at its member on purpose. So it lacks two traits of a call for keys: it takes no
+# flow-control credit, and its latency is not measured.
 @message(72, Trait.DATA_CALL)
 class Poll(NamedTuple):
     """Change the subscriptions of a session, and wait for its news. Answered by ``News``, or by

@@ -29,7 +29,8 @@ class NoRedisClient(DynamoKVError, NotImplementedError):
 
 
 def wrong_type(data: Any, wanted: str) -> WrongType:
-    """The error for a key that holds this. It begins with the word by which code knows Redis's."""
+    """The error for a key that holds ``data``. A collection is stored as a list that begins with
+    the name of its type. The text begins with ``WRONGTYPE``, by which code knows Redis's error."""
     found = data[0] if type(data) is list else "value"
     return WrongType(
         f"WRONGTYPE: the key holds a {found}, and this call needs a {wanted}: use another key, or "
@@ -89,6 +90,7 @@ def _raise_for_redis(error: DynamoKVError) -> None:
     both = _combined(ours, theirs)
     copy = both.__new__(both)
     copy.args = error.args
+    # The copy has the attributes of redis-py's error and of ours. It is pickled as ``_original``.
     vars(copy).update(vars(theirs[0]()), **vars(error), _original=error)
     raise copy.with_traceback(error.__traceback__) from error.__cause__
 

@@ -66,7 +66,8 @@ class AddressChange:
         if record is None or mine is None:
             return None
         entry = replace(this_member(self.state), state=mine.state)
-        # A valid new name for the whole region does not make the entry wrong.
+        # ``renames``: another region in the settings would be a new name for the whole region, and
+        # not a move of this member. If that name is valid, it does not make the entry wrong.
         renames_region = region_names.renames(record, mine) and not region_names.why_not_moved(
             record, mine, entry.region
         )
@@ -107,6 +108,7 @@ class AddressChange:
         if not record.has_voter_majority(state.peers.up):
             self._has_consent |= self._region_has_connected(record, mine.region)
         elif state.leader() == state.node_id:
+            # ``None``: nobody waits for an answer.
             return effects + self._server.correct(None, entry)
         known_members = *state.ring.member_ids, *self._meetings.fellows()
         asked = [it for it in known_members if it != state.node_id]

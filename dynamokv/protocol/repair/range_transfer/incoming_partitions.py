@@ -167,7 +167,7 @@ class IncomingPartitions:
             else:
                 self.leftovers.partitions[partition] = None
         begins = was_idle and not all(copy.joint for copy in self.moving.values())
-        # The pace says how far copying yields to client requests.
+        # The pace says how far copying yields to client requests. If it ``begins``, it starts slow.
         set_pace(
             self._rate,
             topology,
@@ -231,6 +231,8 @@ class IncomingPartitions:
         began = {p: it.began for p, it in self.moving.items() if p in self.leftovers.partitions}
         builds_missing_trees = trees.unknown and trees.build is not None
         has_urgent_work = builds_missing_trees or now < max(self.sends_until, self._hurried_until)
+        # Background tasks queue for the rate limit, and ``turn`` says whether this one may work
+        # now.
         if (has_urgent_work and not began) or not self._rate.turn(now, "leftovers"):
             return []
         return self.leftovers.delete_some(began)

@@ -62,6 +62,9 @@ _value_of = itemgetter(1)
 class TableBuilder:
     """Builds one SSTable.
 
+    Args:
+        inputs: the numbers of the tables that it is merged from, for its properties.
+
     Raises, on every call but ``abandon``:
         OSError: the disk failed. After that, only ``abandon`` may be called.
     """
@@ -214,7 +217,8 @@ class TableBuilder:
             self._first_key = keys[0]
         self._rows += len(keys)
         self._deletions += values.count(None)
-        # ``hashes`` holds big-endian numbers, so every eighth byte is a lowest one.
+        # A block has the lowest byte of each key's hash, by which a look-up finds its row. The
+        # hashes are big-endian, so that is every eighth byte.
         raw = encode_block(keys, values, hashes[7::8])
         self._raw_bytes += len(raw)
         self._hashes.append(hashes)
@@ -224,6 +228,7 @@ class TableBuilder:
         offset = self._append_piece(PieceKind.BLOCK, raw, compression)
         stored_bytes = self._offset - offset
         self._offsets.append(offset)
+        # A piece has a header, so one that was not compressed is longer than its raw block.
         self._uncompressed = self._uncompressed + 1 if stored_bytes > len(raw) else 0
         self._heads.add(offset, stored_bytes, values[0] if len(values) == 1 else None)
         self._cut = self._ends[end - 1]
@@ -237,6 +242,9 @@ class TableBuilder:
         index_offset = self._append_piece(PieceKind.INDEX, whole, compression)
         # The bits of a Bloom filter are nearly random, so they do not compress.
         filter_offset = self._append_piece(PieceKind.FILTER, filter, Compression.NONE)
+        # Heads and parts lie within the properties, as their first and their last entry. Checksums
+        # of pieces cover the offset in the file, so each is encoded for the place that it will
+        # have.
         if self._heads.entries:
             encoded = self._heads.encode(self._seed, self._offset + HEADS_AT, compression)
             properties = with_heads(properties, encoded)

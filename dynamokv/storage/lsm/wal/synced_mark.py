@@ -10,8 +10,9 @@ apart: a crash never takes a record that was synced.
 Rules:
     - The mark is written after the sync that it reports, so it never claims too much. It may claim
       too little, or be torn or missing. So it needs no sync, and no write waits for it.
-    - ``damaged`` keeps the finding of an opening until the member has handled it, because the
-      opening removes the evidence. This flag is synced.
+    - If the store finds a log or the manifest damaged when it is opened, it sets ``damaged``,
+      because its recovery removes the evidence. The flag is synced, and stays until the member's
+      reaction to the possible loss of writes is durable.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ class SyncedMark:
 
     Attributes:
         sequence: all records below it were synced.
-        damaged: an opening found a log or the manifest damaged, and that is not handled yet.
+        damaged: the store found damage when it was opened, and the member has yet to handle that.
     """
 
     def __init__(self, files: FileSystem, directory: Path) -> None:
@@ -64,7 +65,7 @@ class SyncedMark:
         self.damaged = False
 
     def read(self) -> None:
-        """Raises ``OSError`` for an error that may be temporary."""
+        """Load the mark from its file. Raises ``OSError`` for an error that may be temporary."""
         data, _ = read_or_fault(self._files, self._path.parent, SYNCED)
         self.sequence, self.damaged = decode_mark(data)
 

@@ -80,7 +80,7 @@ class LeasedCopies:
         loans: the copies that are lent to borrowers.
         distrust_borrowed: drops the borrowed copy of a key, by its name.
         partitions: those that have all the leases they need, though these may have run out.
-        until: when the first of these leases ends.
+        until: when the first of these leases ends, in monotonic seconds and in wall milliseconds.
         without: the owners whose leases it goes without.
         since: reads that began before this time settle no key; in the clock's monotonic seconds.
         writes: counts the rows that were staged since ``follow_writes`` began.
@@ -155,7 +155,8 @@ class LeasedCopies:
 
     def _visible(self, key: bytes, *, waits: bool = False, head: bool = False) -> bytes | None:
         """The own record, without staged writes; ``None`` if it is cold, or cannot be read.
-        ``waits``: a request rather waits for a cold row, and is repeated."""
+        ``b""`` if there is none. ``waits``: a request rather waits for a cold row, and is repeated,
+        unless this member's disk takes no writes."""
         rows = self._reader.working_set
         read = self._reader.visible_head if head else self._reader.visible
         # With ``may_retry``, a cold row raises ``WouldBlock``, and is not waited for. The error is
@@ -178,6 +179,8 @@ class LeasedCopies:
     def reset(self, partitions: Set[int]) -> None:
         """Drop all copies. New ones are made in these partitions."""
         self._begin_with(partitions)
+        # No branch of a Merkle tree counts as equal to the other owners' until it is compared
+        # again.
         self.settled.distrust()
 
     def withdraw(self, changed: Set[int]) -> None:
@@ -212,6 +215,7 @@ class LeasedCopies:
     def follow_writes(self, *, follows: bool) -> None:
         """Begin or end listening to the store. There are no copies without that."""
         self._reader.on_stage = self._on_stage if follows else None
+        # Rows change unnoticed while it does not listen, so forget what is known of all partitions.
         self.settled.forget(range(len(self._state.ring.owners)))
 
     def _on_stage(self, rows: Sequence[Row]) -> None:
