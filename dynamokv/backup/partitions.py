@@ -1,5 +1,10 @@
 """The partition table of a manifest: what lets the next backup take over a partition unread.
 
+A backup has *data files* with records, and *lists*: files that name each key and the place of its
+record. Both consist of *frames*, which are compressed blocks. A *fingerprint* is a hash of a
+partition's state. The next backup takes a partition over if its owners confirm the same
+fingerprint, and none of its keys has expired since.
+
 ::
 
     partition  [fingerprint, number of keys, expires ms, extents, needs]

@@ -38,13 +38,15 @@ def set_of(record: bytes, wall_ms: int) -> stored.StoredSet | None:
 
 
 def siblings_of(items: list[bytes], seen: Context) -> list[bytes]:
-    """The values that replace what ``seen`` covers with these items; none for no items."""
+    """The sibling values that hold these items, and replace the adds that the vector clock ``seen``
+    covers. There are none if there are no items."""
     parts: list[list[bytes]] = []
     room = 0
     for item in dict.fromkeys(items):
         size = _ITEM_HEAD_BYTES + len(item)
         if size > room:
             parts.append([])
+            # ``SET_BYTES_MAX`` is under half of a value's limit, so twice as much still fits.
             room = 2 * SET_BYTES_MAX
         parts[-1].append(item)
         room -= size
@@ -62,7 +64,8 @@ def content_of(value: bytes) -> bytes | frozenset[bytes]:
 
 
 def exported(state: SetState, serializer: Serializer, types: frozenset[type]) -> Any:
-    """The plain form of a set. If the serializer cannot read it, each item is as it is stored."""
+    """The *plain form* of a set, which has only the ``types`` that the export's format supports. If
+    the serializer cannot read the set, each item is exported as its stored bytes."""
     try:
         items = dict.fromkeys([decode_value(data, serializer) for data in state.items])
         if set in types and {*map(type, items)} <= types:
@@ -82,6 +85,7 @@ def imported(found: Any, serializer: Serializer) -> bytes:
         found = found["$set"]
     if type(found) not in (list, set):
         raise ValueError(f"the value of a set must be a list or a $set, not {type(found).__name__}")
+    # Items that were exported as stored bytes (``$stored``) are encoded already.
     items = [data for item in found if (data := plain_values.stored_in(item)) is not None]
     others = [plain_values.value_of(it) for it in found if plain_values.stored_in(it) is None]
     items += encode_items(others, serializer).values()

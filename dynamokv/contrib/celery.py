@@ -118,9 +118,11 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
             self.failure_expires = self.prepare_expires(seconds, float)
         settings = (app.conf.result_backend_transport_options or {}).get("dynamokv", {})
         self.store = store_of(_with_commas(url or ""), **settings)
+        # Results are no cache: with ``is_lasting``, a large one stays even if nobody reads it.
         self._bucket = LargeBucket(self.store.atomic(BUCKET), is_lasting=True)
         # Celery makes its backend at the first use, which may be the sending of the first task.
         callers = (frame.f_code.co_name for frame, _ in traceback.walk_stack(None))
+        # ``is_late``: this is a web server that should run a member, and has none open yet.
         if "send_task" in callers and is_late(self.store):
             log.warning(STARTED_LATE)
 
@@ -157,6 +159,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         (current_wait.get() or ResultWait(None)).sleep(amount)
 
     def _read(self, call: Callable[[], T]) -> T:
+        """Run a read within the deadline of the current wait, if there is one. ``wait.read`` also
+        retries during a short outage. With ``always_retry``, the callers do the retrying."""
         wait = current_wait.get()
         if wait is None:
             return call()
@@ -167,8 +171,11 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         return encoded(self._serialize, data)
 
     def _serialize(self, data: Any) -> Any:
-        """kombu would wrap the exception of a signal handler."""
+        """Celery's ``encode``, which first raises ``ValueTooLarge`` for data that cannot fit. It
+        also unwraps the exception of a signal handler, which kombu would report as its own."""
         if self.serializer in ("json", "msgpack"):
+            # Compression may make a large value fit. Then only a value whose shared parts would be
+            # encoded too often is refused here.
             check = check_repeats if self.app.conf.get("result_compression") else check_size
             check(data, BYTES_MAX)
         try:
@@ -209,6 +216,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         self._set_with_state(key, value, states.SUCCESS)
 
     def _set_with_state(self, key: str, value: str | bytes, state: str) -> None:
+        """Celery stores a task's result through this hook. A failure has its own expiry."""
         seconds = self.failure_expires if state == states.FAILURE else self.expires
         self._bucket.put(key, value, ttl=seconds or None)
 
@@ -226,6 +234,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
     def _store_result(
         self, task_id: str, result: Any, state: str, *details: Any, **options: Any
     ) -> Any:
+        """If a result is too large, fail its task. If a failure is too large, store a short error
+        in its place."""
         try:
             return super()._store_result(task_id, result, state, *details, **options)
         except dynamokv.ValueTooLarge as cause:
@@ -289,6 +299,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
                 return meta
             pause = wait.within(interval)
             try:
+                # This returns the key's entry once it differs from ``seen``; None after the pause.
                 seen = wait.run(partial(self._bucket.wait, key, seen, timeout=pause)) or seen
             except (*TRANSIENT, dynamokv.UpgradeRequired):
                 wait.sleep(pause)  # Poll instead: the next read raises if the ring is away.
@@ -348,6 +359,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         for task in tasks_of(result):
             if not task._cache:
                 unready.setdefault(task.id, []).append(task)
+        # Celery would wait for a nested group without a timeout. So that is yielded only when it
+        # ``is_decided``: its tasks are ready, or one of them or of their parents has failed.
         singles = set()
         nested = []
         for member in result.results:
@@ -396,6 +409,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         chord = self._chord(request.group)
         body = partial(maybe_signature, request.chord, app=self.app)
         try:
+            # ``note`` records the part, and returns whether the chord may be complete.
             if not chord.note(Part(str(request.id), request.group_index, state, result)):
                 return
             while not self._finish(chord, body()):
@@ -434,13 +448,15 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
 
 
 def _raise_interrupt(error: Exception) -> None:
-    """kombu gives its serializer's errors the traceback of the exception that they replace."""
+    """Raise the exception of a signal handler, if this error is one or wraps one. kombu gives its
+    serializer's errors the traceback of the exception that they replace."""
     replaced = error.__context__ if isinstance(error, (DecodeError, EncodeError)) else None
     raise_interrupt(replaced or error)
 
 
 def _joined(chord: Chord) -> list[Any] | None:
-    """An outage leaves the chord open for the next delivery. What cannot be decoded fails it."""
+    """The results of a chord, or None if it is incomplete or has ended. An outage leaves the chord
+    open for the next delivery. What cannot be decoded fails it."""
     try:
         return chord.results()
     except (DecodeError, ContentDisallowed) as error:
@@ -448,7 +464,8 @@ def _joined(chord: Chord) -> list[Any] | None:
 
 
 def _end(chord: Chord) -> None:
-    """After an error here, Celery would report the part again, and the body would run twice."""
+    """Delete the keys of a finished chord, and only log an outage. After an error here, Celery
+    would report the part again, and the body would run twice."""
     try:
         chord.end()
     except TRANSIENT as error:

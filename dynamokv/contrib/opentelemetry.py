@@ -39,8 +39,10 @@ class DynamoKVInstrumentor(instrumentor.BaseInstrumentor):  # type: ignore[misc,
     def _instrument(self, **kwargs: Any) -> None:
         tracer = trace.get_tracer(__name__, VERSION, kwargs.get("tracer_provider"), SCHEMA_URL)
         self._tracing = tracing = Tracing(tracer)
+        # ``attach`` replaces each traced method of a class (``owner``) by what this returns.
         attach(lambda owner, name, method: TracedMethod(tracing, owner, name).wrap(method))
 
     def _uninstrument(self, **kwargs: Any) -> None:
+        # ``detach`` restores the methods, but somebody may have kept a bound wrapper.
         self._tracing.is_on = False
         detach()

@@ -124,7 +124,8 @@ class Exchange:
 
     Attributes:
         next: the step that the caller has to perform.
-        salt: random number of this exchange.
+        salt: the id of the first question. It goes into the hashes of keys, so two keys with the
+            same hash hide a difference only in one exchange.
     """
 
     def __init__(
@@ -256,6 +257,8 @@ class Exchange:
         # The fields with which both kinds of question begin.
         head = self._new_id(), self._version, self._partition, self._leaves, self.salt, start, end
         narrows = self._narrows and len(self._leaves) <= FEW_DIFFERENCES
+        # ``cuts`` is the keys' common prefix, and the suffixes at which the range is divided. It is
+        # None if that would save too little.
         if narrows and (cuts := cut_evenly([row.key for row in rows])):
             ranges = RangeSums(*cuts, self._tree.seed ^ self.salt)
             for row in rows:
@@ -274,6 +277,9 @@ class Exchange:
         return self._next_step()
 
     def _on_compared_keys(self, question: CompareKeys, answer: Compared) -> Next:
+        """Fetch the peer's differing ``keys``, and push the own ones that it reports as
+        ``missing``, by their indexes in the question. An answer that would be too long ends early,
+        and the rest of its range is compared next."""
         end = answer.end
         page = self._between(question.start, question.end)
         ends_inside = end > question.start and is_before(end, question.end)
@@ -368,7 +374,8 @@ class Listing:
         return None
 
     def so_far(self) -> Compared | None:
-        """The answer for the rows that have been read, if there are any."""
+        """A partial answer, for the rows that have been read; None if there are none. It is sent if
+        reading takes long, and the asker's release cannot be told to wait."""
         return self._answer(self.start) if self.start > self._question.start else None
 
     def _answer(self, end: bytes) -> Compared:

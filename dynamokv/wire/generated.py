@@ -339,7 +339,8 @@ def _make_writer(cls: type[Any]) -> _Function:
         _write_fixed(source, runs)
     fields = f"*{source.bind(PACK[cls])}(message)" if cls in PACK else "*message"
     for name, kind, limits, of_list, _, _ in source.fields:
-        # Records and values are the lists of byte strings without further rules.
+        # Records and values are the lists of byte strings without further rules. Keys have a
+        # ``test``, and short labels such as checksums set ``is_data`` to False.
         if of_list and kind is bytes and limits.test is None and limits.is_data is None:
             add(f"if len({name}_) == 1 and len({name}_[0]) >= {LARGE_BYTES}:")
             add(f"    return {source.bind(_write_large)}({source.tag}, {fields})")

@@ -52,7 +52,8 @@ RESERVE_SECONDS_MAX: Final = 0.25
 
 
 Change: TypeAlias = Callable[[bytes], tuple[bytes | None, Any]]
-"""From the content of a key: what to write, None for nothing; and the result of the call."""
+"""Takes the content of a key, which is empty if it has no value. Returns the content to write, and
+the result of the call. Empty content deletes the key, and None writes nothing."""
 
 
 def update(
@@ -66,7 +67,8 @@ def update(
     renew: bool = False,
     must_exist: bool = False,
 ) -> Call[Any]:
-    """Replace the value by ``fn(value)``, and return that."""
+    """Replace the value by ``fn(value)``, and return that. An existing value keeps its expiry,
+    unless ``renew`` is set."""
     if not callable(fn):
         raise errors.UsageError(f"fn of update() must be a function, not {errors.repr_of(fn)}")
 
@@ -77,7 +79,8 @@ def update(
         if must_exist and not content:
             raise KeyError(key)
         found = value_of(content)
-        # The default is a sentinel, which was not copied. The function must not change it.
+        # ``PLAIN`` types are immutable. ``changeable`` copies any other default, unless it is a
+        # sentinel. If the function changes a sentinel, ``apply_to_marker`` restores it.
         if found is default and type(found) not in PLAIN:
             found, value = apply_to_marker(fn, default)
         else:
@@ -123,10 +126,13 @@ class Attempts:
         self._queue = session, scope.name(key)
 
     def run(self, change: Change, ttl_ms: int, keeps_expiry: bool = True) -> Call[Any]:
+        """Read, apply ``change``, and write, until no other write comes in between. Returns the
+        result of the last ``change``."""
         # Created here, because a generator that never starts does not run its ``finally``.
         turn = Turn(*self._queue)
         try:
             seen = None
+            # ``enter`` joins the queue, and returns whether it was empty.
             if not turn.enter():
                 seen = yield from self._wait_for_turn(turn)
             while True:
@@ -140,13 +146,15 @@ class Attempts:
                     version = done.version
                     found = done.content
                     streak = 0
+                    # Offer this state to the waiting callers. Each uses it only if ``number`` shows
+                    # that the request was sent after its own call began.
                     turn.pass_on(number, version, found, seconds=0.0, streak=streak)
                 content, result = change(found)
                 if content is None:
                     return result
                 number = next_number()
                 began = self._now()
-                turn.forget()
+                turn.forget()  # withdraws the offered state, which this write outdates
                 done = yield from self._ask(Action.WRITE, content, version, ttl_ms, keeps_expiry)
                 seconds = self._now() - began
                 if done.applied:
@@ -159,6 +167,9 @@ class Attempts:
             turn.leave()
 
     def _ask(self, action: Action, *options: Any) -> Call[AtomicDone]:
+        """Send a request, and repeat it while a full queue sheds it and time is left. The
+        ``options`` of a write are its content, the expected version, ``ttl_ms`` and
+        ``keeps_expiry``."""
         while True:
             budget = self._budget()
             try:

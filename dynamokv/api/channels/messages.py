@@ -38,7 +38,12 @@ class Message(Generic[V]):
 
 
 class BaseSubscription(BaseFeed, Generic[V]):
-    """What both kinds of subscription share."""
+    """What both kinds of subscription share.
+
+    Its ``Inbox`` receives and queues the messages in the background, on the store's *scheduler*.
+    The base class keeps it as ``_follower``, which ``_follow`` sets, and closes it at the end.
+    ``_wait`` begins some work of the inbox, and waits for its result.
+    """
 
     _NOUN = "subscription"
     _follower: Inbox | None
@@ -60,6 +65,7 @@ class BaseSubscription(BaseFeed, Generic[V]):
         names = self._named(channels)
         self._unstarted = {it: key for it, key in self._unstarted.items() if it not in names}
         if self._follower is not None and not self._closed:
+            # An inherited scheduler is the copy in a forked child, and does not run.
             inbox = self._running() if self._follower.scheduler.is_inherited else self._follower
             inbox.remove(names)
 
@@ -70,7 +76,8 @@ class BaseSubscription(BaseFeed, Generic[V]):
         return {self._store._scope.name(channel): channel for channel in channels}
 
     def _running(self) -> Inbox:
-        """The inbox in the present process."""
+        """The inbox in the present process. After a fork it is a new one, with the channels of the
+        parent's inbox."""
         self._check_open()
         scheduler = self._store._session.scheduler()
         inbox = self._follower
@@ -91,16 +98,18 @@ class BaseSubscription(BaseFeed, Generic[V]):
         self._unstarted = {}
 
     def _next(self, inbox: Inbox, left: Callable[[], float | None]) -> Call[Message[V] | None]:
+        """Take the next message, and wait for one if necessary. None at the timeout."""
         while (taken := inbox.take()) is None:
             if not (yield from self._wait(inbox.scheduler, partial(inbox.wait, left()))):
                 return None
         channel, record, missed = taken
         scope = self._store._scope
         try:
+            # A record holds the publisher, two sequence numbers, and then the encoded value.
             value = decode_value(decode_message(record)[3], scope.serializer)
             return Message(value, channel, missed)
         except DynamoKVError:
-            inbox.note_dropped(scope.name(channel))
+            inbox.note_dropped(scope.name(channel))  # The next message is marked as ``missed``.
             raise
         except BaseException:  # of a signal handler
             inbox.put_back(scope.name(channel), record, missed)
@@ -157,7 +166,7 @@ class AsyncSubscription(BaseSubscription[V], AsyncFeed[Message[V]]):
     async def add(self, *channels: Key) -> None:
         """Subscribe to more channels, as ``Subscription.add`` does."""
         named = self._named(channels)
-        await self._store._run(nothing())
+        await self._store._run(nothing())  # An empty call opens the store, if it is not open yet.
         await run_async(self._store._session, self._add(self._running(), named))
 
     @overload
@@ -172,7 +181,7 @@ class AsyncSubscription(BaseSubscription[V], AsyncFeed[Message[V]]):
         left = self._deadline(timeout)
         if self._unstarted:
             await self.add()
-        await self._store._run(nothing())
+        await self._store._run(nothing())  # An empty call opens the store, if it is not open yet.
         return await run_async(self._store._session, self._next(self._running(), left))
 
     async def __aenter__(self) -> Self:

@@ -132,7 +132,8 @@ class IndexUpkeep:
 
     def __init__(self, scope: Scope) -> None:
         self._scope = scope
-        # The bucket's own prefix, a length byte and its name, without any partition key.
+        # The bucket's own prefix, a length byte and its name, without any partition key. The first
+        # byte of an atomic name, less ``TO_PREFIX_BYTES``, is the length of that prefix.
         self._prefix = scope.prefix[: scope.prefix[0] - TO_PREFIX_BYTES]
         self.recall()
 
@@ -161,6 +162,7 @@ class IndexUpkeep:
         changes = {item: after}
         version = self.known.version
         if kept := self._kept():
+            # If the version stays, only the expiry changes. That is allowed for any value.
             if after.content.startswith(_UNFIT) and after.version != space[item].version:
                 raise _unfit(item, after.content)
             for entries, is_complete in kept:
@@ -186,7 +188,9 @@ class IndexUpkeep:
                 if own is not None and own is not entries:
                     warn_if_overruled(own.index, stored, scope)
                 if entries is None or entries.is_unique != stored.unique:
-                    entries = index_in(known.catalog, scope, stored.name).entries  # it raises
+                    # The index needs a function, and this bucket object declares none that fits.
+                    # ``index_in`` raises the error for that.
+                    entries = index_in(known.catalog, scope, stored.name).entries
                 # Of a ready index, ``was_declared`` says that some items have no entries.
                 kept += [(entries, stored.state == "ready" and not stored.was_declared)]
         for entries in declared.values():
@@ -202,6 +206,8 @@ class IndexUpkeep:
         catalog = yield from self._load(until)
         self._refusals = self._refusals + 1 if catalog == self._loaded else 1
         self._loaded = catalog
+        # Give up if the refusals go on, or if there is no catalog and the write named no version:
+        # then there is no other version to try.
         if self._refusals > REFUSALS_MAX or not (catalog.version or refused_version):
             error = errors.UsageError(
                 f"the bucket {self._scope.bucket!r} has stored indexes whose definitions are lost "
@@ -210,6 +216,7 @@ class IndexUpkeep:
             )
             error.cause = Cause.INDEXED
             raise error
+        # If even the present version was refused, the bucket has no fence, so name no version.
         self._remember(catalog, 0 if catalog.version == refused_version else catalog.version)
         if self._refusals > 2:
             yield PAUSE_SECONDS * 2 ** (self._refusals - 3)
@@ -235,6 +242,7 @@ class IndexUpkeep:
         now = self._scope.clock.monotonic()
         self.known.due = now + REFRESH_SECONDS
         with suppress(errors.QuorumError, errors.Overloaded):
+            # With the deadline ``now``, the read gets the shortest timeout.
             yield from self.reload(now)
         if self.known is _UNKNOWN:
             self._remember(IndexCatalog(), 0)

@@ -59,6 +59,8 @@ def change_entry(
 
 
 def _content(bucket: LargeBucket, value: Any) -> bytes:
+    """The content for a value. It may exceed the size limit of a key, if the bucket allows values
+    to be split into parts."""
     try:
         return calls.encode(bucket._scope, value)
     except ValueTooLarge:
@@ -83,16 +85,20 @@ class _LargeAttempts(Attempts):
         if action is Action.READ:
             return (yield from self._large.whole(self._key, done))
         if done.applied:
+            # If this key was seen with a large value, delete the parts that it no longer uses.
             yield from self._large.sweep_seen([self._key])
         return done
 
     def _write_in_parts(
         self, content: bytes, version: int, ttl_ms: int, keeps_expiry: bool
     ) -> Call[AtomicDone]:
+        """Store the parts, and then the head if the key still has this version."""
         ask = super()._ask
         found = yield from ask(Action.READ)
         if found.version != version:
             return found._replace(applied=False)
+        # The parts must last as long as the head. So if the head keeps the expiry of an existing
+        # value (``applied``, for a read), they get the time that is left. 0 means no expiry.
         seconds = ttl_ms / 1000
         if keeps_expiry and found.applied:
             left_ms = found.expires_ms and max(1, found.expires_ms - self._scope.clock.wall_ms())
@@ -102,5 +108,7 @@ class _LargeAttempts(Attempts):
             return ask(Action.WRITE, head, version, ttl_ms, keeps_expiry)
 
         data = content[len(VALUE) :]
+        # ``heads.NONE`` is what releases without large entries decode in place of the value. With
+        # ``is_lasting``, parts without an expiry stay even if nobody reads them.
         write = self._large.write(self._key, data, seconds, commit, heads.NONE, is_lasting=True)
         return (yield from write)

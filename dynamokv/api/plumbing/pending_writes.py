@@ -29,7 +29,8 @@ class PendingWrite:
     turn: Any = None
 
     def leave_queue(self, *, is_served: bool = False) -> None:
-        """Give up the turn, and let later writes be sent at once."""
+        """Give up the turn, and let later writes be sent at once. ``is_served`` says that the ring
+        has answered this write, which gives the callers behind it more time."""
         turn = self.turn
         self.turn = None
         self.is_indexed = False

@@ -111,10 +111,13 @@ def _attempt(
             return error
         raise
     found = entry.value if entry.exists else changeable(default, scope.serializer)
-    # Before the function runs, which may change the value in place.
+    # Both are computed before the function runs, which may change the value in place. ``PLAIN``
+    # types are immutable. With ``hidden``, the resolver shows no value: the default one does so if
+    # the newest version is deleted or expired, even if older siblings are alive.
     discards = (entry.hidden or entry.values[1:]) and _default_discards(scope, entry)
     before = None if type(found) in PLAIN else encoded(found, scope.serializer)
-    # The default is a sentinel, which was not copied. The function must not change it.
+    # ``changeable`` copies a default unless it is a sentinel. If the function changes a sentinel,
+    # ``apply_to_marker`` restores it.
     if found is default and type(found) not in PLAIN:
         found, value = apply_to_marker(change, default)
     else:
@@ -129,6 +132,7 @@ def _attempt(
         if default is None and not entry.exists:
             return entry.receipt
         refuse_change_in_place(found, before, scope.serializer)
+    # Unless the write sets a new expiry, it keeps the old one, for which 0 means never.
     if entry.exists and not (options.ttl_ms if renew is None else renew):
         if 0 < expires_ms <= scope.clock.wall_ms():
             return entry.receipt
@@ -208,7 +212,7 @@ def encoded(value: object, serializer: Serializer) -> bytes | None:
     try:
         return encode_value(value, serializer)
     except Exception as error:  # an application's serializer, or a default that is never stored
-        raise_interrupt(error)
+        raise_interrupt(error)  # raises it again if it came from a signal handler
         return None
 
 

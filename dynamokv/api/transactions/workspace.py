@@ -6,6 +6,9 @@ call is written twice. Nothing expires in a copy: only the ring decides that.
 A *step* is a plain function that uses ``workspace[name]``. If that key is not read yet, the step is
 aborted, the key is read, and the step runs again. Threads and tasks may share a workspace, because
 each step runs under its lock, and waits for nothing.
+
+The commit first *holds* each written key: it locks the key by storing an *intent* in it, with the
+old and the new value.
 """
 
 from __future__ import annotations
@@ -150,6 +153,7 @@ class Workspace:
     def _decided(
         self, before: KeyCopy, request: AtomicRequest
     ) -> tuple[AtomicDone, KeyCopy | None]:
+        """Apply a request to a copy. Returns the answer, and the new copy or None for no change."""
         register = Register(
             ballot=b"",
             version=before.version,
@@ -158,6 +162,7 @@ class Workspace:
             applied=b"",
             content=before.content,
         )
+        # At the time 0, nothing has expired. The real expiry of a write is computed below.
         try:
             outcome, changed = decide(register, request, before.version + 1, wall_ms=0)
         except ValueError as error:
@@ -179,6 +184,7 @@ class Workspace:
         ), after
 
     def _read(self, name: bytes) -> Call[AtomicDone]:
+        """Read a key from the ring. If a transaction holds it, wait until it is free."""
         try:
             return (yield from self._keys.send(name, Action.READ))
         except errors.Overloaded as error:

@@ -146,6 +146,7 @@ class SavedTrees:
         # last batch had those in ``_deleting``, which become obsolete again if it is refused.
         self._obsolete: set[bytes] = set()
         self._deleting: set[bytes] = set()
+        # ``trees`` calls this for a tree that was wrong, or stops following the writes.
         trees.on_dropped = self._discard
 
     # --- when to save -----------------------------------------------------------------------------
@@ -304,6 +305,8 @@ class SavedTrees:
         keys: list[bytes] = []
         with suppress(StorageError, WouldBlock):
             rows = self._reader.scan_readable(TREE_ROWS, END_OF_TREES)
+            # Within ``attempt``, a cold row raises ``WouldBlock`` instead of waiting for the disk.
+            # The keys that were found until then are kept.
             self._reader.working_set.attempt(keys.extend, (key for key, _ in rows))
         return keys
 
@@ -386,6 +389,7 @@ class SavedTrees:
             # in place of a generation. Any other stop changes that id.
             is_valid = is_sealed or prefix in (b"\1" + actor, b"\2" + actor)
             is_lost = _overlaps(self._lost, *partition_range(partition))
+            # ``unknown`` has the owned partitions that have no tree in memory yet.
             if is_valid and partition in trees.unknown and not is_lost:
                 with suppress(ValueError):
                     found[partition] = _decode(data, trees.seed, ExpiryIndex(trees.index_room))

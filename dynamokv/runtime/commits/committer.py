@@ -68,9 +68,12 @@ class Committer(CommitQueue):
         rows: DiskWorkingSet | None = None,
     ) -> None:
         super().__init__(engine, durability)
+        # Reads go through this cache, if any, which fetches cold rows instead of waiting for them.
         self.read_through(rows)
         if not isinstance(engine, (LSMEngine, MemoryEngine)):
-            self._gaps.timer = perf_counter  # other engines may pass deletion markers silently
+            # ``_gaps`` remembers ranges of deleted rows that are costly to scan. Other engines may
+            # not report the deletion markers that they pass, so the cost is timed, not counted.
+            self._gaps.timer = perf_counter
         self.loop = loop
         # Only a loop of this library writes inline, never that of an application.
         self._own_loop = loop if isinstance(loop, MayBlock) else None
@@ -136,6 +139,7 @@ class Committer(CommitQueue):
         self._job_ended.set()
 
     def _start_aside(self, job: Job) -> None:
+        """Run a job on the stream thread, beside the writes."""
         work, on_result = job
 
         def finish(error: str) -> None:

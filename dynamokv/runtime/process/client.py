@@ -82,7 +82,8 @@ class ClientRuntime(DirectRuntime):
 
     async def close(self) -> None:
         if not self.closed:
-            self.executor.step(Stop())  # so that no write waits for the records that it has cached
+            # ``Stop`` returns the loans of cached records, so that no write waits for this client.
+            self.executor.step(Stop())
             self.executor.flush()
         await super().close()
 
@@ -93,6 +94,8 @@ class ClientRuntime(DirectRuntime):
     # --- on the calling thread --------------------------------------------------------------------
 
     def call_directly(self, request: Any) -> Any:
+        """Returns the reply, or else what ``resume`` has to finish on the loop: an ``Unfinished``
+        if nothing was sent, and a ``Sent`` otherwise."""
         settings = self.state.settings
         needs_loop = (
             # Only the core can count the requests in flight, for a limit that was lowered.
@@ -119,7 +122,7 @@ class ClientRuntime(DirectRuntime):
         if reply is not None:
             now = self.state.clock.monotonic()
             line.pool.give_back(line, now)
-            attempt.succeed(self.state, reply, now)
+            attempt.succeed(self.state, reply, now)  # records how long the owner took
             return reply
         if self.closed:
             line.close()

@@ -18,6 +18,7 @@ def regions(core: MemberNode) -> dict[str, StatusOfRegion]:
     found = dict[str, StatusOfRegion]()
     for region in region_healths(state):
         trips = [state.round_trip(peer) for peer in region.up - {state.node_id}]
+        # ``region_fault`` returns a problem and its cure, which are both empty if all is well.
         found[region.name] = {
             "stage": region.stage.value,
             "members": len(region.members),
@@ -35,6 +36,7 @@ def regions(core: MemberNode) -> dict[str, StatusOfRegion]:
 def _lag(core: MemberNode, region: RegionHealth) -> float:
     """The age in seconds of the oldest write of this member that the region may lack."""
     lag = core.anti_entropy.lag_of(region.name)
+    # A ``WAITING`` region has too few members to own anything, so it misses no writes.
     if not region.is_cut_off or region.stage is Stage.WAITING:
         return lag
     # Writes from before the cut was noticed have left no hint, and a restart forgets them. So the

@@ -98,7 +98,9 @@ class Workers(Watched):
         topology = state.ring.topology
         self.waiting = 0
         self.hand_overs: list[Answer] = []
-        # A file which tells the next process to run the member that this one has handed over.
+        # A file which says that the member has handed over, because its host is about to stop. A
+        # process that takes the member over reads it. It expires some time after ``renew``, and
+        # ``is_stop_due`` is true for the first half of that time.
         self._drain_mark = directory.drained
         self._config = directory.config
         self._settings = described(directory.config)
@@ -202,7 +204,8 @@ class Workers(Watched):
                 elif (
                     message.action == m.Management.STEP_ASIDE and not self._drain_mark.is_stop_due()
                 ):
-                    self._drain_mark.renew()  # only once, or recycled workers would keep it up
+                    # Only once, or workers that are recycled would keep the mark from expiring.
+                    self._drain_mark.renew()
                 runtime.calls.manage(message, answer)
             else:
                 runtime.calls.submit(message, answer, has_turn=True)
@@ -231,6 +234,7 @@ class Workers(Watched):
         return m.StatusReply(0, codec.encode({}))
 
     def _answer(self, request: Any, began: float, send: Callable[[Any], None], reply: Any) -> None:
+        """Adapt the core's reply to a worker, send it, and record the request's latency."""
         self.waiting -= 1
         if self._closing and type(reply) is m.Failed and reply.code in NOT_SERVED:
             reply = m.Refused.closing(reply.id)
@@ -266,6 +270,7 @@ class Workers(Watched):
                 # The worker is gone.
                 self._level_by_route.pop(route, None)
         if outbox:
+            # A send may consume ZeroMQ's signal that a frame has arrived, so look for frames.
             self.check_after_send()
 
     def _send_frame(self, route: bytes, frame: bytes) -> None:
@@ -276,7 +281,7 @@ class Workers(Watched):
         self.direct.close()
         self._runtime.transport.sockets.discard(self.socket)
         super().close(linger_ms)
-        FileChanges().make(self._delete_files)
+        FileChanges().make(self._delete_files)  # on a thread, because the file system may hang
 
     def _delete_files(self) -> None:
         """If this is so late that the files are the next member's, that one binds them again."""
@@ -288,7 +293,7 @@ class Workers(Watched):
         process that runs the member next."""
         self._closing = True
         for route in self._level_by_route:
-            self._send(route, m.Refused.closing(0))
+            self._send(route, m.Refused.closing(0))  # With the id 0, it only announces the stop.
         # End the calls that wait for a retry, so that their workers take them to the next member.
         self._runtime.executor.perform(self._runtime.core.pending.retries.close())
         for _ in range(POLLS_MAX):
@@ -299,7 +304,8 @@ class Workers(Watched):
 
 
 def _bind(socket: zmq.Socket[bytes], path: Path) -> None:
-    """A socket that libzmq makes would accept connections before its file is private."""
+    """Bind to a listener whose file is private already. A socket that libzmq makes would accept
+    connections before that. ``detach`` leaves the descriptor to libzmq."""
     with listen_privately(path) as listener:
         try:
             socket.setsockopt(zmq.USE_FD, listener.fileno())

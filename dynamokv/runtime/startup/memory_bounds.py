@@ -65,6 +65,8 @@ def store_bound(config: NodeConfig) -> int | None:
     directory = config.data_dir
     if directory is None or config.engine == MEMORY:
         return bound
+    # Files on a tmpfs take memory, so they need the bound too, unless their volume is known to be
+    # no larger. A size of 0 means unknown.
     is_needed = container.is_in_memory(directory) and not 0 < volume_bytes_at(directory) <= bound
     return bound if is_needed else setting
 

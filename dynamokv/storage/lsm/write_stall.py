@@ -113,14 +113,16 @@ class WriteStall:
 
     def make_room(self) -> None:
         """Switch to a new memtable if the current one is full, and wait if background jobs are
-        behind. After an opening on a full disk, first record its data loss and remove the torn
-        tail.
+        behind. If the store was opened on a full disk, its log may still be ``torn``: it ends in a
+        damaged tail, which is the evidence of a data loss. Then first record that loss in the
+        manifest, and cut the tail off.
 
         Raises:
             DiskFull, StorageError: there is no room, or the store failed.
         """
         if self._wal.torn:
-            # In this order, the tail or the manifest records the loss at every moment.
+            # In this order, the tail or the manifest records the loss at every moment. With
+            # ``is_unhandled``, the next start reports it again.
             self._store.record_loss(is_unhandled=True)
             self._wal.cut()
         if self._writer.size_bytes >= self._check_at_bytes:
@@ -214,7 +216,7 @@ class WriteStall:
         wal = self._wal
         # Synced before the next log has a record, so that a power cut removes only the end.
         self._writer.sync()
-        part = wal.part()
+        part = wal.part()  # describes the finished log, which goes with the frozen memtable
         try:
             wal.begin(self._store.folder.take_number())
         except OSError as error:
@@ -241,7 +243,7 @@ class WriteStall:
         self.stalls += 1
         deadline = monotonic() + STALL_SECONDS_MAX
         while not done():
-            self._writer.check()
+            self._writer.check()  # raises if the store takes no more writes
             if self._background is None:
                 if not self.work_off() and not done():
                     raise self._no_room(kind)
@@ -254,6 +256,7 @@ class WriteStall:
                 self.stall_seconds += monotonic() - before
 
     def _is_out_of_space(self, kind: str) -> bool:
+        """Whether the last job of this kind has failed, and did so because the disk is full."""
         trouble = self._background_jobs.trouble.get(kind)
         return trouble is not None and trouble.full
 

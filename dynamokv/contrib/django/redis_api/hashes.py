@@ -1,4 +1,10 @@
-"""The hashes of django-redis. As in Redis, a field is a byte string, so 7 and "7" are the same."""
+"""The hashes of django-redis. As in Redis, a field is a byte string, so 7 and "7" are the same.
+
+A hash is stored whole, as the value of one cache key. The base class reads it as a dict of fields
+and encoded values (``_members``). It changes it atomically by ``_put`` and ``_remove``, which
+return how many fields they have added or removed. ``@command`` lets a method take ``client=None``,
+and raise errors that are also those of redis-py.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +22,8 @@ HashField: TypeAlias = str | bytes | int | float
 
 
 def _with_names_of_version_6(method: F) -> F:
-    """django-redis 6 calls the hash ``name``, and its field ``key``. Version 7 would refuse each
-    call that is taken this way."""
+    """Also accept the keywords of django-redis 6, which calls the hash ``name``, and its field
+    ``key``. Only calls that would be invalid in version 7 are rewritten."""
 
     @wraps(method)
     def call(self: Any, *arguments: Any, **options: Any) -> Any:

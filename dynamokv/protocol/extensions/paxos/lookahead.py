@@ -126,7 +126,10 @@ class Lookahead:
         else:
             quorum.fail(NodeId(peer), "refused")
         if type(answer) is Nack:
+            # The next ballot of this member will be above the rival's.
             state.proposer.on_rival(partition_of(key), answer.ballot)
+        # The majority has to include this member. ``PartitionPrepares.begin`` then lists the keys
+        # of the others in it, to find those that this member has missed.
         is_won = quorum.result is WON and state.node_id in quorum.yes
         if is_won or quorum.result is LOST or state.node_id in quorum.failed:
             del self._open[prepare.id]

@@ -18,6 +18,12 @@ A probe that gets no answer has two deadlines::
 An *extra* probe, sent before the target's turn, uses no helpers, and ends at its first deadline.
 A *link* is the connection to a member.
 
+This module writes its evidence into the table's entry for each member. A member counts as slow
+while a probe is overdue (``silent_since``), and if it has sent nothing since its link broke
+(``is_unheard``). Its own messages (``heard_at``) and a helper's report that it is alive
+(``vouched_at``) keep a suspect from being declared down. ``needs_verdict`` is the ordered set of
+members whose verdicts are renewed at the end of the step.
+
 Rules:
     - Once a period, the next member of a shuffled round is probed. So each member finds a failed
       one within two rounds, and some member finds it within about a period.
@@ -371,6 +377,7 @@ class FailureDetector:
             is_timely = self.member_table.note_answer(peer)
             if is_timely:
                 self.health.change(-1)
+        # Even a late answer clears ``silent_since``, unless a later probe is overdue too.
         self.member_table.end_silence(peer, id)
         known = self.member_table.peers.get(peer)
         # ``timed_probe`` is the id of the probe that was sent at ``probed_at``, until it is

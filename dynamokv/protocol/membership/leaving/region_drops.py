@@ -5,9 +5,9 @@ A region is a datacenter with ``n`` copies of each key. ``Manager`` passes the o
 the region's members marked as leaving. With ``accept_loss``, the caller agrees to lose the writes
 that only this region has.
 
-The leader answers only to refuse, because success shows in the record. A call ends as ``done``, as
-``refused``, as ``not_here``, which sends a client to another member, or as ``undecided``, which has
-the caller repeat it.
+Of the leader's answers only a refusal counts, because success shows in the record. A call ends as
+``done``, as ``refused``, as ``not_here``, which sends a client to another member, or as
+``undecided``, which has the caller repeat it.
 
 Rules:
     - The owners that stay compare their copies with those of the region before a move settles. So
@@ -136,6 +136,7 @@ class RegionDrops:
             wanted = Wanted(
                 steps, done=lambda it: _is_leaving(it, name), origin=Origin(peer, request.id)
             )
+            # Queue the change for the next topology. A repeated request replaces its entry.
             self._changes.want(b"region " + name.encode(), wanted)
         return []
 
@@ -145,6 +146,7 @@ class RegionDrops:
         self._waiting.cancel(origin)
 
     def _on_answer(self, call: Rpc[Origin], answer: RpcResult) -> list[Effect]:
+        """End a call that the leader has refused, which it does with a ``JoinAnswer``."""
         if type(answer) is not JoinAnswer:
             return []
         self.forget(call.subject)

@@ -113,7 +113,8 @@ class Leftovers:
                 self._held_before.add(partition)
         except StorageError:
             # Copies of unknown moves begin again. Any partition may have been left before, so take
-            # a new id in vector clocks, for the reason given in ``delete_some``.
+            # a new id in vector clocks, for the reason given in ``delete_some``. ``regained`` says
+            # that no write is lost, so the operator gets no warning.
             self._counters["damaged_reads"] += 1
             self._ring.copying.clear()
             self._dots.take_new_actor(regained=True)

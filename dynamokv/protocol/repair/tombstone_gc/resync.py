@@ -44,7 +44,9 @@ class Resync(BackgroundTask):
     """The resynchronization of one member, one partition at a time.
 
     It is a background task: each step reads one page of rows, and asks the peer about it. The task
-    then sleeps until ``_on_outcome`` gets the answer, or a timeout.
+    then sleeps until ``_on_outcome`` gets the answer, or a timeout. The base class has ``due``,
+    the time of the next ``step``: ``wake`` sets it to now, and ``sleep`` to infinity. Its
+    ``has_turn`` asks the rate limit of background work, and its ``scan`` reads a page.
     """
 
     name = "resync"

@@ -179,6 +179,8 @@ class TableFile:
 
     def block_keys(self, index: BlockIndex, block: int) -> Range:
         """The range of keys that a block can hold."""
+        # ``index`` may be a slice of the table's index. Its ``before`` is the last key of the
+        # preceding block, if there is one.
         before = index.last_keys[block - 1] if block else index.before
         start = self.keys[0] if before is None else before + b"\0"
         return start, index.last_keys[block] + b"\0"
@@ -236,8 +238,9 @@ class TableFile:
     def _open(self) -> ReadFile:
         if self._is_closed:
             raise OSError(errno.EBADF, os.strerror(errno.EBADF))
-        # A table that has left the store under a reader is held open, or has another name. That may
-        # happen between two of these attempts.
+        # A table may leave the store while it has readers. Its file is then deleted but kept open
+        # in ``held``, or renamed with the suffix ``TEMPORARY``, or ``DAMAGED`` if it was set aside.
+        # That may happen between two of these attempts, so each looks into ``held`` again.
         for suffix in ("", TEMPORARY, DAMAGED) if self._was_open else ("",):
             path = self._path.with_name(self.name + suffix) if suffix else self._path
             try:

@@ -68,12 +68,14 @@ class LocalReads:
             WritesSettled: self._on_settled,
         }
         if borrower is not None:
+            # This drops a borrowed copy when a watch has shown a write of its key.
             copies.distrust_borrowed = borrower.distrust
 
     @property
     def hits(self) -> int:
         """The keys that this host has read locally, in the core or from the read table."""
         table = self._copies.table
+        # The table counts all its hits. ``table_reads`` are those of the core itself.
         in_callers = 0 if table is None else table.hits - self._copies.table_reads
         return max(0, in_callers) + self.own_reads
 
@@ -138,6 +140,7 @@ class LocalReads:
         done = list[Effect]([Send(peer, CopiesDropped(message.id))])
         # A message without keys is for all copies.
         if message.keys:
+            # A copy stays if this member has stored the very record that the digest names.
             self._copies.drop_others(message.keys, message.record_digests)
         else:
             self._copies.clear()
@@ -148,5 +151,6 @@ class LocalReads:
 
     def _on_settled(self, _: bytes, message: WritesSettled) -> list[Effect]:
         if message.run == self._run:  # not meant for an earlier start
+            # Keys whose stored records have these digests may be read locally again.
             self._copies.after_write(message.keys, message.record_digests)
         return []
