@@ -14,7 +14,8 @@ from dynamokv.util.interrupts import ignoring
 ERRORS_SHOWN: Final = 3
 """The failed keys that a batch's ``repr`` and warning name. Thousands may fail for one reason."""
 
-# Not the token that is sent for it: a coalesced put returns that one, and ``delete`` accepts it.
+# The token ``NOTHING_SEEN`` is sent in its place. The two differ so that ``delete`` can refuse this
+# one. It has to accept that token, which a put returns if a later put has replaced it unsent.
 REPLACE_NOTHING: Final = b"replace nothing"
 """The ``context`` of a put that keeps all values of its key, and adds its own as a sibling. It
 needs no read, and is valid for every ordinary key. Only a merging resolver, ``"keep_all"`` and

@@ -1,5 +1,8 @@
 """Reading backups: listing, verification, and restore into a ring of any size.
 
+A backup keeps its records in *data frames*, and may reuse those of earlier backups. Its *key list*
+has each key with its record without the values, and says in which frame the whole record is.
+
 Rules:
     - Every record is checked: its frame has the right checksum, and it has the versions that the
       key list names. So reading a backup verifies it.
@@ -139,7 +142,7 @@ def restore(
         name = catalog.chosen(name)
         manifest = catalog.manifest(name)
         reader = BackupReader(catalog, manifest)
-        writes.require_level(manifest.level)
+        writes.require_level(manifest.level)  # raises the ring's level to what the keys need
         if manifest.level == Feature.STORED_INDEXES:
             # The definitions of indexes come first: they decide which index entries are copied.
             for row in reader.rows(prefix=CATALOGS):
@@ -245,6 +248,8 @@ class BackupReader:
         else:
             self._frames.move_to_end(entry.frame)
         record = found[entry.index_in_frame]
+        # A backup reuses the frame of an ordinary key whose expiry alone has changed, and lists the
+        # new expiry. It reads an atomic key again after any change, so that record needs no update.
         if is_atomic_name(entry.key[ROW_PREFIX_BYTES:]):
             return record
         if records.without_values(record) == entry.record:

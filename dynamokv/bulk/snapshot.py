@@ -99,7 +99,8 @@ class RingSnapshot:
         losses: how many snapshots each member has failed as a source. This one adds to them.
 
     Attributes:
-        fingerprints: for each partition, that on which its sources agree, if any.
+        fingerprints: for each partition, the hash of its state if all its sources report the same,
+            else ``UNKNOWN``. The next backup skips a partition whose fingerprint is unchanged.
     """
 
     def __init__(self, store: BlockingStore, pace: Pacer, losses: Counter[NodeId]) -> None:
@@ -113,6 +114,7 @@ class RingSnapshot:
         self._too_old: set[NodeId] = set()
         self._sources: list[frozenset[NodeId]] = []  # by partition
         self._agreed: set[bytes] = set()  # keys of which all sources have listed one head
+        # A source has reported that its gets and puts are slow. Only then is the next read paced.
         self._is_busy = False
         self._renewed = self._store.clock.monotonic()
         self._closed = threading.Event()
@@ -128,6 +130,7 @@ class RingSnapshot:
         self._failures |= dict.fromkeys(resumed.keys() - fit, "knows other owners")
         self._sources = self._majorities_among(fit)
         if not all(self._sources):
+            # Another attempt is futile if a majority needs members whose release has no snapshots.
             raise self._lost(is_final=not all(self._majorities_among(members - self._too_old)))
         needed = set[NodeId]().union(*self._sources)
         self._end(self._ids.keys() - needed)
@@ -160,6 +163,7 @@ class RingSnapshot:
     def heads(self, prefix: bytes, without: Container[int]) -> Iterator[tuple[bytes, set[bytes]]]:
         """The keys of the atomic rows whose names have this prefix, in order, with the sources'
         records, which are without values. The partitions ``without`` are left out."""
+        # The names of atomic keys sort after all others, so a lower prefix matches none of them.
         if prefix and prefix < atomic_name(b"", b""):
             return
         listings = [self._heads_of(it, prefix, without) for it in sorted(self._ids)]
@@ -216,12 +220,15 @@ class RingSnapshot:
 
         @cache
         def majority(owners: tuple[NodeId, ...]) -> frozenset[NodeId]:
+            # At ``QUORUM`` there is one group, of which ``count`` are needed. The caller's region
+            # does not matter for that level, so it is left empty.
             ((group, count),) = groups_at(Consistency.QUORUM, self._ring, owners, "", members)
             chosen = [it for it in preferred if it in group][:count]
             return frozenset(chosen if len(chosen) == count else ())
 
         found = []
         for owners in map(self._ring.owners_of, range(self._ring.partitions)):
+            # The slice makes a plain tuple of the present owners, also of ``JointOwners``.
             old = majority(owners[:])
             new = majority(owners.next_owners) if type(owners) is JointOwners else old
             found.append(old | new if old and new else frozenset())

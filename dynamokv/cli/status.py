@@ -3,6 +3,9 @@
 Both connect as a client. A client cannot choose which member answers: it asks the members in turn,
 and each answer names its member. So a command repeats the request until the member at the given
 address answers.
+
+Given the directory of a shared member, a command may instead be *attached* to that member. Its
+store is then a ``dynamokv.Node``, and only that member answers it.
 """
 
 from __future__ import annotations
@@ -96,6 +99,8 @@ def show_status(arguments: argparse.Namespace) -> int:
         status = status_of(client, arguments.addresses, arguments.timeout)
         status = _with_refusals(client, status)
         if arguments.check:
+            # Moves that only add copies beyond ``safe_n`` fail no check: any one owner may stop
+            # meanwhile. ``check`` returns whether it passes, and the sentences to print.
             moves = [] if status.get("adds_extra_copies") else _changes(status)
             passes, said = check(status, client, arguments.addresses, moves)
             # The other members are asked only if all are up, so that a dead one delays nothing.
@@ -126,6 +131,7 @@ def show_status(arguments: argparse.Namespace) -> int:
 def _unready_indexes(client: connection.Store) -> Iterator[str]:
     """The buckets with stored indexes that are not ready, as after a loss of rows."""
     with suppress(dynamokv.DynamoKVError):  # the other lines say what is wrong with the ring
+        # The topology has a fence for each bucket with stored indexes, so these are their names.
         for bucket in Internals(client).scope.catalogs.ring().fences:
             states = {it.name: it.state for it in client.atomic(bucket).indexes(timeout=1)}
             if {*states.values()} != {"ready"}:
@@ -137,6 +143,7 @@ def _unready_indexes(client: connection.Store) -> Iterator[str]:
 
 
 def _cure(status: Status, node_id: str) -> str:
+    """Advice on how to change the ring so that this full member has less to store."""
     full = status["members"][node_id]
     n = status["n"]
     region = full.get("region", "")
@@ -250,6 +257,7 @@ def status_of(client: connection.Store, given: list[str], timeout: float) -> Sta
         # A member that has left is not among them.
         if (answered := members.get(status["node_id"], status)["address"]) in wanted:
             return status
+        # A member is ``refused`` if its release is too old for the ring. It counts as down.
         if wanted.isdisjoint(it["address"] for it in members.values() if not it.get("refused")):
             return status
         if time.monotonic() > deadline:
@@ -272,6 +280,7 @@ def _next_status(client: connection.Store, last: Status) -> Status:
 def _with_refusals(client: connection.Store, status: Status) -> Status:
     """A member of an earlier release does not report that the ring refuses it. If another member
     does, that one's status replaces its own."""
+    # Only the status of an earlier release lacks ``rollback``.
     if "rollback" in status or isinstance(client, dynamokv.Node):
         return status
     for _ in status["members"]:
@@ -285,8 +294,9 @@ def _with_refusals(client: connection.Store, status: Status) -> Status:
 def _reaching_all(
     store: connection.Store, status: Status, timeout: float
 ) -> Iterator[connection.Store]:
-    """An attached process asks only its own member, so a client asks the others. A directory names
-    neither seeds nor the ring, so both come from the status. The secret cannot."""
+    """A store that can ask every member. If ``store`` is attached, this connects a client, with the
+    seeds and the ring's name from the status. An encrypted ring also needs the secret, which the
+    status lacks. Without that, or if the client cannot connect, it yields ``store`` itself."""
     up = tuple(it["address"] for it in status["members"].values() if it["state"] != "down")
     with ExitStack() as stack:
         if (

@@ -111,6 +111,7 @@ class Chord:
         # Celery 5.7 has a setting for how long a running chord stays.
         self._expires: float = getattr(backend, "chord_expires", backend.expires) or inf
         self._result_expires: float = max(self._expires, backend.expires or inf)
+        # The ttl of slots. It is None if chords never expire, and then nothing is renewed.
         self._ttl = _ttl(2 * self._expires)
         self._sent_ttl = _ttl(2 * self._expires + LINGER_SECONDS)
         self._result_ttl = _ttl(2 * self._result_expires)
@@ -203,7 +204,8 @@ class Chord:
         return record is not None and self._decode(record).name == part.name
 
     def _append(self, part: Part, record: str | bytes) -> int:
-        """Fill the next free slot. Slots are taken only in a chord that was sent again."""
+        """Fill the next free slot, and return its number. A slot can be occupied already only if
+        the chord was sent again, which resets the counter and keeps the log."""
         while True:
             number = self._add(self._counter, 1, self._expires) % SIZE_UNIT
             fill = partial(self._write, self._bucket.add, self._slot(number), ttl=self._ttl)
@@ -239,6 +241,8 @@ class Chord:
         with ExitStack() as stack:
             stack.push(lock)  # First: a time limit may strike just after the lock was acquired.
             while not self._call(lock.acquire, timeout=1):
+                # In an outage, ``acquire`` only returns False. This read raises, so the backend's
+                # retry policy decides whether to go on.
                 self._call(lock.locked)
             yield lock
 
@@ -266,6 +270,8 @@ class Chord:
         by_id = {part.task_id: part for part in parts}
         if header is not None and _is_nested(header):
             return self._nested_results(header, by_id)
+        # A flat header gives the order if it names exactly these parts, each once. Otherwise their
+        # indexes do, and a part without one takes its place in the header.
         places = {it.id: place for place, it in enumerate(header.results if header else ())}
         if places.keys() == by_id.keys() and len(by_id) == len(parts):
             return self._shaped(header, by_id)
@@ -289,6 +295,7 @@ class Chord:
         ]
 
     def _value(self, part: Part) -> Any:
+        """What the body gets for a part. Raises ``ChordError`` if it has failed or was revoked."""
         if part.state not in states.EXCEPTION_STATES:
             return part.result
         error = self._backend.exception_to_python(part.result)

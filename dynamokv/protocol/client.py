@@ -163,6 +163,8 @@ class ClientNode:
         self._asked_epoch = 0  # the newest epoch asked for since the last upkeep
         self.topologies_heard = 0
         self._adopted: list[Any] = []  # the present topology, as it came in its message
+        # Measures round trips. The question for a member's feature level serves as the ping, and
+        # ``time`` notes when such questions are sent, and returns them.
         self._pings = Pings(state)
         self._last_attempt_id = 0  # only shows ``_upkeep`` whether threads have made calls
         self._former = FormerMembers(state)  # disconnects members that have left the topology
@@ -315,7 +317,8 @@ class ClientNode:
         return self.pending.fail(message.id, peer, message.detail, untouched=True, cause=cause)
 
     def _on_refresh(self, peer: bytes, message: m.Refresh) -> list[Effect]:
-        """A member has refused a request, because it knows a newer topology. Ask for that once."""
+        """A member has refused a request, because it knows a newer topology. Ask for that once. The
+        id ``ASKS_FEATURES`` belongs to no request, and marks a question for a feature level."""
         if message.id == ASKS_FEATURES:
             # The member only wants this client's feature level, which that request names.
             return [Send(peer, self.state.features.topology_request)]
@@ -551,6 +554,7 @@ class ClientNode:
         self._asked_epoch = 0
         up = [member for member in members if member in peers.up]
         peers.connecting = {peer: end for peer, end in peers.connecting.items() if end > now}
+        # ``repeat`` asks those members for their feature levels again that have not answered.
         effects += self._forget_moves() + self._pings.time(state.features.repeat(members))
         is_seeking = not up or self._suspects_since < inf
         pause = limits.SEEK_SECONDS if is_seeking else limits.UPKEEP_SECONDS
@@ -560,6 +564,7 @@ class ClientNode:
             effects += self._pings.upkeep(state.requests.last_id + self._last_attempt_id)
         request = state.features.topology_request
         if self._has_met_other_ring:
+            # This sends without the tag of this ring, so that a process of a new ring answers too.
             effects += [e.AskAnyRing(peer, request) for peer in (*self._seeds, *members)]
         elif is_seeking:
             effects += [Send(peer, request) for peer in (*self._seeds, *up)]

@@ -4,6 +4,10 @@ Keys share a request only if they have the same set of owners. With few sets, it
 members which fail together own the same key. The planner calls ``gather`` for each *round* of
 regrouping, ``gather_at_once`` for a new ring, and ``gather_resized`` when n has changed.
 
+All three change an ``OwnerTable``, in which members are indices. It is *repaired* if each partition
+has its ``replicas`` owners in the right zones, and *balanced* if the loads are even too. Its
+``shares`` are the members' fair numbers of copies, in fixed point: ``COPY`` stands for one.
+
 The sets are chosen greedily, the largest present one first. Each gets as many partitions as its
 members have room for, provided that the other partitions can still be placed. That fills a member,
 or makes a member or zone necessary in all further sets. So there are no more sets than members, and
@@ -88,7 +92,10 @@ def gather_resized(table: OwnerTable, held: Sequence[Sequence[int]]) -> None:
 
 
 def gather(table: OwnerTable, leaders: Sequence[int | None]) -> bool:
-    """Make one round of regrouping in a balanced table. ``leaders``: see ``OwnerTable.balance``.
+    """Make one round of regrouping in a balanced table.
+
+    Args:
+        leaders: partition -> its first owner, or None if that is lost. Only ``balance`` uses them.
 
     Returns:
         Whether there is a round worth making. If not, the table is to be discarded.
@@ -100,6 +107,7 @@ def gather(table: OwnerTable, leaders: Sequence[int | None]) -> bool:
         return False
     # An even sample of the sorted moves keeps the loads nearly even, and ``balance`` does the rest.
     moves = sorted([(new, present[at], at) for at, new in enumerate(target) if new != present[at]])
+    # Take every ``rounds``-th move, and a larger sample if that makes no progress.
     for rounds in range(ceil(moved * ROUNDS_FOR_ALL_COPIES), 0, -1):
         sample = {partition: new for new, _, partition in moves[::rounds]}
         table.assign([sample.get(partition, old) for partition, old in enumerate(present)])

@@ -27,11 +27,14 @@ under way and for repair; the second half is for tombstones."""
 
 
 class MemoryEngine:
-    """Rows in a dict, lost with the process. ``forgot`` is False: it never promises durability.
+    """Rows in a dict, lost with the process. Implements ``ports.StorageEngine``.
 
     Attributes:
         rows: the data. Read-only for callers; only ``apply`` changes it.
         size_bytes: keys and values together.
+        forgot: whether the opening found writes missing. It is False, because this engine never
+            promises durability.
+        congested: whether ``apply`` may block now, which it never does.
     """
 
     congested = False
@@ -189,6 +192,9 @@ class BoundedMemoryEngine(MemoryEngine):
             if value is None or self._is_essential(key):
                 continue
             held = self.rows.get(key)
+            # Growth within the slack counts as a tombstone, which may be longer than the value that
+            # it replaces. Such small rows are refused only for new keys, once the whole reserve is
+            # used.
             grows = len(value) - len(held or b"") > ROW_SLACK_BYTES
             grows = grows and not self._shrinks_again(key, value)
             if grows or (held is None and reserve_used >= 1):

@@ -91,6 +91,9 @@ class Ring(Closing):
         self.seed = _checked_seed(seed)
         self.cluster = cluster = Cluster(seed)
         cluster.network.latency.set(*LATENCY_NS)
+        # ``_run`` lets virtual time pass. Its ``busy`` keeps other threads out, and raises if the
+        # ring is closed. ``note`` adds a line to the ``story``. Links that break within
+        # ``silently`` send no notice, so peers learn of that only from missing heartbeats.
         self._run = run = LockedCluster(cluster)
         self._sides: list[list[str]] = []
         self._home = place_of(configs["n1"])
@@ -170,7 +173,7 @@ class Ring(Closing):
             session = SimulatedSession(self._run, process)
             client = SimulatedClient(session, scope_of(config, process.clock), config)
             self._participants.clients.append(client)
-            session.serve(seconds)
+            session.serve(seconds)  # lets time pass until the client is ready
         return client
 
     def add(self, *, zone: str | None = None, region: str | None = None) -> SimulatedNode:
@@ -271,7 +274,7 @@ class Ring(Closing):
                     self.cluster.power_cut(session.process)
             else:
                 self.cluster.kill(session.process)
-            session.end_leases()
+            session.end_leases()  # the locks that the process held are lost
             self._run.note(session.name, "lost its power" if power else "was killed")
 
     def restart(self, node: Which) -> None:
@@ -305,7 +308,7 @@ class Ring(Closing):
         """
         session = self._participants.member(node)
         with self._run.busy():
-            session.running()
+            session.running()  # raises if the member is down, or is paused already
             self.cluster.pause(session.process)
             self._run.note(session.name, "paused")
 
@@ -440,6 +443,7 @@ class Ring(Closing):
         """Put a process where its settings say. Without any, it is beside the first member."""
         network = self.cluster.network
         named = place_of(config)
+        # ``site`` is the region, or else the zone. So it is empty if the settings name neither.
         place = Place(named.region or self._home.region, named.zone) if named.site else self._home
         places.require_round_trips(network, [*network.places.values(), place])
         network.place(address, region=place.region, zone=place.zone)

@@ -82,7 +82,7 @@ class Line:
         self._socket = socket
         self._monitor = socket.get_monitor_socket(_BREAKS, f"inproc://line-{next(_numbers)}")
         self._both = [(socket, _POLLIN), (self._monitor, _POLLIN)]
-        self._origin = forks.origin()
+        self._origin = forks.origin()  # its ``is_inherited`` is true in a forked child
         self._finalizer = weakref.finalize(self, _close, socket, self._monitor, self._origin)
         self._finalizer.atexit = False
 
@@ -118,6 +118,7 @@ class Line:
                 return None
             if ready[0][0] is not socket:
                 raise Broken
+            # A large frame arrives in parts. If they are not of this library, the frame is empty.
             return parts.join(nonblocking.receive(socket)) or b""
         except zmq.ZMQError as error:
             raise Broken from error
@@ -277,6 +278,8 @@ class ClientTransport(ZeroMQTransport):
         return [line for ref in self._lines if (line := ref()) is not None and line.is_open]
 
     def report_link(self, peer: bytes, up: bool) -> None:
+        """A link calls this when it comes up or breaks. Its pool of lines begins and ends with
+        it."""
         if up:
             self.pools.setdefault(peer, LinePool())
         elif peer in self.pools:
@@ -284,6 +287,7 @@ class ClientTransport(ZeroMQTransport):
         super().report_link(peer, up)
 
     def close_sockets(self) -> None:
+        """Close the lines too. This is the first half of a close, and ``end`` is the second."""
         while self.pools:
             self.pools.popitem()[1].close()
         for watch in [*self.watches]:
@@ -323,11 +327,15 @@ class ClientTransport(ZeroMQTransport):
 
     def _open_line(self, peer: bytes, pool: LinePool, now: float) -> None:
         link = self._links[peer]
+        # A pool exists only while its link has a ``working`` connection. The line takes the keys of
+        # that connection, and the IP address and port to which the link leads.
         assert link.working is not None
         socket = None
         try:
             socket = self.new_socket(zmq.DEALER)
-            self.sockets.discard(socket)  # the line's finalizer refers to it
+            # ``sockets`` keeps the transport's own sockets alive. The line's finalizer does that
+            # for this one.
+            self.sockets.discard(socket)
             line = Line(pool, socket, now)
         except zmq.ZMQError as error:
             if socket is not None:

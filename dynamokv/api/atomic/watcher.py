@@ -24,7 +24,12 @@ from dynamokv.wire.messages.atomic import Action, AtomicDone
 
 
 class AtomicWatcher(Watcher):
-    """The watcher of an atomic key."""
+    """The watcher of an atomic key. The base class follows the key, and calls ``_state``.
+
+    Attributes:
+        _latest: the last report of the watch. Each report is a new object, even if it is equal.
+        _keys: the watched keys of the process while this one is followed, and None otherwise.
+    """
 
     _last_read: tuple[object, WatchedState] | None = None
     """The last report that led to a read, and the state that this found."""
@@ -37,7 +42,8 @@ class AtomicWatcher(Watcher):
         return StateMark(values=int(entry.exists), version=entry.version)
 
     def _state(self, record: bytes, seal: bytes) -> Call[WatchedState]:
-        """The present state, after this record was reported. One read serves all callers."""
+        """The present state, after this record was reported. One read serves all callers, until the
+        next report or the expiry of the value. ``seal`` is unused: only ordinary keys need it."""
         scope = self._scope
         report = self._latest
         if self._last_read is not None and self._last_read[0] is report:
@@ -54,9 +60,10 @@ class AtomicWatcher(Watcher):
                     done = yield from calls.ask(scope, self._key, None, Action.READ, again=True)
                 break
             except (QuorumError, Overloaded):
-                if self._now() >= until or self._keys is None:  # or the watch has ended
+                if self._now() >= until or self._keys is None:  # None: the watch has ended
                     raise
             yield RECHECK_SECONDS
+        # For a read, ``applied`` says that the key exists. ``values`` is its number of values.
         mark = StateMark(values=1, version=done.version) if done.applied else StateMark(values=0)
         expires_ms = done.expires_ms if done.applied else 0
         state = WatchedState(mark, lambda default: calls.entry_of(scope, done, default), expires_ms)

@@ -33,7 +33,9 @@ CLOCK_ERROR_SECONDS: Final = 0.25
 
 
 class _Channel(SharedName):
-    """One channel, as the ``Subscriber`` of its subscriptions."""
+    """One channel with its listeners. Its subscriptions call the ``on_`` methods, and the base
+    class passes records on to the listeners. ``_present`` is the subscription that serves them; a
+    second one exists while new listeners wait for their first record."""
 
     def __init__(
         self, name: bytes, subscriptions: Subscriptions, on_unused: Callable[[SharedName], None]
@@ -43,15 +45,19 @@ class _Channel(SharedName):
         self._began = subscriptions.now()
 
     def on_record(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
+        """Pass on a message in its order, or a ``SUBSCRIBED`` or ``GAP`` as it is. Only watched
+        keys use a ``seal``."""
         for item in self._in_order(record) if wire.is_message(record) else [record]:
             super().on_record(subscription, item, seal)
 
     def on_restart(self, subscription: FeedSubscription) -> None:
+        """A new session of polls begins, so messages since the last record may be lost."""
         if subscription is self._present:
             self.on_record(subscription, wire.GAP, b"")
 
     def _note(self, record: bytes, seal: bytes) -> bool:
-        """Whether a record is news to the earlier listeners: all but a further confirmation."""
+        """Whether the first record of a new subscription goes to the earlier listeners too. They
+        have had their ``SUBSCRIBED`` already, so they get no second one."""
         return record != wire.SUBSCRIBED
 
     def _in_order(self, record: bytes) -> Iterator[bytes]:

@@ -41,7 +41,18 @@ from dynamokv.wire.messages.atomic import Action, AtomicDone, AtomicRequest, dat
 
 
 class IndexedWrite:
-    """One call. ``until`` is its deadline, which the default timeout moves while it is queued."""
+    """One write of the item ``name``. ``atomic_request.ask`` makes it, and calls ``run``.
+
+    Args:
+        pending: links this write to the ``earlier`` one of its key, and holds its ``turn``, its
+            place in the key's queue.
+
+    Attributes:
+        until: the deadline, which the default timeout moves while the write is queued.
+        has_run: ``run`` was called. ``ask`` then calls it again only after a refusal by the fence.
+        _upkeep: holds the bucket's catalog as ``known``, and updates the entries of its indexes.
+            Its ``is_plain`` says that it knows of no index, stored or declared.
+    """
 
     def __init__(
         self,
@@ -51,7 +62,9 @@ class IndexedWrite:
         timeout: Duration | None,
         until: float,
     ) -> None:
-        if not scope.prefix:  # its keys are storage names
+        if not scope.prefix:
+            # The caller passes whole names. The first byte of one gives the length of its bucket's
+            # prefix, which the upkeep needs.
             scope = scope._replace(prefix=name[: name[0] - TO_PREFIX_BYTES])
         self._scope = scope
         self._pending = pending
@@ -66,14 +79,16 @@ class IndexedWrite:
         """The answer; None if the request has to be sent as a plain one. ``was_refused``: the fence
         has just refused it as such."""
         upkeep = self._upkeep
-        self._pending.is_indexed = True
+        self._pending.is_indexed = True  # so later writes of the key queue behind this one
         self.has_run = True
         if not self._has_turn:
             yield from self._wait_for_turn(request.names[0])
         if was_refused:
+            # ``learn`` loads the catalog. A plain write names its version as 0.
             yield from upkeep.learn(refused_version=0, until=self.until)
         elif upkeep.is_plain:
-            # It has only followed an earlier write. A busy key's queue would otherwise never end.
+            # This write was queued only to stay behind an earlier one. If it kept its turn, later
+            # writes would queue too, and a busy key's queue would never end.
             self._pending.leave_queue()
             self._has_turn = False
         elif upkeep.is_due():
@@ -84,6 +99,7 @@ class IndexedWrite:
             except FenceRefusal:
                 yield from upkeep.learn(upkeep.known.version, self.until)
             except REFUSALS:
+                # An index has refused the value. That is final only if the catalog is unchanged.
                 if not (yield from upkeep.reload(self.until)):
                     raise
             else:
@@ -96,7 +112,7 @@ class IndexedWrite:
         self._has_turn = True
         # ``latest`` has an entry for each key of which this thread has a write under way.
         if len(scope.pending.latest) > limits.TRANSACTIONS_AT_ONCE:
-            yield IN_GROUPS
+            yield IN_GROUPS  # the driver resumes such calls a group at a time
             if self._timeout is None:
                 self.until = self._now() + scope.budget_ms / 1000
         # Queue this write, and before it the earlier ones of its key that are not queued yet.
@@ -111,7 +127,7 @@ class IndexedWrite:
         if (turn := self._pending.turn).is_behind:
             turn.timeout = self._timeout
             self.until = yield from turn.wait(scope, self.until)
-            self._upkeep.recall()
+            self._upkeep.recall()  # the handle may have cached another catalog meanwhile
 
     def _commit(self, request: AtomicRequest) -> Call[AtomicDone]:
         scope = self._scope
@@ -122,6 +138,7 @@ class IndexedWrite:
             yield from require_stored_indexes(scope.catalogs.session(), scope)
 
         def step(space: Workspace) -> tuple[AtomicDone, Workspace]:
+            # ``after`` is the item's new state, or None if the request changes nothing.
             done, after = space.decide(request._replace(again=False) if request.again else request)
             if after is not None:
                 self._upkeep.write(space, item, after)
@@ -141,7 +158,8 @@ class IndexedWrite:
             space.writes = {}
             return (first, space), None
 
-        # A catalog is known only after a fence has refused a write, which needs that level.
+        # Stored indexes need the ring's level of release 0.8, so a catalog with a version proves
+        # that level. Otherwise ``require_entries`` raises the level to that of transactions.
         is_upgraded = bool(self._upkeep.known.version) or has_release_0_8(scope.catalogs.session())
         if not is_upgraded:
             yield from require_entries(scope.catalogs.session(), scope)
@@ -150,6 +168,7 @@ class IndexedWrite:
         done, space = yield from run_transaction(
             scope, request.budget_ms, attempt, is_upgraded=is_upgraded, until=self.until
         )
+        # ``versions`` has those that the owners gave the keys. The step only made one up.
         if done.applied and request.action != Action.TOUCH and item in space.versions:
             return done._replace(version=space.versions[item])
         return done

@@ -37,6 +37,7 @@ class _LastCheck:
 
 def is_upgraded(store: BaseStore) -> bool:
     """Whether large entries may be written. Any thread may call, with a blocking store."""
+    # The scheduler's ``parts`` holds the objects of which a process has one, by their class.
     answer: _LastCheck = store._session.scheduler().parts.setdefault(_LastCheck, _LastCheck())
     now = store._scope.clock.monotonic
     if now() >= answer.until:

@@ -83,6 +83,8 @@ class RangePages:
                 )
             # A sort_key includes the keys with further parts, as a day includes (day, id).
             self._stop = end_of_prefix(last) if is_sort_key(last) else last + b"\0"
+        # ``start == stop`` is a valid, empty range. But with ``through``, ``_stop`` lies beyond the
+        # last included key, so a start that equals it is too high.
         if self._stop and (self._start >= self._stop if last else self._start > self._stop):
             raise UsageError(
                 f"{crossed_bounds(start, stop, through)}. Keys sort as text; for numbers, use "
@@ -93,6 +95,8 @@ class RangePages:
             self._narrow(stem, end_of_prefix(stem))
         if cursor := self._bound("after", after):
             self._pass(cursor)
+        # ``_bounds`` has the given bounds by argument. The first page passes them to
+        # ``_check_bounds``.
         self._is_unchecked = bool(self._bounds)
 
     def keys(self, session: Access) -> Call[list[Key]]:
@@ -102,6 +106,7 @@ class RangePages:
         listed = yield from self._list(scope.clock.wall_ms())
         names = [scope.prefix + key for key in listed.doubtful]
         found = yield from read_records(session, scope, names, scope.level)
+        # ``[0]`` is the record, and ``is_shown`` says whether ``get`` would return a value for it.
         gone = {key for key in listed.doubtful if not is_shown(scope, found[scope.prefix + key][0])}
         return self._take(self._shown([key for key in listed.sort_keys if key not in gone]))
 
@@ -127,6 +132,7 @@ class RangePages:
         hidden = copy(self)
         while not self.over:
             count += yield from self._delete(session, (yield from self.keys(session)))
+        # At the time 0 nothing has expired, and no listed key is read to see whether it exists.
         while not hidden.over:
             yield from self._delete(session, (yield from hidden._list(wall_ms=0)).sort_keys)
         return count
@@ -166,6 +172,7 @@ class RangePages:
         return reply
 
     def _check_bounds(self, request: ListRange, keys: list[bytes]) -> Call[None]:
+        """Log a warning if a bound is plain text, although the keys come from ``sort_key``."""
         return warn_of_plain_bounds(self._scope, self._bounds, request, keys)
 
     def _take(self, page: list[Any]) -> list[Any]:
@@ -183,6 +190,7 @@ class RangePages:
         return [(key, found[key]) for key in keys]
 
     def _shown(self, keys: list[bytes]) -> list[Key]:
+        """The keys as the caller gets them: as ``str`` if its prefix is one and they are UTF-8."""
         return [*map(shown, keys)] if self._is_text else [*keys]
 
     def _pass(self, cursor: bytes) -> None:

@@ -31,6 +31,8 @@ def read_records(
     while left := [name for name in names if name not in found]:
         if scope.clock.monotonic() > until:
             raise ReadFailed(1, 0, (), "timed out reading a batch of records from the ring")
+        # Each group has the positions of names with the same owners. The zeros are the sizes of
+        # values, of which a read sends none.
         groups = session.group(left, [0] * len(left))
         requests = [
             m.GetRequest(
@@ -53,6 +55,7 @@ def read_records(
                     zip(request.names, zip(reply.records, seals, strict=False), strict=False)
                 )
             elif reply.code != m.FailedCode.REGROUP:
+                # ``REGROUP`` is no error: the names have other owners now, and are asked again.
                 raise error_of(reply)
         if partly and found:
             break

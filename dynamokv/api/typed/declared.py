@@ -23,7 +23,8 @@ _WRAPPED: Final = ("schema", "json_schema", "lax_schema", "arguments_schema")
 """Where a class, a field, a default or a validator has the schema that it wraps."""
 
 _NAMED_TUPLES: Final = ("arguments", "named-tuple")
-"""By the release of pydantic. They are stored as lists, without their names."""
+"""The kind of a named tuple's schema, which depends on the release of pydantic. Named tuples are
+stored as lists, without their names."""
 
 
 class DeclaredType:
@@ -45,6 +46,8 @@ class DeclaredType:
         """The type of the value's part with this key, position or field name."""
         parts = [_part(it, value, step) for it in self._choices(value)]
         schemas = [*{id(it): it for it in parts if it}.values()]
+        # The schema says nothing of this part. If the value is a model or a data class, which
+        # ``fields_of`` tells, the annotation of its field may.
         if not schemas and fields_of(value) is not None:
             kind: Any = type(value)
             return DeclaredType(_annotated(kind, step), {})
@@ -89,7 +92,8 @@ class DeclaredType:
             yield from self._unwrapped(it, value)
 
     def _inner(self, schema: Any) -> list[Any]:
-        """The schemas that this one wraps, or between which it chooses."""
+        """The schemas that this one wraps, or between which it chooses. It also remembers the
+        schema's ``definitions``, to which a ``definition-ref`` further down may refer."""
         kind = schema["type"]
         self._definitions.update((it["ref"], it) for it in schema.get("definitions", ()))
         inner = [schema[name] for name in _WRAPPED if name in schema] + schema.get("steps", [])
@@ -114,8 +118,9 @@ def _annotated(kind: type, name: str) -> list[Any]:
 
 
 def _is_open(schema: Any, path: list[str]) -> bool:
-    """Whether a function of the application makes the stored form, or the path may lead into an
-    extra field. A name that the class mentions, as it does an alias, is none."""
+    """Whether the schema cannot tell what is stored at this path: a function of the application
+    makes the stored form, or the class allows extra fields and the path may lead into one. A name
+    that occurs anywhere in the schema, as an alias does, is not taken for an extra field."""
     if schema.get("config", {}).get("extra_fields_behavior") == "allow" and path:
         return repr(path[0]) not in repr(schema)
     how = schema.get("serialization", {})
@@ -142,6 +147,8 @@ def _fits_typed_dict(schema: Any, value: object) -> bool:
 
 
 def _part(schema: Any, value: object, step: Any) -> Any:
+    """The schema of the part at this step, or None. A step that is no stored field gets the schema
+    of a dict's values, or of a class's extra fields."""
     if schema.get("root_model"):
         return schema["schema"]
     if isinstance(value, tuple) and _is_fixed(schema, value):

@@ -152,8 +152,10 @@ def _rows(text: Text, delimiter: str) -> Iterator[list[_Cell]]:
 
 
 def _lines(text: Text, taken: list[str]) -> Iterator[str]:
+    """The lines of the file, each of which is also appended to ``taken``."""
     count = 0
     while line := text.peek_line():
+        # ``entry_size`` counts the characters since ``begin_entry``, so 0 means a new entry.
         count = count + 1 if text.entry_size else 1
         if count > LINES_MAX:
             raise ValueError(f"the entry does not end within {LINES_MAX:,} lines")
@@ -242,8 +244,10 @@ class _Columns:
             self._keys = _KEY_FIELDS
             self._columns = _columns(names, self._fields)
             check_header([name for name in self._columns if name], schema._replace(expires=expires))
+        # The header has a space at each delimiter, so spaces around cells are layout.
         self._is_spaced = all(left.after or right.before for left, right in pairwise(header))
         self._has_warned = self._has_typed_cells = False
+        # All cells so far had quotes, which suggests a file from DynamoDB's console.
         self._is_quoted = all(cell.is_quoted for cell in header)
 
     def finish(self) -> None:
@@ -273,6 +277,8 @@ class _Columns:
         others = {name: cell for name, cell in cells.items() if name not in self._fields}
         if entry.get("counter") is True and _COUNT.fullmatch(count := cells["value"].strip()):
             return entry | {"value": int(count)}
+        # ``Foreign`` says that no export wrote the value, so a dict such as ``{"$ref": "a"}`` is
+        # plain data, and no type tag.
         return entry | {"value": Foreign(cells.get("value", others))}
 
     def _warn_of_typed_cells(self, cells: dict[str, str], line: int) -> None:

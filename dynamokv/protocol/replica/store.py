@@ -110,6 +110,8 @@ class ReplicaStore:
         """
         held = self._reader.staged.get(key)
         try:
+            # Within ``attempt``, a cold row raises ``WouldBlock``, so the read never waits for the
+            # disk.
             durable = held and self._reader.working_set.attempt(self._reader.visible, key)
             return None if durable == held else held
         except (StorageError, WouldBlock):

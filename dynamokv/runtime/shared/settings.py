@@ -41,6 +41,7 @@ def differences(config: NodeConfig, running: dict[str, str]) -> list[str]:
     """One text for each setting that differs from the ``described`` ones of the running member."""
     ours = described(config)
     if config.shared == "attach":
+        # Leave out the settings that have their defaults, except for the serializer.
         unset = described(NodeConfig()).items() - {("serializer", "None")}
         ours = dict(ours.items() - unset)
     return [

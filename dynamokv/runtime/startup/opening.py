@@ -37,9 +37,13 @@ def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine
     if in_memory:
         return _lsm_engine(config, directory, in_memory=True)
     name = name_of(config.engine)
-    # First, because the engine decides which files an unfinished move takes.
+    # A mark in the directory names the engine that wrote it. That is checked first, because the
+    # engine decides which files ``set_aside`` moves.
     check_mark(directory, name)
+    # If a crash has interrupted the move of a removed member's store to ``removed``, finish it.
     set_aside(config)
+    # The claim refuses another engine's store even without a mark, and ``confirm`` writes the mark.
+    # If the setting is a function, ``name`` is None, and only the open engine shows its class.
     claim = EngineClaim(directory, name)
     engine = create_engine(config, directory)
     try:
@@ -50,6 +54,7 @@ def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine
             engine.close()
         raise
     if config.engine not in (None, LSM):
+        # Other engines may make files that all users can read, so deny them the directory.
         close_to_others(directory)
     return engine
 
@@ -73,6 +78,9 @@ def create_engine(config: NodeConfig, directory: Path) -> StorageEngine:
 def _memory_engine(config: NodeConfig) -> MemoryEngine:
     if (bound := store_bound(config)) is None:
         return MemoryEngine()
+    # ``container_bound`` is how errors describe a bound that comes from a container's limit. A full
+    # store still takes a row for which ``is_hold_without_growth`` holds: a transaction's intent,
+    # whose room returns at its release.
     return BoundedMemoryEngine(
         bound,
         _is_bookkeeping,
@@ -86,6 +94,7 @@ def _lsm_engine(config: NodeConfig, directory: Path, *, in_memory: bool) -> LSME
     bound = store_bound(config)
     budget = memory_budget(config)
     options = LSMOptions(memtable_bytes=budget.memtable_bytes, cache_bytes=budget.cache_bytes)
+    # A member has to write its identity before it serves, so a full disk has a reserve for that.
     room = Room(is_evictable=is_evictable, start_key=row_keys.IDENTITY_ROW)
     if in_memory or bound is not None or 0 < volume_bytes_at(directory) <= SMALL_DISK_BYTES:
         from dynamokv.storage.lsm.small_space import SmallSpaceEngine  # few members need it

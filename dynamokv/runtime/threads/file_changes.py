@@ -14,7 +14,8 @@ from typing import Final
 from dynamokv.util.threads import OwnThread
 
 WAIT_SECONDS: Final = 0.2
-"""It fits into the part of ``CLOSE_SECONDS_MAX`` that a member's own close leaves."""
+"""How long ``make`` waits. A close has to end within ``limits.CLOSE_SECONDS_MAX``, and the member's
+shutdown may take three quarters of that. This wait fits into the rest."""
 
 
 class FileChanges:

@@ -74,6 +74,7 @@ def inspect(path: Path, *, rows: bool = False) -> Iterator[str]:
 
 def _numbered(path: Path, data: bytes, rows: bool) -> Iterator[str]:
     # The name tells the type. If the file was renamed, the header does, even a damaged one.
+    # There, the kind follows the magic and the two bytes of the format version.
     kind_in_header = _KIND.unpack_from(data, len(MAGIC) + 2)[0] if len(data) >= HEADER_BYTES else 0
     named = {"wal": FileKind.WAL, "table": FileKind.TABLE, "manifest": FileKind.MANIFEST}
     kind = named.get(path.name.partition("-")[0])
@@ -158,6 +159,8 @@ def _meta(meta: TableMeta) -> str:
 
 def _table(path: Path, data: bytes, rows: bool) -> Iterator[str]:
     """Describe an SSTable by its own properties, because the manifest is another file."""
+    # A ``TableFile`` needs the manifest's entry. A blank one is enough to read the properties, from
+    # which the real one is then made.
     unknown_meta = TableMeta(
         number=0,
         size_bytes=len(data),
@@ -196,12 +199,13 @@ def _table(path: Path, data: bytes, rows: bool) -> Iterator[str]:
 
 def _blocks(file: TableFile, rows: bool) -> Iterator[str]:
     try:
-        filter_bytes = 8 * len(file.read_filter())
+        filter_bytes = 8 * len(file.read_filter())  # it returns 64-bit words
         index = file.read_index()
     except TableDamaged as error:
         yield f"{DAMAGE}: {error}"
         return
     yield f"filter of {filter_bytes} bytes"
+    # A table may repeat the first bytes of its large values, at the start of its properties.
     if heads := read_head_layout(file):
         yield f"heads of large values: {heads.end - file.footer().properties} bytes"
     for block in range(len(index.last_keys)):

@@ -116,7 +116,8 @@ class Removals:
         self._displaced = state.peers.displaced
 
     def on_greeted(self, peer: NodeId, *, is_stranger: bool) -> None:
-        """A process has answered at the address of a member."""
+        """A process has answered at the address of the member ``peer``. ``is_stranger``: it has
+        another node id, or belongs to another ring."""
         if is_stranger:
             self._displaced.add(peer)
         elif peer in self._displaced:

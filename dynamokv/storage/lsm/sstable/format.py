@@ -125,7 +125,8 @@ INDEX_ENTRY_BYTES: Final = 12
 """Size of an index entry besides its key."""
 
 HEADS_AT: Final = PIECE_BYTES + 12
-"""Where the value of ``heads`` begins in the piece of the properties."""
+"""Where the value of ``heads`` begins in the piece of the properties. The 12 bytes are CBOR: one
+for the map, six for the name, and five that begin the byte string."""
 
 FOOTER_BYTES: Final = _FOOTER.size + _CHECKSUM.size
 
@@ -149,7 +150,7 @@ class PieceKind(IntEnum):
 def encode_piece(
     seed: int, offset: int, kind: PieceKind, payload: bytes, compression: Compression
 ) -> bytes:
-    """Encode a piece for this offset of the file with this seed."""
+    """Encode a piece for this offset of its file. ``seed`` is the file's salt as an integer."""
     codec, stored = compress(payload, compression)
     covered = _COVERED.pack(len(stored), kind, codec) + stored
     return _CHECKSUM.pack(xxh3_64_intdigest(covered, seed ^ offset)) + covered

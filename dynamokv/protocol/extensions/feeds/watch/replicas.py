@@ -39,7 +39,12 @@ MOVED: Final = "partitions have new owners since the session began"
 
 
 class WatchedReplicas(FeedSessions[bytes]):
-    """The sessions of ``Feed.REPLICAS``. The subject of a subscription is a row key."""
+    """The sessions of ``Feed.REPLICAS``. A session's ``subjects`` has the row key of each handle.
+
+    The base class keeps the sessions, and calls ``subscribe``, ``unsubscribe``, ``objection`` and
+    ``contents`` for their polls. Its ``mark`` adds a handle to the session's ``changed``, so that
+    the next ``flush`` answers the poll. ``due`` is the time at which ``flush`` next has timed work.
+    """
 
     def __init__(self, state: NodeState) -> None:
         super().__init__(state.clock)
@@ -121,6 +126,8 @@ class WatchedReplicas(FeedSessions[bytes]):
             self._cold[session] = cold
         if unread:
             self._unread[session] = unread
+        # The answer confirms that the subscriber has all changes up to ``now``, except for the
+        # handles ``behind``. An owner sends no ``seals``, the checksums of contexts.
         return Contents(now, handles, found, seals=[], behind=[*unread, *session.changed])
 
     def _read(self, key: bytes, only_cached: bool) -> bytes | None:
