@@ -60,6 +60,7 @@ class RealClient(ABC):
         self._scope = scope_of(self.config)
         if connect_timeout is None:
             self._set_up(calls.milliseconds("timeout", timeout) / 1000)
+        # ``timeout`` is the older name. It is the default object itself if it was not passed.
         elif timeout is CONNECT_SECONDS:
             self._set_up(calls.milliseconds("connect_timeout", connect_timeout) / 1000)
         else:
@@ -85,6 +86,7 @@ class AsyncClient(RealClient, AsyncClientRole, AsyncClosing):
     def _set_up(self, seconds: float) -> None:
         self._session = _session(self.config, seconds)
         self._session.opens_at_first_call = True
+        # Remember the running loop, so that a thread's first call can have it open the connection.
         self._session.note_loop()
 
     @property
@@ -105,7 +107,9 @@ class AsyncClient(RealClient, AsyncClientRole, AsyncClosing):
 
     async def ring(self) -> dict[str, Any]:
         """Return a dict that says which members store each partition of the key space."""
+        # A call without a request connects the client, if it is not connected yet.
         await self._run(calls.nothing())
+        # Fetch the latest topology, in a task that inherits none of the caller's context variables.
         await asyncio.create_task(self._session.here().catch_up(), context=Context())
         return await super().ring()
 
@@ -140,6 +144,7 @@ class Client(RealClient, BlockingClientRole, ThreadHandle):
 
     def ring(self) -> dict[str, Any]:
         """Return a dict that says which members store each partition of the key space."""
+        # Fetch the latest topology: a client is not told of each change.
         self._session.run(lambda runtime: runtime.catch_up())
         return super().ring()
 

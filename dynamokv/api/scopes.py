@@ -1,7 +1,8 @@
 """The ``Scope`` of a member or a client, from which those of all its buckets are derived.
 
 Any atomic write may turn out to need a transaction, whose steps are atomic requests again. The
-scope carries that function down to ``atomic_request``, so that no modules import each other.
+scope carries the function that makes such a write (``indexed_write``) down to ``atomic_request``,
+so that no modules import each other.
 """
 
 from __future__ import annotations
@@ -26,6 +27,8 @@ _Catalogs = Catalogs  # its name in the pickles of release 0.8
 
 def scope_of(config: NodeConfig | ClientConfig, clock: Clock = SYSTEM_CLOCK) -> Scope:
     """The defaults of a member or a client. One with its own clock is a simulated process."""
+    # All handles of a process share the registry of ``max_stale`` caches (``copies``), and the
+    # counts of cache hits (``lookups``). A simulated process gets its own.
     scope = Scope(
         level=int(config.consistency),
         budget_ms=max(1, round(config.request_timeout * 1000)),

@@ -153,6 +153,7 @@ class DirectoryTarget:
 
     def _locked(self) -> DirectoryLock:
         try:
+            # Unlabelled, the lock writes no pid into ``LOCK``, which may be another program's file.
             return DirectoryLock(self._path, labelled=False)
         except DataDirLocked:
             raise BackupError(
@@ -163,6 +164,8 @@ class DirectoryTarget:
             raise BackupError(f"{self._path} cannot be written: {error}") from error
 
     def _remove_unfinished(self) -> None:
+        """Delete the temporary files of an interrupted backup. Only those that have a backup's name
+        and first bytes go, because others may belong to another program."""
         for name in self.names():
             if name.endswith(TEMPORARY) and FILE_NAME.fullmatch(name.removesuffix(TEMPORARY)):
                 with suppress(AccessDenied):

@@ -37,7 +37,15 @@ from dynamokv.wire.messages.pages import UNKNOWN
 
 
 class SnapshotRows(RingRows):
-    """Its methods raise ``SnapshotLost`` when the snapshot has ended."""
+    """Its methods raise ``SnapshotLost`` when the snapshot has ended.
+
+    Attributes:
+        is_consistent: the atomic keys are of one instant.
+        skips_atomic: the base class lists only the ordinary keys.
+        position: the row key at which the base class begins its next page.
+        fingerprints: by partition, that of the state in which the base class has listed it;
+            ``UNKNOWN`` if the rows show no single state.
+    """
 
     is_consistent = True
     skips_atomic = True
@@ -119,6 +127,9 @@ class SnapshotRows(RingRows):
         for key, heads in self._snapshot.heads(self.scope.prefix, without):
             if is_lock_row(key) or not any(is_shown(self.scope, it) for it in heads):
                 continue
+            # ``heads`` is a set, so it has several only if the sources differ. Then, or if the key
+            # is held, no head tells the value. ``UNSETTLED_HEAD`` equals no real head, so no backup
+            # reuses the record.
             if len(heads) > 1 or _is_held(*heads):
                 self._unsettled.add(partition_of(key))
                 yield key, UNSETTLED_HEAD

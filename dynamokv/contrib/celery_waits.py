@@ -126,6 +126,7 @@ class NestedGroup:
     def __init__(self, group: Any) -> None:
         self.group = group
         self.watched: set[str] = set()
+        # Celery keeps the outcome of a task in ``_cache``, once it knows that the task is ready.
         self._unready = {task.id for task in tasks_of(group) if not task._cache}
         results = [group]
         seen = set()

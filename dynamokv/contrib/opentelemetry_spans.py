@@ -63,7 +63,8 @@ class CallSpan:
             self.note_error(error)
 
     def note_wait(self) -> None:
-        """The call was not answered from local memory."""
+        """The API calls this, through ``traced_call``, if a call is not answered from local
+        memory."""
         self.may_be_local = False
 
     def note_error(self, error: BaseException) -> None:
@@ -79,6 +80,8 @@ class CallSpan:
 
     def checked(self, result: Any) -> Any:
         """Returns the result. A batch has failed if one of its keys has."""
+        # Reading ``result.errors`` would cancel the warning for an application that ignores them.
+        # ``unwatched`` returns a copy without that effect.
         if type(result) is FailedBatch and (errors := unwatched(result).errors):
             self.note_error(next(iter(errors.values())))
         receipt = result.receipt if type(result) is Entry else result
@@ -127,6 +130,8 @@ class Tracing:
     def wants_span(self) -> bool:
         """Whether a call that begins now gets a span."""
         call = traced_call.get()  # a task inherits the call that started it, and may outlive it
+        # ``is_background`` is true on an adapter's own threads, whose calls are not the
+        # application's.
         is_nested = isinstance(call, CallSpan) and not call.is_over
         return (
             self.is_on and not (is_nested or is_background.get()) and is_instrumentation_enabled()
@@ -192,6 +197,8 @@ class TracedMethod:
         at = list(inspect.signature(method).parameters).index(name)
         may_await = self._name == "transact" and inspect.iscoroutinefunction(method)
 
+        # ``call_async`` is the lookup of a cached coroutine function, so it always awaits its
+        # callback. The asyncio ``transact`` takes either kind of function.
         def traced(function: Function) -> Function:
             awaits = self._name == "call_async" or (
                 may_await and inspect.iscoroutinefunction(function)

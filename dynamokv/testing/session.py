@@ -140,7 +140,7 @@ class SimulatedScheduler(Scheduler):
         self._run = run
         self._process = process
         self._posted: list[Action] = []
-        process.on_ring_lost = self.lose_ring
+        process.on_ring_lost = self.lose_ring  # ends all leases and local copies
 
     def post(self, action: Action) -> None:
         """Run an action in the process, after those that were posted before."""
@@ -218,6 +218,7 @@ class SimulatedSession(Access):
     Attributes:
         process: its current process, or the last one.
         config: the settings of a member.
+        turnstile: where the API queues tasks that wait for a handle to open, to keep their order.
     """
 
     def __init__(self, run: LockedCluster, process: Process) -> None:
@@ -289,6 +290,7 @@ class SimulatedSession(Access):
     def apply_limits(self) -> None:
         """Give the member's process the rate limits of its settings."""
         process = self.running()
+        # ``watched`` is the core, in the wrapper that reports its steps to the simulation.
         limit_core(process.executor, process.watched, self.config)
 
     def admit_thread(self) -> None:
@@ -384,7 +386,7 @@ class SimulatedSession(Access):
 
     def _ask(self, messages: list[Any]) -> RequestsInFlight:
         if messages and (call := traced_call.get()):
-            call.note_wait()
+            call.note_wait()  # tells the call's tracing span that it was no local hit
         with self.run.lock:
             return RequestsInFlight(self, self.running(), messages)
 
@@ -404,6 +406,7 @@ class RequestsInFlight:
         self._messages = messages
         self._began = run.seconds
         self.end_ns = run.cluster.now_ns + round((budget + ANSWER_GRACE_SECONDS) * SECOND)
+        # With ``together``, concurrent calls share batches, as those of an application do.
         self._tickets = [process.request(message, together=True) for message in messages]
 
     @property
@@ -498,6 +501,9 @@ class SimulatedCaller:
             self._process.forget(ticket)
 
     def own_view(self) -> management.RingView | None:
+        """The members and changes as this process sees them; None if it has to ask a member."""
+        # Only a member has a committer. A paused client cannot ask, so its view is empty, as when
+        # no member answers.
         if self._process.committer is not None:
             return management.RingView(status.members(self._core), changes(self._core.life))
         return management.RingView({}, {}) if self._process.paused else None

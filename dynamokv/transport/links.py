@@ -145,6 +145,7 @@ class Router(Watched):
     def handle(self, routed: list[bytes]) -> None:
         route, *received = routed
         transport = self.transport
+        # A large frame arrives in several parts. ``join`` returns ``None`` if they are malformed.
         frame = parts.join(received) if received[1:] else received[0]
         if frame is None:
             transport.frames_rejected += 1
@@ -175,7 +176,7 @@ class Connection(Watched):
         transport = link.transport
         self.created_at = transport.loop.time()
         socket, monitor = open_monitored(transport, zmq.DEALER, LINK_EVENTS | ATTEMPT_EVENTS)
-        socket.setsockopt(zmq.IMMEDIATE, 1)
+        socket.setsockopt(zmq.IMMEDIATE, 1)  # no frames queue up for an absent peer
         if keys is not None:
             encrypt(socket, keys)
         self.monitor = LinkMonitor(transport.loop, monitor, self.changed)
@@ -383,7 +384,7 @@ class Link:
 
     def close(self, linger_ms: int) -> None:
         """Close the connection. ``linger_ms``: time for the last frames to leave."""
-        self._is_name = False
+        self._is_name = False  # so that a look-up under way makes no new connection
         if self.connection is not None:
             self.connection.close(linger_ms)
 

@@ -82,13 +82,15 @@ def batch_get(
         return value_of(scope, reply.records[at], default, seal, key)
 
     level = scope.level_of(consistency)
-    scope.budget_of(timeout)
+    scope.budget_of(timeout)  # refuses an invalid timeout, even if no request is needed
     result: BatchResult[Any] = BatchResult()
     names = names_of(scope, keys, result)
+    # An unhashable default, such as a list, may be changed. So each missing key gets a copy.
     if type(default).__hash__ is None:
         value_of = partial(_with_own_default, value_of)
     missed = yield from _collect_copies(session, scope, names, default, result, level, value_of)
     if missed:
+        # With this resolver, siblings raise a ``SiblingsError``, which has to carry their context.
         sealed = scope.resolver is keep_all
         yield from _read(
             session, scope, names, missed, level, timeout, value, result, sealed=sealed
@@ -143,7 +145,8 @@ def _read(
     is_long = len(keys) > limits.BATCH_ITEMS_MAX
     for wanted in _parts(keys):
         if is_long:
-            yield NEXT_ROUND_SECONDS  # a member that needs no other answers without any wait
+            # Let the event loop run. A member that can answer alone would otherwise never yield.
+            yield NEXT_ROUND_SECONDS
         groups = session.group([names[key] for key in wanted], [0] * len(wanted))
         at_once = len(groups)
         # Set once an answer was cut at its size limit. Only then are refused requests repeated.
@@ -197,6 +200,8 @@ def _collect_copies(
     value_of: ValueOf,
 ) -> Call[list[Key]]:
     """Put the keys that the read table has into the result. Returns the others."""
+    # The read table serves ``ONE`` and ``QUORUM``, and regional or sloppy levels only in some
+    # rings.
     if level not in calls.LEASED_LEVELS and not (
         level in calls.RING_DEPENDENT_LEVELS and session.reads_locally_at(level)
     ):
@@ -373,6 +378,7 @@ def _batch_write(
                 _request(options, [keys[at] for at in group], names, values, contexts)
                 for group in asked
             ]
+            # Send the requests, and then tell the caches of ``max_stale`` that these keys changed.
             answers = yield from calls.write(scope, written, requests)
             for group, reply in zip(asked, answers, strict=True):
                 if _must_split(group, reply):
@@ -436,8 +442,9 @@ def _apart(groups: list[list[int]], has_context: list[bool]) -> list[list[int]]:
 
 
 def _must_split(group: list[int], reply: m.Message) -> bool:
-    """Whether nothing was done, and smaller requests may succeed: the keys have different owners
-    since the request was made, the fallback members lack one of several, or they are too large."""
+    """Whether nothing was done, and smaller requests may succeed. ``REGROUP`` says that the keys no
+    longer share their owners. ``NO_COPY`` says that no owner answers and the fallback members know
+    too little of some key, or that the keys keep too large siblings for one write."""
     return type(reply) is m.Failed and (
         reply.code == m.FailedCode.REGROUP
         or (reply.code == m.FailedCode.NO_COPY and len(group) > 1)

@@ -30,7 +30,8 @@ from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages.ranges import ListRange, RangeListed
 
 LOOKS: Final = 8
-"""Empty queries that are examined, for one index and the same types. The first may be true ones."""
+"""Empty queries that are examined, for one index and the same types. One is not enough, because a
+query may find nothing under any type, and then shows no mistake."""
 
 LOOKALIKES_MAX: Final = 6
 """Other partition keys that are tried for one query."""
@@ -87,7 +88,11 @@ class QueryHints:
         budget_ms = min(request.budget_ms, SAMPLE_BUDGET_MS)
         sample = request._replace(start=b"", stop=b"", limit=SAMPLE_KEYS, budget_ms=budget_ms)
         given = sort_key_parts(self._partition_key)
+        # The prefix to list for each partition key. Without bounds, the given one is known to be
+        # empty.
         names = {given: request.names[0]} if self._bounds else {}
+        # ``place`` is the reserved bucket of all entries. There, the partition keys of this index
+        # begin with ``stem``.
         place, stem = place_of_entries(self._bucket, self._index)
         for other in islice(_lookalikes(given), LOOKALIKES_MAX):
             with suppress(ValueError):  # no valid key
@@ -110,6 +115,7 @@ class QueryHints:
     def _wrong_bound(self, keys: list[bytes]) -> str:
         for name, bound in self._bounds.items():
             for key in keys[0], keys[-1]:  # entries of one type stand together
+                # An entry's key is the item's sort key in the index, a space, and a tie-breaker.
                 order = key.decode(errors="replace").partition(" ")[0]
                 if cure := _cure(name, bound, order):
                     found = f"the sort key {_described(order)}" if order else "no sort key"

@@ -3,6 +3,10 @@
 Each part is a letter for its type, its value, and ``!``, which sorts below all else in a part. So a
 tuple precedes those that begin with it, and is their prefix. Applications store these keys, so the
 encoding never changes (``docs/formats/key-kinds.md``).
+
+The letters are ``s`` for text, ``b`` for bytes, ``t`` for a date or time, ``u`` for a UUID, and
+``d`` for a duration, whose microseconds follow as a number. A number begins with ``m`` (minus
+infinity), ``n`` (negative), ``o`` (zero), ``p`` (positive) or ``q`` (infinity).
 """
 
 from __future__ import annotations
@@ -34,7 +38,9 @@ _ESCAPES: Final = {code: f"${code:02x}" for code in range(ord("$") + 1)}
 _COMPLEMENTS: Final = str.maketrans("0123456789", "9876543210")
 
 _BEGINNING: Final = rb"s|(d?[np]|t)([0-9]|$)|(d?[moq]|[bu][-0-9a-f]*)(!|$)"
+"""The start of an encoded part, which may be cut off anywhere after its letter."""
 _NANOSECONDS: Final = r"^(t.{26})[0-9]{0,2}[1-9]$"
+"""A time with the nanoseconds of pandas. The group is the time without them."""
 
 
 def sort_key(*parts: SortKeyPart) -> str:
@@ -180,7 +186,8 @@ def _number(number: Decimal) -> str:
         )
     digits = "".join(map(str, number.as_tuple().digits)).rstrip("0")
     text = f"{exponent + EXPONENT_MAX + 1:03}.{digits}"
-    # Among negative numbers, more digits come first.
+    # Complemented digits reverse the order of negative numbers. ``~`` sorts above all digits, so
+    # -1.25 precedes -1.2.
     return f"p{text}" if number > 0 else f"n{text.translate(_COMPLEMENTS)}~"
 
 

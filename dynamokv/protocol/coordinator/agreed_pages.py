@@ -94,7 +94,9 @@ class Comparison:
             return True
         if trees.root(partition) == self._roots[partition]:
             return False
-        try:  # Something was written since. That matters only if there are atomic keys.
+        # Something was written since. That matters only if there are atomic keys. Within
+        # ``attempt``, a cold row raises ``WouldBlock`` in place of waiting for the disk.
+        try:
             return reader.working_set.attempt(lambda: any(reader.scan_heads(first, end)))
         except StorageError:
             return True

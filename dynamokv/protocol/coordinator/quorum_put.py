@@ -85,6 +85,8 @@ class QuorumPut(QuorumOperation[NodeState]):
         self.fallbacks = NO_FALLBACKS
         if unreachable:
             self.fallbacks = Fallbacks.find(state, self.request, self.owner_sets, key, unreachable)
+            # Tell the quorum which of these owners have a fallback member that counts, and that the
+            # others have failed. The result says whether any has one.
             if self.fallbacks.replace_owners(self.quorum):
                 # A sloppy quorum is possible. Until this timer fires, a strict one is preferred.
                 self.turn = min(self.deadline, prefer_owners_until(state, level, peers))
@@ -123,12 +125,14 @@ class QuorumPut(QuorumOperation[NodeState]):
                 [] if self.stored else self.fallbacks.local_hints(state, self.quorum, self.writes)
             )
             hints = self.fallbacks.send_hints(state.ring, self.quorum, message)
+        # With ``None`` for the rows, it only sends: the local write is done, or none is needed.
         return replicate(state, self.id, None if self.stored else rows, message, peers) + hints
 
     def _message(self, state: NodeState, keys: list[bytes], records: list[bytes]) -> Replicate:
         """The message that asks an owner to store these records."""
         # The purpose tells the owners whether only reads in this region have to see the write.
         purpose = visibility.purpose_of(state.ring, self.request.level, self.owner_sets)
+        # ``_head`` is the request's id, the ring's version, and the milliseconds that are left.
         return Replicate(*self._head(state), keys, records, purpose)
 
     # --- 2. Wait for W acknowledgements -----------------------------------------------------------

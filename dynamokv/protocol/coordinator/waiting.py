@@ -1,12 +1,14 @@
 """Backpressure at the coordinator: a request for large records waits until they fit into memory.
 
 A small request can hold much memory: a put with a context keeps the key's siblings, and a round of
-Paxos keeps the old value. ``LargeRecords`` bounds that, as a semaphore of bytes. While it is busy,
-requests start through ``start_in_turn``, which may defer them. At its turn, a request is routed
-anew, because the ring and this member may have changed meanwhile.
+Paxos keeps the old value. ``LargeRecords`` bounds that, as a semaphore of bytes. It is *busy* while
+its bound is reached, or some request is deferred. Requests then start through ``start_in_turn``,
+which may defer them. At its turn, a request is routed anew, because the ring and this member may
+have changed meanwhile.
 
 A *barrier* is a write by which a worker learns that all earlier writes are durable, before it
-repeats a put whose answer was lost. So it must not overtake a large merge that has paused.
+repeats a put whose answer was lost. So it must not overtake a *paused merge*: a peer's write that
+is too large to merge in one step, and is between two steps.
 """
 
 from __future__ import annotations
@@ -39,7 +41,8 @@ def start_in_turn(
     request = operation.request
     large = state.load.large_records
     # It need not wait if it has waited already: ``turns`` then has its reservation. Nor does the
-    # member's own background request, whose ticket is below ``BACKGROUND_TICKETS``.
+    # member's own background request, whose ticket is below ``BACKGROUND_TICKETS``. The table of
+    # pending requests reads ``is_paced``, and does not refuse such a request for a long queue.
     operation.is_paced = origin in large.turns or origin.id < BACKGROUND_TICKETS
     if not operation.is_paced:
         keys = state.ring.locate_all(request.names)[0]
@@ -71,11 +74,12 @@ class _ForMemory(WaitCondition):
     def __init__(
         self, large: LargeRecords, origin: Origin, size_bytes: int, on_turn: Callable[[], object]
     ) -> None:
+        # Waits with the same ``resource`` take turns.
         self.resource = self._large = large
         self._origin = origin
         self._size_bytes = size_bytes
         self._on_turn = on_turn
-        large.add_waiting(1)
+        large.add_waiting(1)  # keeps it busy, so that new requests do not take this one's room
 
     def may_go(self) -> bool:
         if self._large.merges and self._size_bytes <= LARGE_RECORDS_BYTES:

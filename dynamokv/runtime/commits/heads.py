@@ -7,6 +7,7 @@ Some engines can return just the first ``ROW_HEAD_BYTES`` of a large row. They k
 records, so that cut may fall inside a head with many versions. Such a record is read again, whole.
 
 ``get`` reads one key, ``scan`` a key range in order, and ``walk`` a range in either direction.
+With ``snapshot``, a scan must show no write that comes after its start.
 """
 
 from __future__ import annotations

@@ -108,6 +108,7 @@ class ProcessKeys:
             )
 
     def _read(self) -> tuple[tuple[Secret, ...], dict[bytes, KeyRole] | None]:
+        """The secrets, and the role of each authorized public key; ``None`` without that file."""
         config = self._config
         secrets = config.secret
         if config.secret_file is not None:

@@ -58,8 +58,10 @@ def members(core: MemberNode) -> dict[str, StatusOfMember]:
         return {}
     # The members to which partitions are moving, whether they are new or not.
     moving = newcomers(topology)
+    # Regrouping moves partitions among the present members, so its moves show no join.
     joining = set() if core.life.regrouping.is_running else _joining(topology, moving)
-    # Where n exceeds the members, only a newcomer itself can tell its share from a raise of n.
+    # Moves that only add extra copies look the same after a join as after a raise of ``n``. Only a
+    # newcomer itself knows better: it ``is_new`` while it may still get further copies.
     if core.state.is_new and core.state.ring.owns_data and adds_extra_copies(topology):
         joining.add(core.state.node_id)
     return {it.node_id.hex(): _member(core, it, moving, joining) for it in topology.members}
@@ -75,6 +77,8 @@ def _joining(topology: RingRecord, filling: Collection[NodeId]) -> set[NodeId]:
     has_leavers = any(member.state is not MemberState.UP for member in topology.members)
     if has_leavers or adds_extra_copies(topology):
         return empty
+    # The newest members are joining, back to the first that gets no partition. The oldest member
+    # has not joined the others, so it is left out.
     newest_first = (member.node_id for member in reversed(topology.members[1:]))
     return empty.union(takewhile(filling.__contains__, newest_first))
 
@@ -93,6 +97,8 @@ def _member(
         verdict = MemberVerdict.DOWN
         why = "another process has answered at its address"
     in_doubt = bool(state.health.doubt.partitions) if is_self else node_id in state.peers.in_doubt
+    # ``full`` reports a store at its size limit, and ``disk_full`` a disk that refuses writes.
+    # ``peers.full`` also has the withdrawn members, whose disks only hang.
     is_full = state.health.memory_full is not None if is_self else vitals.full.get(node_id, False)
     return {
         "address": member.address,

@@ -60,8 +60,9 @@ PAUSE_SECONDS: Final = 0.01
 async def check_member(
     config: NodeConfig, own: OwnAddress, *, had_place: bool
 ) -> AsyncIterator[None]:
-    """Around the binding of a member's address, while its store is open. Raises ``AddressInUse``
-    if it is of a second site."""
+    """Enclose the binding of a member's address, while its store is open. Raises ``AddressInUse``
+    if the member belongs to a second site. ``had_place``: its directory is, or was, that of the
+    member at this address."""
     directory = config.data_dir if config.seeds else None
     is_exempt = had_place or config.replace
     if directory and not is_exempt and _is_noted(directory, config, own):
@@ -87,6 +88,8 @@ async def check_command(config: NodeConfig, is_taken: Callable[[], bool], timeou
         async with asyncio.timeout(timeout):
             own = await own_address.find(config, names, timeout)
             host, port = split_address(own.bind)
+            # The IP addresses, with the port, at which the member would listen. Port 0 is any free
+            # one, so it has no conflict.
             bound = seeds.processes(own.bind, await names.find(host)) if port else ()
     except (ConfigError, TimeoutError):
         return ""  # a client needs no address
@@ -163,6 +166,7 @@ def _is_noted(directory: Path, config: NodeConfig, own: OwnAddress) -> bool:
 
 def _refuse(directory: Path, config: NodeConfig, own: OwnAddress) -> AddressInUse:
     """Note the refusal if possible, and return its error."""
+    # A process with "attach" only uses the member of another process, so it leaves no note.
     if config.shared != "attach" and not _is_noted(directory, config, own):
         with suppress(OSError):
             _make_directory(directory)

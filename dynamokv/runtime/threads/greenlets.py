@@ -58,6 +58,7 @@ def _swap_loops_at_switches(_hub: object) -> None:
 
 
 def _swap(greenlet: Any) -> None:
+    """Exchange the thread's running loop and task with those that are kept for this greenlet."""
     running = _get_running_loop()
     paused = asyncio.current_task(running) if running else None
     if running and paused:

@@ -30,6 +30,7 @@ def write_checkpoint(
     store: TableStore, growing: LogPart, directory: Path, salt: Callable[[], bytes]
 ) -> None:
     """Copy the current state to a new directory. ``growing``: the log in use, synced.
+    ``salt`` returns the bytes that seed the checksums of the new manifest.
 
     Raises:
         StorageError: the directory exists or cannot be written. A partial copy is not usable.
@@ -45,6 +46,8 @@ def write_checkpoint(
         # The lock keeps the files of the view from being deleted. Links take microseconds.
         with store.lock:
             view = store.view
+            # The rows that are in no SSTable yet are in the closed logs of the memtables: the
+            # ``frozen`` ones, which await their flush, and the ``active`` one.
             older = [part for memtable in reversed(view.frozen) for part in memtable.logs]
             for part in reversed(older + view.active.logs):
                 _link(store, directory, FileType.WAL, part.number, part.size_bytes)

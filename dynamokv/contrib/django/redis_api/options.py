@@ -84,6 +84,8 @@ def _serializer(chosen: Any, options: dict[str, Any]) -> Any:
         return RedisSerializer(PICKLE_PROTOCOL)
     with ignoring(ImportError):
         chosen = import_string(chosen) if isinstance(chosen, str) else chosen
+    # ``UNEVALUATED`` keeps ``signature`` from evaluating annotations, which may name undefined
+    # types.
     if isinstance(chosen, type) and "options" in signature(chosen, **UNEVALUATED).parameters:
         return chosen(options=options)
     return chosen
@@ -100,6 +102,7 @@ class RedisEncoding(_Encoding):
 
     def load(self, data: Any) -> Any:
         """Decode a value or a member. Raises ``WrongType`` for a collection."""
+        # A set, a sorted set or a hash is stored as a list that begins with its kind.
         if type(data) is list:
             raise wrong_type(data, "value")
         return int(data) if type(data) is SerializedInteger else super().load(data)
@@ -110,7 +113,12 @@ class RedisEncoding(_Encoding):
         return type(self._serializer) is RedisSerializer
 
     def identity(self, kind: str, data: Any) -> Any:
-        """An encoded member, as an integer if Redis would get the same bytes for both."""
+        """The form in which an encoded member of a collection of this ``kind`` is compared.
+
+        Redis compares bytes, so with JSON, 2 and an ``IntEnum`` of that value are one member. If
+        Redis would get the bytes of an integer, this returns a ``SerializedInteger``: an ``int``
+        that remembers its stored encoding. Any other member is returned as it is.
+        """
         text = data.encode() if type(data) is str else data
         if type(text) is not bytes:
             return data

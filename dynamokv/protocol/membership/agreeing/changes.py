@@ -246,6 +246,7 @@ class Changes:
         """Answer a request, which this node may have made itself."""
         if origin.peer != self.state.node_id:
             return [answer(origin, message)]
+        # Nothing is sent to this node itself: the mechanism that has asked gets the answer at once.
         return self.state.calls.on_answer(origin.peer, message) or []
 
     def tick(self, now: float) -> list[Effect]:
@@ -553,6 +554,9 @@ def _is_hurried(record: RingRecord, presence: Presence) -> bool:
     """Whether a member is handing over, or a partition without a third owner has one down."""
     if presence.up & (presence.exiting | presence.pausing):
         return True
+    # Two owners need each other for a quorum. So if one is down, requests wait until the partition
+    # has shrunk to the other. It does not shrink for that if the ring has at most two members or
+    # copies.
     if min(record.n, len(record.members)) <= 2 or len(presence.up) == len(record.members):
         return False
     return any(len(it) == 2 and not presence.up.issuperset(it) for it in set(record.owners))

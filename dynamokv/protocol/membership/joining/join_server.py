@@ -216,6 +216,8 @@ class JoinServer:
             refusal = m.JoinAnswer(origin.id, m.JoinReason.REFUSED, f"{why}: upgrade all members")
             return self.changes.tell(origin, refusal)
         node_id = NodeId(request.node_id)
+        # Remember each leave and each stay. The result says whether this request asks for a leave
+        # that a stay has called off.
         is_called_off = self.called_off.note_request(origin, request)
         if is_called_off:
             why = f"the leave of {self.state.ring.address_of(node_id)} was called off by stay()"
@@ -307,6 +309,8 @@ class JoinServer:
             is_here = self.moved.get(known.node_id) == request.address
             if not is_here and (refusal := self._refuse_if_alive(origin, request, known)):
                 return refusal
+            # Connect at once, but record the new address only when the member has answered there.
+            # Until then, ``hold_back`` returns a refusal.
             effects = [self._connect(known, request.address)]
             if unchecked := self.checks.hold_back(origin, request):
                 return effects + unchecked
@@ -367,6 +371,8 @@ class JoinServer:
             text = address_taken(holder.address, holder.node_id)
             text += f"; this process replaces that member if it stays down for {left:.0f} s more"
             return refuse_join(origin, m.JoinReason.BUSY, with_cure(self.state, text))
+        # Only one member with a data directory is replaced at a time. An earlier replacement may
+        # await the vote, or its partitions may still be copied.
         if self._successor in self.changes.wanted or _is_replacing(self.state.ring.record):
             return refuse_join(
                 origin, m.JoinReason.BUSY, with_cure(self.state, ANOTHER_REPLACEMENT)

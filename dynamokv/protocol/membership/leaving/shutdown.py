@@ -32,11 +32,14 @@ from dynamokv.wire import messages as m
 
 def begin(state: NodeState, mechanisms: Iterable[Mechanism]) -> list[Effect]:
     """Start the shutdown. Its write returns when every earlier one has succeeded or failed."""
-    state.health.on_closing()
+    state.health.on_closing()  # from now on, nothing new is accepted
     effects = [effect for part in mechanisms for effect in part.close()] + _farewell(state)
+    # Hints are lost with a member in memory. ``refusal`` is set if it is out of its ring, and was
+    # checked for undelivered writes then, or if a rival outranks it.
     if not (state.settings.durable or state.health.refusal or state.hints.is_empty):
         effects += warn_of_undelivered(state)
     rows = state.reader.stage([topology_row(state.ring.topology)] if state.ring.topology else [])
+    # The same event follows whether this write succeeds or fails.
     return [*effects, e.Write(rows, e.WriteCleanShutdown(), e.WriteCleanShutdown())]
 
 

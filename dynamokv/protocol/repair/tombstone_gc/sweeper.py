@@ -25,7 +25,12 @@ from dynamokv.records.keys import partition_of
 
 
 class TombstoneSweeper(BackgroundTask):
-    """The sweeps of one node: a background task, which reads one page of rows in a step."""
+    """The sweeps of one node: a background task, which reads one page of rows in a step.
+
+    The base class calls ``step`` again and again from ``wake`` until ``sleep``, which returns no
+    effects. Its ``scan`` and ``look_up`` return a page. They return ``None`` while the rows are
+    fetched from the disk, and after they have called ``on_damage`` for rows that cannot be read.
+    """
 
     name = "sweeping"
 
@@ -69,6 +74,7 @@ class TombstoneSweeper(BackgroundTask):
             self.sleep()
 
     def step(self, now: float) -> list[Effect]:
+        # Background tasks take turns at a limited rate. A refusal also schedules the next step.
         if not self.has_turn(now):
             return []
         effects = list[Effect]()
@@ -79,6 +85,7 @@ class TombstoneSweeper(BackgroundTask):
         return effects if self._sweeps else effects + self.sleep()
 
     def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
+        """End the sweep. The base class has the other owners restore the partition."""
         del self._sweeps[partition]
         return super().on_damage(partition, error)
 

@@ -3,6 +3,10 @@ describes the format in prose.
 
 The keys of the maps are append-only numbers. The decoder rejects unknown keys: an edit that is
 applied in part would give a wrong tree.
+
+An edit removes and adds SSTables. Its ``lost`` ranges are quarantined from now on, and its
+``healed`` ones no longer. A lost range is ``mixed`` if some of its keys are readable. ``forgot``
+says whether opening the store has found a loss of data that the member has yet to handle.
 """
 
 from __future__ import annotations
@@ -122,6 +126,7 @@ def _added(value: Any) -> tuple[int, TableMeta]:
 
 def _lost_fields(lost: LostRange) -> list[Any]:
     fields: list[Any] = [lost.file, lost.start, lost.end, lost.reason]
+    # ``mixed`` is a fifth item, which is present only if it is true.
     return [*fields, True] if lost.mixed else fields
 
 

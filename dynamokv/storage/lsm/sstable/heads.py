@@ -83,7 +83,7 @@ class HeadWriter:
             and stored_bytes >= STORED_BYTES_MIN
             and len(self.entries) < HEADS_MAX * _ENTRY.size
         ):
-            self.entries += _ENTRY.pack(offset, value)
+            self.entries += _ENTRY.pack(offset, value)  # cuts the value to its head
             self._headed_bytes_min = min(self._headed_bytes_min, stored_bytes)
         elif stored_bytes > self._plain_bytes_max:
             self._plain_bytes_max = stored_bytes
@@ -143,6 +143,7 @@ class HeadReader:
             try:
                 if not self._index:
                     self._index = self._piece(layout.start, layout.end, PieceKind.HEAD_INDEX)
+                # The start and end of the first page whose last block is not before this one.
                 _, page_at, page_end, _ = search_index(self._index, _OFFSET.pack(offset))
                 if page_at != self._page_at:
                     page = self._piece(page_at, page_end, PieceKind.HEAD_PAGE)

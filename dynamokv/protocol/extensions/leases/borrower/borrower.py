@@ -301,6 +301,8 @@ class Borrower:
             loan.generation = grant.generation
         sent, sent_ms, wanted = loan.asked[grant.number]
         loan.asked = {number: it for number, it in loan.asked.items() if number > grant.number}
+        # The gate closes the read table when its first lease or loan ends. It has to know this
+        # loan's end before the copies go in.
         self._gate.set(lender, LeaseEnd(sent + grant.term_ms / 1000, sent_ms + grant.term_ms))
         self._period = grant.period_ms / 1000
         self._refusals.pop(lender, None)
@@ -358,7 +360,7 @@ class Borrower:
     def _return(self, lender: bytes) -> list[Effect]:
         loan = self.loans.pop(lender)
         self._evict(loan, [*loan.names])
-        self._gate.set(lender, None)
+        self._gate.set(lender, None)  # the end of this loan no longer closes the read table
         if not self._state.features.supports(lender, Feature.LOANS):
             return []
         return [Send(lender, wire.LoanReturned(self._run, self._number))]

@@ -74,7 +74,8 @@ class Lender:
 
     Args:
         holder: keeps this member's leases; ``None`` if they are switched off.
-        copies: the records that it may read locally, and their ``loans``.
+        copies: the records that it may read locally, and their ``loans``. Its ``partitions`` are
+            those that have all the leases they need, and ``until`` is when the first lease ends.
         term: how long its leases last.
     """
 
@@ -114,6 +115,7 @@ class Lender:
         if refusal := self._refusal(request.run, now):
             return [Send(peer, refusal)]
         assert self._holder is not None
+        # Count the borrower's reads as the holder's own, so that it keeps or asks for its leases.
         self._holder.on_borrowed(request.hits + len(request.wanted))
         left = self._copies.seconds_left()
         if left <= 0 or not self._copies.partitions:
