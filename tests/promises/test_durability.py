@@ -33,6 +33,24 @@ def test_any_two_disks_have_each_write_after_a_power_cut(kind):
 
 
 @pytest.mark.parametrize("kind", KINDS)
+def test_any_three_of_five_disks_have_each_write_after_a_power_cut(kind):
+    """With five copies, no write takes the fast path. Without leases, it waits for its quorum
+    alone."""
+    with Ring(5, n=5, partitions=8, read_lease=0) as ring:
+        kind(ring[0]).create()
+        for number, writer in enumerate(ring.nodes, 1):
+            kind(writer).write("key", number)
+            for member in ring:
+                ring.crash(member)
+            first, second, third, _ = (it for it in ring if it is not writer)
+            first.session.start()
+            second.session.start()
+            ring.restart(third)
+            assert kind(third).read("key") == number
+            ring.heal()
+
+
+@pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("change", ["write", "delete"])
 def test_a_refused_write_never_takes_effect(kind, change):
     """The caller's member is cut off at several times before the call, so that it has noticed that

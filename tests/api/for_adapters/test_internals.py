@@ -11,7 +11,7 @@ from dynamokv.api.for_adapters.internals import Internals, lazy_opening
 from dynamokv.testing import Ring
 from tests.test_tidy import Source, read_tree
 
-USERS = ("backup", "cli", "contrib", "testing")
+USERS = ("backup", "bulk", "cli", "contrib", "import_export", "testing")
 """The import contracts let no other package see a handle."""
 
 

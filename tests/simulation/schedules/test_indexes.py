@@ -126,7 +126,8 @@ def test_a_proposer_that_has_not_heard_of_the_fence_cannot_write_behind_the_buil
             with suppress(Indeterminate):
                 first.atomic("users").put("ada", ADA, timeout=1)
         users = first.atomic("users")
-        users.create_index(CITY)
+        if users.indexes()[0].state != "ready":  # a further build would mend a missing entry
+            users.create_index(CITY)
         assert in_rome(users) == ["ada"] * (users.get("ada") == ADA)
 
 

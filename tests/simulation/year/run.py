@@ -23,7 +23,7 @@ SMALL_BOUNDS: Final = {
     "protocol.extensions.leases.borrower.demand.KEYS_MAX": 8,
     "protocol.extensions.leases.holder.settled.UNSETTLED_MAX": 64,
     "protocol.extensions.leases.holder.comparison.UNSETTLED_MAX": 64,
-    "api.feeds.channels.PUBLISHERS_MAX": 8,
+    "api.channels.subscribed.PUBLISHERS_MAX": 8,
 }
 """Tables of the latest requests, reads, writes and publishers. The traffic here is far thinner
 than a real site's, so with their real bounds they would still be filling at the end."""

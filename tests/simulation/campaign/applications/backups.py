@@ -350,7 +350,7 @@ def _scaled_down() -> Iterator[None]:
     replaced = {
         "backup.creation.open_target": lambda place, **_: place,
         "backup.restoration.open_target": lambda place, **_: place,
-        "backup.ring_rows.READ_AT_ONCE": ROWS_AT_ONCE,
+        "bulk.ring_rows.READ_AT_ONCE": ROWS_AT_ONCE,
         "runtime.commits.images.PAGE_ROWS": ROWS_AT_ONCE,
         "runtime.commits.snapshots.IDLE_SECONDS": IDLE_SECONDS,
     }
