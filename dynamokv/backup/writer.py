@@ -4,6 +4,10 @@ A *frame* is a compressed, checksummed block of a file. A *data file* has frames
 *list* has frames of keys, each with the place of its record, which may be in an earlier backup. The
 *manifest* is written last, and names all files and the feature level that a restore needs.
 
+For each partition, the manifest has its *extents*, the byte ranges of the lists that have its keys,
+and its *fingerprint*, a keyed hash of its Merkle root. The next backup knows by the fingerprint
+whether the partition is unchanged.
+
 Rules:
     - Keys come in the ring's order, each with a new record or with a reference to an earlier one.
     - A piece is a data file and its list. The data is written and read back before the list, so
@@ -91,8 +95,8 @@ class BackupWriter:
         self._end_frame_if_full()
 
     def add(self, key: bytes, listed: bytes, record: bytes) -> None:
-        """Add a key with its record. ``listed`` is what tells whether the next backup needs a new
-        one."""
+        """Add a key with its record. ``listed`` is the record without its values. It goes into
+        the list, where the next backup looks whether the key has changed."""
         self._entries.append((key, listed, None, len(self._records)))
         self._records.append(record)
         self._records_bytes += len(record)
@@ -139,6 +143,7 @@ class BackupWriter:
             replace(self._partitions[number], fingerprint=fingerprint)
             for number, fingerprint in enumerate(fingerprints)
         ]
+        # By data file: how many of its bytes the keys of this backup refer to.
         needed: dict[str, float] = defaultdict(float)
         for partition in partitions:
             for name, size in partition.needed.items():
@@ -151,6 +156,7 @@ class BackupWriter:
                 )
         data = [[name, known[name], round(size)] for name, size in needed.items()]
         table = table_of(partitions, [name for name, _ in self._lists], list(needed))
+        # The flag is stored as a last row, which earlier releases take for an empty partition.
         table.append(MARKS[consistent])
         manifest = BackupManifest(
             *ring,
@@ -199,6 +205,8 @@ class BackupWriter:
         for frame, count in Counter([entry.frame for entry in entries]).items():
             size = count * frame.length / frame.records
             partition.needed[frame.file] = partition.needed.get(frame.file, 0.0) + size
+        # Note when the partition's first key expires; 0 means never. A *passing* record has only
+        # tombstones and values that expire.
         ends = [_end_of(entry.record) for entry in entries if records.is_passing(entry.record)]
         partition.expires_ms = min(filter(None, [partition.expires_ms, *ends]), default=0)
         self._add_to_list(number, frames.frame(lists.item_of(entries)))

@@ -64,7 +64,9 @@ async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
     from dynamokv.runtime.shutdown.drain_request import DrainRequest  # these load the store
 
     directory = SharedDirectory(config)
-    # A member that is not shared runs without the lock that ``is_taken`` looks at.
+    # ``is_taken``: a process has the lock of a shared member; ``was_used``: one has ever had it.
+    # ``is_open``: some member runs at this path. One that is not shared runs without that lock.
+    # ``start()`` starts nothing: it returns the progress of a member that is starting, or None.
     is_unshared = not directory.is_taken() and (directory.is_open() or not directory.was_used())
     if is_unshared or (directory.is_taken() and directory.start()):  # it has no socket, or none yet
         patience = timeout if directory.is_open() else min(timeout, UNSEEN_SECONDS)
@@ -75,13 +77,14 @@ async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
         raise dynamokv.JoinError(f"no process runs the member {directory}: nothing is handed over")
     worker = await open_shared(config, timeout)
     try:
-        # The running member decides: without the setting, it could not join again.
+        # ``document`` is the running member's status reply, with its settings as text. Those
+        # decide, because without ``leave_on_exit`` it could not join again.
         for_good = worker.document.get("settings", {}).get("leave_on_exit") == "True"
         if not worker.needs_hand_over(for_good=for_good):
             return "not_needed"
         if await worker.drain(for_good=for_good):
             return "left" if for_good else "stepped_aside"
-        await worker.catch_up()
+        await worker.catch_up()  # fetches the latest topology
         if not worker.state.ring.is_member(worker.node_id):
             return "left"  # a worker that was replaced took the answer with it
         return "not_needed" if len(worker.state.ring.member_ids) == 1 else "failed"

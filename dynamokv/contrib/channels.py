@@ -136,6 +136,7 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         local = self._local.get()
         own = local.open(channel)
         local.listener.start()
+        # The first ``receive`` on a named channel adds it to its stored groups.
         if is_named(channel) and not own.is_received:
             await local.listener.started()
             own = local.open(channel)
@@ -153,6 +154,7 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         self.require_valid_channel_name(channel)
         own = (await self._listening()).open(channel)
         task = asyncio.current_task()
+        # Channels never says that a consumer has ended. The end of this task is a sign of it.
         own.maker = None if task is None else weakref.ref(task)
         return channel
 
@@ -199,6 +201,8 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         return not is_named(channel) and channel in self._local.get().channels
 
     async def _listening(self) -> LocalChannels:
+        """The channels of this process, once its listener has tried to subscribe. Raises the
+        listener's last error if it has never succeeded, or the store is closed."""
         local = self._local.get()
         await local.listener.started()
         local.listener.check()
@@ -209,6 +213,8 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
     ) -> None:
         """Apply a change after the messages that have been sent, and before all later ones. Without
         the ring there is no such order, and it is applied at once."""
+        # The marker is a payload that this process publishes among the messages. Its own listener
+        # applies the change when the marker comes back.
         marker = local.postpone(channel, change)
         is_sent = False
         try:

@@ -216,7 +216,7 @@ def _leases(leases: Mapping[str, Any]) -> Iterator[Metric]:
         "Members that hold read leases, as far as this member knows.",
         len(leases["granted_to"]) + bool(leases["held_from"]),
     )
-    if "without" in leases:
+    if "without" in leases:  # members of earlier releases do not report these figures
         text = "Owners that are away, and that this member's read leases go without."
         yield GaugeMetricFamily(f"{PREFIX}read_lease_absent_owners", text, len(leases["without"]))
         for key, (name, text) in LEASE_GAUGES.items():

@@ -37,13 +37,15 @@ def placed_n(region: Region) -> int:
     # The most copies that a partition has now.
     present = max([len(ids.intersection(owners)) for owners in set(region.owners)])
     most = min(_allowed_by_first(region), len(takers))
-    # Present copies are kept, but an even number survives no more crashes than one less.
+    # Present copies are kept, but an even number survives no more crashes than one less. So
+    # ``odd`` rounds down to an odd number.
     kept = odd(min(most, present))
     return max(limits.SAFE_COPIES, kept, _safe_count(takers, most))
 
 
 def _allowed_by_first(region: Region) -> int:
     """The copies that the first region places; ``n`` if this is the first."""
+    # ``region.first`` has the members of the first region, and is empty in that region itself.
     first = region._replace(members=region.first, first=())
     return placed_n(first) if takers_of(first) else region.n
 

@@ -145,7 +145,9 @@ class Quota:
         found = allocatable(self._directory, wanted)
         files_bytes = self._files_bytes()
         self._due_at = now + PROBE_SECONDS
-        # The second test is for a volume that has filled up during the probe.
+        # A probe that got less than it wanted has found the quota, unless the volume has filled up
+        # meanwhile. Otherwise a refused write shows that the files are at the quota. A known quota
+        # is forgotten if the probe has gone beyond it, or cannot be tried.
         if found is not None and found < wanted <= self._free_bytes():
             self.bytes = files_bytes + found
         elif was_refused:
@@ -153,5 +155,6 @@ class Quota:
             self._due_at = now + REFUSAL_SECONDS
         elif found is None or files_bytes + found > self.bytes:
             self.bytes = inf
+        # While a quota is known, the next probe waits for ``_due_at`` or a refused write.
         growth_bytes = max(2 * wanted / STEPS, FIRST_PROBE_BYTES)
         self._due_bytes = size_bytes + growth_bytes if self.bytes == inf else inf

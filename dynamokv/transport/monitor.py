@@ -67,7 +67,8 @@ class LinkMonitor(Watched):
         is_first = self._is_new
         self._is_new = False
         if event == zmq.EVENT_CONNECT_RETRIED and not is_first:
-            # The failure has been reported, unless no socket could be opened, as without IPv6.
+            # An earlier event has reported the failure that is retried. A retry is the first event
+            # only if no socket could be opened, as without IPv6, and then counts as ``DOWN``.
             return
         if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
             self._changed(LinkChange.UP)

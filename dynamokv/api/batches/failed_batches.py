@@ -36,7 +36,8 @@ class _Lifetime:
 
 
 _warnings: Final[dict[ref[_Lifetime], str]] = {}
-"""Those of the unchecked results. Only text, because an error's traceback may hold its result."""
+"""The warning of each unchecked result. The errors are not kept here, because their tracebacks may
+keep the result alive."""
 forks.in_child(_warnings.clear)
 
 
@@ -88,7 +89,8 @@ def with_failure_warning(
     call: str, result: BatchResult[V], collected: list[FailedBatch[V]] | None = None
 ) -> BatchResult[V]:
     """The result to return from the method ``call``: if keys have failed, one that warns unless it
-    is checked, and that is added to ``collected``. The given result counts as checked."""
+    is checked. A transaction passes ``collected``, to which that one is added for
+    ``unchecked_error``. The given result counts as checked."""
     if not (errors := result.errors):
         return result
     lifetime = _Lifetime()

@@ -55,6 +55,7 @@ class CounterBucket(CounterBucketMethods):
     def _pages(
         self, prefix: Key, after: Key | None
     ) -> Generator[list[tuple[Key, int]], None, None]:
+        """Pages of keys with their counts, for the base class's ``keys`` and ``items``."""
         pages = calls.pages(self._scope, prefix, after)
         while not pages.over:
             yield self._run(calls.page(self._session, self._scope, pages))

@@ -41,7 +41,7 @@ class RingActivity:
         state = store._session.running().state
         self._inquiry = Inquiry(state)
         self._now = state.clock.monotonic
-        self._id = os.urandom(8)
+        self._id = os.urandom(8)  # members answer with what is new since this id last asked
         self._limit = limit
         self._counts = defaultdict[str, KeyCounts](KeyCounts)
         self._widths = WidthSearch(self._inquiry, state, limit)
@@ -81,7 +81,8 @@ class RingActivity:
         }
 
     def _spend(self, seconds: float) -> Call[None]:
-        """Let these seconds pass, and use them for the search of the widest partition keys."""
+        """Let these seconds pass, and use them for the search of the widest partition keys: those
+        with the most items."""
         until = self._now() + seconds
         yield from self._widths.go_on(until)
         yield until - self._now()
@@ -144,6 +145,8 @@ class RingActivity:
         asked = set[bytes]()
         span_ms = call.since_ms, call.since_ms + call.duration_ms
         while cause in ("peer", "ring") and not asked.issuperset(members):
+            # For "ring", the members are the owners of the key. They do not count as asked, so that
+            # one owner's wait for another is still followed.
             if cause == "peer":
                 asked.update(members)
             present = [it for it in members if it not in inquiry.failures]
@@ -151,6 +154,8 @@ class RingActivity:
             if blames := [it["blame"] for it in answers.values() if it["blame"]]:
                 cause, members = blames[0]
             elif cause == "ring":
+                # No owner has seen a wait. The cause is the GIL if the caller's process has
+                # computed much meanwhile. Otherwise it is the owners that are silent, if any.
                 absent = [it for it in members if it not in answers]
                 own = cause_in_caller(call)
                 return ("peer", absent) if absent and own == "unknown" else (own, [])

@@ -102,7 +102,7 @@ class Pages:
         everything = isinstance(prefix, (str, bytes)) and not prefix
         self._prefix = scope.prefix if everything else scope.name(prefix)
         self._kind = ITEM if of_items else scope.kind
-        self._stem = self._prefix[len(scope.prefix) :]
+        self._stem = self._prefix[len(scope.prefix) :]  # the prefix without the bucket
         if of_items:
             self._prefix = scope.prefix + key_kinds.ITEMS + self._stem[: key_kinds.KEY_BYTES_MAX]
         self._after = None if after is None else scope.name(after)
@@ -128,7 +128,8 @@ class Pages:
             # A page that ends inside a partition is full, perhaps of dead rows that it leaves out.
             is_full = row_keys.is_data_row(page.following)
             self.rows += max(len(page.keys), FULL_PAGE_ROWS if is_full else 0)
-            # One search spares the usual page, which has only ordinary keys, a check of each.
+            # Leave out the keys of other kinds; ``_kind`` is None if all are wanted. Only items and
+            # counters have the separator, so one search spares the usual page a check of each key.
             if self._kind and (self._kind is ITEM or key_kinds.SEPARATOR in b"".join(page.keys)):
                 page = self._of_own_kind(page)
         keys = page.keys
@@ -147,7 +148,8 @@ class Pages:
     def _existing(self, page: m.Scanned | m.Page) -> Call[list[bytes]]:
         """The rows of a page for which ``get`` would return a value."""
         exists = [*map(self._is_shown, page.records)]
-        # A call that deletes what it lists decides each key by that.
+        # ``with_hidden`` is for calls that delete what they list. They need not read an undecided
+        # key, because the delete decides it.
         if not self._with_hidden and _may_be_undecided(page.records):
             undecided = [*compress(range(len(exists)), map(_is_undecided, page.keys, page.records))]
             for start in range(0, len(undecided), limits.CALLS_AT_ONCE):
@@ -213,6 +215,8 @@ class Pages:
         return [(key, value) for key in keys if (value := found[key]) is not _GONE]
 
     def _request(self, start: bytes, until: int) -> m.Scan:
+        """The request for the page that begins at the row ``start``, in the partitions below
+        ``until``. With ``own=False``, the receiver asks a quorum of the owners."""
         return m.Scan(
             id=0,
             version=0,
@@ -304,7 +308,8 @@ def bucket_prefixes(session: Access, scope: Scope, keys_max: int = sys.maxsize) 
 
 
 def _bucket_prefix(name: bytes) -> bytes:
-    """The part of a storage name that all keys of its bucket share."""
+    """The part of a storage name that all keys of its bucket share: a length byte, and the
+    bucket's name."""
     return name[: 1 + name[0] % _ATOMIC]
 
 

@@ -8,7 +8,14 @@ What ``ask`` does depends on the key, and on why the ring refuses:
     refused as ``HELD``             waits for the transaction that holds the key, and goes on
     ``REGROUP`` or ``REPEAT``       sends it again, with the same token
 
-So no caller has to know of indexes. Most arguments of ``ask`` are fields of the request, except:
+So no caller has to know of indexes. Writes with indexes take turns in a queue of their key, and a
+later write must not overtake them. So a ``PendingWrite`` links each write to the ``earlier`` one of
+its key that is under way. A write also goes through ``indexed_write`` if that one does. Its
+``run`` returns None if the bucket has no indexes after all. The write is then sent as a plain one,
+with the deadline that its wait in the queue may have moved. The steps of a transaction have no
+``PendingWrite``, and raise ``FenceRefusal`` if they are refused as ``INDEXED``.
+
+Most arguments of ``ask`` are fields of the request, except:
 
     ``request``     the application's id for a write, from which the token is made
     ``again``       an earlier attempt may have been applied. A read then skips local memory
@@ -140,6 +147,7 @@ def _wait_for_holder(
     try:
         found = yield from keys.wait_for(request.names[0], until_free=is_write)
     except errors.Overloaded as error:
+        # The wait has timed out. Of the causes, keep only that a member is full.
         return refusal._replace(detail=str(error), cause=refusal.cause & m.NO_ROOM)
     return refusal._replace(code=m.FailedCode.REGROUP) if is_write else found
 

@@ -92,7 +92,8 @@ def has_transactions(session: Access) -> bool:
 
 def require_transactions(session: Access, scope: Scope, budget_ms: int) -> Call[None]:
     """Let the ring take transactions and atomic items. That closes the way back to 0.6.0."""
-    # The turnstile is true while earlier tasks wait in it, which this one must not overtake.
+    # The ``turnstile`` is the session's queue of tasks that wait for it to open, or at this gate.
+    # It is true while it has any, and this task must not overtake them.
     if session.turnstile or not has_transactions(session):
         gate = _raise_level(session, scope._replace(budget_ms=budget_ms), _TRANSACTIONS)
         # Tasks leave the gate in the order of their arrival, so that their writes keep it.
@@ -223,6 +224,7 @@ def _error_of(refusal: Failed, level: int) -> Exception:
 
 def gated(session: Access, scope: Scope, call: Call[T]) -> Call[T]:
     """This call, after ``require_key_kinds``."""
+    # ``has_key_kinds`` raises unless the session is open, so a call that may open it is wrapped.
     return call if session.opened and has_key_kinds(session) else _after_gate(session, scope, call)
 
 

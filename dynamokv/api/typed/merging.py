@@ -1,5 +1,10 @@
 """``union`` and ``merge`` for typed buckets, whose results must be valid values of their type.
 
+Lists of siblings are newest first. ``ValueMerger.changes`` lists what the older ones add to the
+newest, each *change* as a path into the value and the new part there. ``applied`` makes a copy with
+such changes. Only values of the same *kind* are combined, and one whose kind is None is taken
+whole. With ``greatest``, the greatest of several numbers wins, and otherwise the newest.
+
 Rules:
     - Objects are merged, not their stored forms, in which a number may be text and a set a list.
     - Objects of one class are merged field by field. Different classes of a union are never mixed.
@@ -85,6 +90,7 @@ class TypedMerger(ValueMerger):
         super().__init__(greatest=greatest)
         self._declared = declared
         self._failures = failures
+        # Whether its place is a position in a plain tuple, or a field: a part of any other value.
         self._is_field = self._is_position = False
 
     def changes(self, values: list[Any], path: Path) -> Iterator[Change]:
@@ -163,7 +169,8 @@ class TypedMerger(ValueMerger):
         return super().rank(number.value if isinstance(number, Enum) else number)
 
     def fingerprint(self, item: Any) -> Hashable:
-        """Compare objects by content, because their ``==`` may compare only an id."""
+        """A hashable form of an item of a collection, which is equal for items that count as the
+        same. Objects are compared by content, because their ``==`` may compare only an id."""
         if (fields := _stored_fields(item)) is not None:
             return origin_of(item), super().fingerprint(fields)
         kind: Any = type(item)

@@ -4,6 +4,10 @@ A file is read in two steps. ``survey`` reads ahead to learn which tables it has
 or ``read_export`` then yields the items of one table as plain dicts. A file may be the pages of a
 scan, write requests, or a *model*: a design from AWS's NoSQL Workbench, with sample items.
 
+``Envelopes`` finds the items within the JSON that surrounds them. During each pass, which begins
+with ``rewind``, it notes by table the ``keys`` and ``indexes`` that a model declares. Items for
+which the file names no table belong to the table ``UNNAMED``.
+
 Rules:
     - Tables are never mixed. A survey finds their names before the first item is written.
     - A part of a table must not pass for the whole. So the last page must not name a next one, and
@@ -71,6 +75,7 @@ class ItemReader:
             UsageError: the file lacks the chosen table, or has several of which none is chosen.
         """
         names, is_whole = self._table_names(contents())
+        # If a table's name follows its items, only a second pass can assign them to that table.
         if self._envelopes.late_names:
             names, is_whole = self._table_names(contents())
         if not self._is_chosen:
@@ -152,6 +157,7 @@ class ItemReader:
                     f"{option('--table', found.table)}"
                 )
             item = _attributes(found, is_first=not count)
+            # Only a model declares keys, and several of its facets may show the same item.
             if found.table in self._envelopes.keys:
                 with located(partial(str, found.where)):
                     text = json.dumps(found.typed, sort_keys=True, default=repr)
@@ -162,6 +168,8 @@ class ItemReader:
             yield found.where, item
 
     def _check_last_page(self) -> None:
+        # A cursor is the JSON member by which a table's last page names a next one. One that covers
+        # several tables is filed under "".
         for table, cursor in self._envelopes.cursors.items():
             if cursor and (not self._is_chosen or table in ("", self._table)):
                 raise IncompleteSource(
@@ -178,7 +186,8 @@ def _attributes(found: FoundItem, *, is_first: bool) -> dict[str, Any]:
         raise InvalidEntry(f"{where}: an import only puts items: remove this {found.request}")
     if type(found.typed) is not dict:
         raise InvalidEntry(f"{where}: an item must be an object, not {reprlib.repr(found.typed)}")
-    # After a typed item, the extracted array would be recognised as DynamoDB's again.
+    # This advice is only for the first item. If that is typed, the extracted array would be
+    # recognised as DynamoDB's again.
     if is_first and found.typed and not any(map(has_type, found.typed.values())):
         raise InvalidEntry(
             f'{where}: no attribute is a typed value such as {{"N": "1.5"}}: for plain objects, '

@@ -108,6 +108,8 @@ class RangeOp(GetOp):
     reads: RangeAnswers
 
     def _new_reads(self, keys: list[bytes], quorum: Quorum, *, is_split: bool) -> ReadSet:
+        """Called by ``GetOp.start`` for each attempt. ``is_split`` says that the keys have
+        different owners, which cannot be with one key."""
         return RangeAnswers(keys, quorum, self.request)
 
     def _lose(self, state: NodeState, code: FailedCode, detail: str) -> list[Effect]:

@@ -222,6 +222,8 @@ class Lifecycle(Mechanism):
         remembered: the addresses in its directory. If that may be a copy, they are ``unconfirmed``,
             and must not be used.
         move: has its entry corrected after a restart with another address.
+        profile: makes its introduction, the facts that it tells in a meeting.
+        former: keeps the connections to members that have left, for a while.
         own_rows: repairs the rows that belong to no partition.
         abandoned: its topology at the start, if the command ``abandon`` has given up rows, or an
             only copy is damaged. ``Fences`` resets that once the stored indexes show as outdated.
@@ -254,6 +256,7 @@ class Lifecycle(Mechanism):
         self.losses = LossLog(state.clock)
         self.profile = Profile(state, stored_topology)
         self.remembered = RememberedAddresses(state)
+        # ``words_in`` returns the words of a row's text, and none if it is absent or damaged.
         self.abandoned = stored_topology if words_in(state.reader, row_keys.ABANDONED_ROW) else None
         self.gossip = TopologyGossip(state, greet, self.remembered.for_strangers)
         self.check = RecordCheck(reach, self.remembered)
@@ -317,6 +320,8 @@ class Lifecycle(Mechanism):
         self.transfers.leftovers.load()
         if words_in(self.state.reader, row_keys.HAS_OWNED_ROW):
             self.state.note_ownership()
+        # A voter that has lost its votes must not vote. ``outlive_lost_votes`` ends that, by
+        # proposing a record that changes nothing.
         self.ballots.forgot = _is_unreadable(self.state.reader, row_keys.VOTES_ROW)
         successors = words_in(self.state.reader, row_keys.SUCCESSOR_ROW)
         self.remembered.load(stored, successors)
@@ -342,10 +347,12 @@ class Lifecycle(Mechanism):
         # Damaged rows that no other owner has are lost, so the stored indexes may lack entries.
         if stored.fences and is_only_copy and self.state.health.store_damaged:
             self.abandoned = stored
-        self.manager.stay_after_exit()
+        self.manager.stay_after_exit()  # takes back a leave that the last exit has not finished
         return effects + self._enter(stored) + self._meet(self.state.clock.monotonic())
 
     def _seek(self, *, is_member: bool = False, also: Sequence[str] = ()) -> list[Effect]:
+        """Look for the ring at the seeds, and ``also`` at these addresses. ``is_member``: its
+        stored topology is damaged, so it asks only for that (``REFETCHING``), not for a place."""
         self.phase = Phase.SEEKING
         self.seeker = seeker = Seeker(self.state, self.ballots, is_member=is_member)
         return seeker.connect() + seeker.also_ask(self.state, also)
@@ -418,6 +425,7 @@ class Lifecycle(Mechanism):
             part.on_topology_changed(changed)
 
     def forget(self, ticket: int) -> list[Effect]:
+        """The caller of an operator's request has stopped waiting. Its change goes on."""
         return self.manager.forget(ticket)
 
     def on_identity_stored(self, event: e.IdentityStored) -> list[Effect]:
@@ -582,6 +590,8 @@ class Lifecycle(Mechanism):
             links = [member for member in state.ring.member_ids if member != state.node_id]
             state.leave_ring()
             effects = [*map(e.Disconnect, links), *self.meetings.close(), *self._seek()]
+            # Given this topology, from no peer (``b""``), the new seeker asks its voters for a
+            # place. It must not if this directory may be a copy.
             may_ask_voters = not self.remembered.unconfirmed
             return effects + (self.adopt(encode(topology), b"") if may_ask_voters else [])
         text = (
@@ -649,7 +659,7 @@ class Lifecycle(Mechanism):
         self.former.add(peer for peer in old if peer not in new)
         for peer, address in new.items():
             if peer != state.node_id and old.get(peer) != address:
-                self.join_server.moved.pop(peer, None)
+                self.join_server.moved.pop(peer, None)  # its address ahead of the topology
                 effects += [e.Connect(peer, at) for at in self.remembered.usable([address])]
         effects += self.join_server.report_replaced(topology)
         return effects + self.changes.answer_granted() + self._become_ready()
@@ -682,9 +692,11 @@ class Lifecycle(Mechanism):
             return [Send(peer, m.JoinAnswer(message.id, m.JoinReason.MISMATCH, text))]
         if self.seeker is not None:
             return self.seeker.on_topology_request(state, Origin(peer, message.id))
-        # ``may_be_copy``: this member's record could lead a stranger to the original ring.
+        # ``may_be_copy``: this member's record could lead a non-member to the original ring.
         if self.meetings.may_be_copy and not state.ring.is_member(peer):
             return refuse_join(Origin(peer, message.id), m.JoinReason.BUSY, MAY_BE_COPY)
+        # The request's id encodes the sender's feature level. If the topology has a wrong entry for
+        # this member, ``tell_client`` also tells a client who has answered.
         topology = self.gossip.topology_for(peer, level_named_by(message.id))
         return [Send(peer, m.TopologyReply(message.id, topology)), *self.move.tell_client(peer)]
 
@@ -777,6 +789,7 @@ class Lifecycle(Mechanism):
             # It was asked for an introduction, which only an earlier release answers with this.
             it = self.profile.of_earlier(self.meetings.asked[peer], message)
             return self.on_introduction(peer, it)
+        # ``is_stranger``: another process has answered at the address of the member ``peer``.
         self.changes.removals.on_greeted(NodeId(peer), is_stranger=message.node_id != peer)
         self.changes.departures.on_identified(peer, message)
         effects = self.join_server.checks.on_identified(peer, message)

@@ -93,10 +93,10 @@ class QueueDelay:
     """The queue delay of all frames that this process receives.
 
     Attributes:
-        run_id: identifies the clock of this run of the process.
-        expired: requests that had expired when they were read.
+        run_id: identifies the clock of this run of the process. ``PendingRequests`` sets it.
+        expired: how many requests had expired when they were read. Callers of ``is_over`` count.
         late_since: since when all frames have waited long; ``None`` if the last one has not.
-        more_waits: whether received frames are still unread.
+        more_waits: returns whether received frames are still unread. The runtime sets it.
     """
 
     def __init__(self) -> None:

@@ -286,6 +286,7 @@ class Batcher:
         batch.since = since = min(batch.since, now)
         if is_bound_by_cpu:
             return pacing.due_under_load(kind, since, batch.calls[0][1].budget_ms) - now
+        # ``counts`` has the number of unanswered requests of each kind.
         is_behind = batch.lane in self._busy or pacing.counts.get(kind, 0) >= REQUESTS_MAX
         return since + WAIT_SECONDS - now if is_behind else 0
 
@@ -294,7 +295,7 @@ class Batcher:
         followers = self._followers
         now = self._state.clock.monotonic
         if followers.names and followers.due <= now():
-            followers.on_due()
+            followers.on_due()  # they have waited long enough, and go through ``add`` again
         # All waits are decided first, or the batches would wait for each other.
         batches = [*self._open.values()]
         soonest = inf
@@ -384,6 +385,7 @@ class Batcher:
         if batch.lane and (len(calls) >= LARGE_CALLS or type(request) is m.AtomicRequest):
             self._busy.add(batch.lane)
         if type(request) is m.AtomicRequest:
+            # Only earlier releases fill ``confirmed``, and receivers ignore it.
             packed = [*map(atomic.encode_call, requests)]
             joined: Any = m.AtomicBatch(
                 id=0,

@@ -104,7 +104,8 @@ class Images:
 
     Attributes:
         prefix: of the keys of its images.
-        is_cut: the batch that was under way at the pause has ended. It belongs to the snapshot.
+        is_cut: the cut has passed. A backup pauses the commits, and ``snapshots.py`` sets this once
+            the batch that was under way has ended. That batch belongs to the snapshot.
         size_bytes: of its images, with their keys.
         loss: why the snapshot has ended; false while it has not.
     """

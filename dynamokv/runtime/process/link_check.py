@@ -94,7 +94,11 @@ class LinkCheck:
         self._awaited = set[NodeId]()
         self._answered_at = inf  # since when any link is known to work
         self._wall_at = time()
+        # It tells a frozen process from one whose event loop was only busy.
         self.watchdog = Watchdog(PAUSE_SECONDS)
+        # Once the wall clock has passed ``awake_until``, ``Calls`` runs ``beat`` before each call,
+        # and holds the call back if ``must_wait`` says so. Its ``has_paused`` says whether any call
+        # is held back, and ``resume`` starts those that need not wait any more.
         self._calls.beat = self.beat
         self._calls.must_wait = self._must_wait
         self._calls.awake_until = self._wall_at + PAUSE_SECONDS
@@ -153,6 +157,7 @@ class LinkCheck:
         is_read = not (is_atomic or is_write(request))
         if state.node_id and (is_read or (state.node_id in owners and not is_atomic)):
             return state.node_id
+        # The order in which the request would try the owners. It has no id yet, hence the 0.
         order, _ = route(state, request, owners, 0, self._beat_at)
         # A read goes on to the next owner if its link turns out to be broken.
         candidates = self._usable if is_read else self._usable | self._awaited
@@ -269,6 +274,7 @@ class LinkCheck:
         self._end()
 
     def _end(self) -> None:
+        # If some member has never answered, the calls' wait is deducted from their timeouts.
         in_vain = bool(self._silent)
         self._silent = set()
         self._epochs = {}

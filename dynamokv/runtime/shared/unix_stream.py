@@ -122,6 +122,7 @@ class UnixStream:
         except BlockingIOError:
             return None
         frame = data[_FRAME]
+        # Usually one read brings exactly one whole frame, which then needs no buffer.
         if received or not data.startswith(_LENGTH.pack(len(frame)) + _HEAD):
             return self._receive_part(data)
         [message] = self._read(frame)
@@ -149,7 +150,7 @@ class UnixStream:
             return None
         frame = bytes(memoryview(received)[_FRAME])
         received.clear()
-        frames.read_head(frame)
+        frames.read_head(frame)  # raises ``ValueError`` if it is too short, or of another version
         [message] = self._read(frame)
         return message
 

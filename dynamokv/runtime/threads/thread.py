@@ -8,6 +8,8 @@ Rules:
     - A callback that is posted before the loop ends still runs. A later one is refused with
       ``ClosedError``. To decide this without a lock, each side first publishes its own step and
       then checks the other side's.
+    - ``raise_interrupt`` raises a caught error again if it has come from a signal handler, so that
+      it is not taken for a failure of the guarded code.
     - The loop is made on its own thread, where no signal handler runs. Ctrl-C in asyncio's
       constructor leaves half a loop behind, which cannot be closed.
     - A blocking job gets a daemon thread of its own, never one of asyncio's pool. The pool refuses
@@ -54,7 +56,8 @@ the handler only when the wait ends, so a long wait is made of waits of this len
 
 
 class ThreadFuture:
-    """The result of a call, for one thread that waits for it."""
+    """The result of a call, for one thread that waits for it. Whoever submits a request stores its
+    ``ticket`` here, by which the request can be cancelled; it is 0 until then."""
 
     __slots__ = ("_error", "_lock", "_result", "ticket")
 
@@ -111,8 +114,8 @@ class LoopThread:
     loop: asyncio.AbstractEventLoop
 
     def __init__(self, name: str) -> None:
-        uwsgi.before_thread()
-        resources.require(resources.START)
+        uwsgi.before_thread()  # raises ``ConfigError`` under a uWSGI that runs no threads
+        resources.require(resources.START)  # raises unless this many descriptors are free
         self._origin = forks.origin()
         self._abandoned = False  # the constructor was interrupted
         # The three stages of the end, in their order.
@@ -160,7 +163,7 @@ class LoopThread:
     def run(self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine function on the loop, and wait for it. If the wait is interrupted
         (Ctrl-C), the coroutine continues until ``end``."""
-        check_may_wait()
+        check_may_wait()  # raises on a thread of this library, where the wait would deadlock
         future = ThreadFuture()
         self.post(self._start, future, function)
         result: T = future.wait()
@@ -230,7 +233,8 @@ class LoopThread:
         if threading.get_ident() == self._thread.ident:
             self.loop.stop()
             return
-        # Another thread stands in for this one, which a stuck disk may never release.
+        # The loop's own thread is in a disk job, and another thread runs the loop meanwhile. A
+        # stuck disk may never let ``_run`` clean up, so that is done here.
         cancelled = self._cancel_tasks()
         cancelled.add_done_callback(lambda _: self.loop.stop())
         cancelled.add_done_callback(lambda _: self._release_end_waiters())

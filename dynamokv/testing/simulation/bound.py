@@ -76,5 +76,6 @@ class SimulatedVolume(SimulatedBound):
         capacity = self._total_bytes - self._other_bytes()
         self.limit_bytes = max(capacity // 2, 1)
         share = capacity / self._total_bytes
+        # The size near which data is evicted, and whether other programs have made it small.
         self.cache_bound = self._crowding.judge(self.data_bytes, self.limit_bytes, share)
         super().measure()

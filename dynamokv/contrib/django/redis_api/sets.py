@@ -1,7 +1,8 @@
 """The sets of django-redis. Two members are the same if Redis would get the same bytes.
 
 A set is one value of the cache: a dict from each encoded member to None, or to a claim's token.
-``_members`` reads that dict, and ``_change`` edits it by compare-and-set.
+Of the base class's methods, ``_member`` encodes a member, and ``_members`` reads that dict.
+``_change`` edits it by compare-and-set, and ``_put`` adds entries and returns how many are new.
 
 ``smove`` writes two keys. It claims the member in its source, adds it to the destination, and then
 removes it from the source. So a process that dies in between loses no member.
@@ -258,7 +259,9 @@ class SetMethods(CollectionCache):
     def _store(
         self, method: str, combine: Combine, target: str, keys: Sequence[str], version: int | None
     ) -> int:
-        """If the target is among the keys, it is read by the compare-and-set that replaces it. So
+        """Replace the set ``target`` by the combination of these sets, and return its size.
+
+        If the target is among the keys, it is read by the compare-and-set that replaces it. So
         a member that is added to it meanwhile is not lost."""
         at_least_one(keys, method, "key")
         others = [key for key in keys if self._key(key, version) != target]
@@ -272,6 +275,7 @@ class SetMethods(CollectionCache):
                 members |= dict.fromkeys(it for other in found.values() for it in other)
             return packed(SET, members), len(members)
 
+        # During Django's ``migrate``, an error of the ring only ends this block, and is logged.
         with self._migrating():
             return change_entry(self._bucket, target, replace, keeps_expiry=False)
         return 0

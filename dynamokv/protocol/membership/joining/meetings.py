@@ -224,7 +224,7 @@ class Meetings:
         wanted = {*seeds.addresses(state).values()}
         # The seeds may confirm remembered addresses, and so may the absence of the original.
         self._remembered.on_seeds(wanted)
-        self._remembered.forget_former()
+        self._remembered.forget_former()  # unconfirmed addresses that the record no longer has
         if old_address and self._is_done_asking(_link(old_address)):
             self._remembered.on_original_absent(old_address)
         if is_starting:
@@ -390,7 +390,8 @@ class Meetings:
         state = self._state
         me = self._profile.sketch()
         effects = list[Effect]()
-        # The peers of a superseded member count on its copy, which its record could oust.
+        # A superseded member tells its peers nothing. They rely on the copy that has taken its
+        # place, and this member's record could oust that copy.
         warns = stronger and not self._check.why_superseded()
         told: list[bytes] = [*sorted(state.member_ids_up() - {state.node_id})] if warns else []
         if stronger and stronger.intent != wire.Intent.RELAY:
@@ -400,7 +401,7 @@ class Meetings:
             if self.asked[link] in self._remembered.unconfirmed:
                 effects.append(self._hello(link))
                 continue
-            # A stranger stays one, and a fellow that is not ahead has nothing new to say.
+            # An ignored process stays so, and a fellow that is not ahead has nothing new to say.
             if it and (meet(me, it) is IGNORE or (is_fellow(me, it) and it.epoch <= me.epoch)):
                 continue  # any other verdict may change: a process without a ring may found one
             # The other side has to judge too, unless it is of an earlier release, which names no

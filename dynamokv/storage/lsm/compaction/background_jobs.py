@@ -235,10 +235,11 @@ class BackgroundJobs:
             return False
         try:
             self._store.tidy_manifest()
-            # A pass begins after a memtable was frozen for it. So the pass is read first, and the
-            # view then has that memtable.
+            # Another thread freezes a memtable, and then begins a purge pass. So read the pass
+            # before the view, which then has that memtable.
             purge = self._purge
             was_purging = not purge.is_done
+            # ``begin_merge`` returns the view. Ranges dropped from now on apply to the output too.
             job = self._next_merge(self._store.begin_merge(), purge)
             if job is None:
                 return was_purging and purge.is_done  # a writer may wait for the end
@@ -323,6 +324,7 @@ class BackgroundJobs:
             for meta in tables:
                 if view.tables[meta.number].parts.is_slow and meta.number not in tried:
                     tried.add(meta.number)
+                    # A compaction of this table alone. ``table_bytes=0`` sets no size limit.
                     return Merge(((meta,),), level, keep_deletions=True, table_bytes=0)
         return None
 
@@ -360,6 +362,7 @@ class BackgroundJobs:
                 self.report_damage(outcome.number, outcome.reason)
             return True
         if isinstance(job, Purge):
+            # Its output is installed like that of a compaction of this one table.
             job = Merge(((job.table,),), job.level, keep_deletions=True, table_bytes=0)
         if isinstance(job, Merge):
             self._store.install_merge(job, task.tag, outcome.tables)
@@ -406,10 +409,14 @@ class BackgroundJobs:
     def _task(self, job: Job) -> CompactionTask:
         rate = self._bytes_per_second(job)
         format = format_for(job, self._store.options)
+        # The second field is the ``tag``, which makes the names of temporary files unique. A rate
+        # of 0 means no limit.
         return CompactionTask(job, self._salt().hex(), format, int(rate) if rate < inf else 0)
 
     def _bytes_per_second(self, job: Job) -> float:
         options = self._store.options
+        # No limit applies to a flush, nor while level 0 has twice the tables that call for a
+        # compaction: writers are slowed down if it grows too far.
         if isinstance(job, Flush) or self._store.view.level0_tables >= 2 * options.merge_tables:
             return inf
         rate = options.merge_bytes_per_second or inf

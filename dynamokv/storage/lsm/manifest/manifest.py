@@ -43,8 +43,8 @@ RESERVE_BYTES: Final = 256 * KiB
 """Space for some thousand edits."""
 
 LENT_BYTES: Final = 16 * KiB
-"""Space for the first writes of a member. Other programs take what is left of it, so each start on
-a full disk needs a part of its own."""
+"""The part of the reserve that is freed for the first writes of a member that starts on a full
+disk. Other programs take what those writes leave, so each such start needs a part of its own."""
 
 _logger = get_logger("dynamokv.storage")
 
@@ -101,6 +101,7 @@ class Manifest:
             file.close()
             # Without a free descriptor, the rename was not even attempted.
             if error.errno not in NO_DESCRIPTOR and self._may_name(number):
+                # ``fail`` makes the writer refuse all further edits, and returns the error.
                 raise self.writer.fail("switching to a new manifest file", error) from error
             with suppress(OSError):  # recovery must not take this older tree for the newest
                 self._files.remove(path)
@@ -110,7 +111,7 @@ class Manifest:
             raise
         previous = self.writer.number
         size_bytes = sum(map(len, pieces))
-        self.writer.switch_to(file, number, salt, size_bytes, 1)
+        self.writer.switch_to(file, number, salt, size_bytes, 1)  # the tree is record 0
         self._rewrite_above = max(self._bytes_max, 2 * size_bytes)
         if previous:
             with suppress(OSError):  # the next opening deletes it
@@ -166,7 +167,7 @@ class Manifest:
                 )
 
     def lend_reserve(self) -> None:
-        """Give a part of the reserve file to the log. Never raises."""
+        """Shorten the reserve file, to make room for the write-ahead log. Never raises."""
         with suppress(OSError), closing(self._files.open_append(self._directory / RESERVE)) as file:
             file.truncate(max(file.size() - LENT_BYTES, 0))
             file.sync()  # some file systems free the blocks only then

@@ -69,9 +69,11 @@ class Loan(StallBudget):
     """One generation of a borrower's loans. Times are the clock's monotonic seconds.
 
     Attributes:
-        peer, number: of the last request that was granted.
+        peer, number: the sender of the last request that was granted, and its sequence number.
         until: when it runs out, unless it is renewed.
         keys: the rows that the borrower may have, and that are not being recalled.
+        stalled_seconds, stalls_counted_at: a leaky bucket of the time for which the borrower has
+            delayed writes, and when ``add_stall`` last filled and drained it. Both are inherited.
     """
 
     def __init__(self, run: int, generation: int, until: float) -> None:
