@@ -189,8 +189,9 @@ class Reader(Protocol):
         """The heads of ``scan_visible``."""
 
     def snapshot(self, start: bytes, end: bytes, *, heads: bool) -> Iterator[tuple[bytes, bytes]]:
-        """Either of the two, exactly as of the call. Only this scan goes on after it has raised
-        ``WouldBlock``. Any other then seems to have ended."""
+        """``scan_heads`` if ``heads``, or else ``scan_visible``, exactly as of the call. Only this
+        iterator can go on after it has raised ``WouldBlock``. Any other then seems to have ended.
+        """
 
     def walk_heads(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
         """The heads of ``visible`` rows as ``Walks.walk`` returns them, with any engine."""
@@ -237,7 +238,8 @@ class CopyTable(CopyReader, Protocol):
         """Remove all copies."""
 
     def open_until(self, monotonic: float, wall_ms: int) -> None:
-        """Let copies be read while both clocks are before these times. They stay when it closes."""
+        """Open the table: let copies be read while both clocks are before these times. After that
+        the table is closed, but keeps its copies."""
 
     def note_uses(self, slots: int) -> None:
         """Let readers note when they get each copy, in this many slots if they fit, or more."""

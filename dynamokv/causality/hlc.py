@@ -9,8 +9,8 @@ Rules:
     - ``tick`` returns a time above all earlier results and all observed times. Otherwise a new
       write could look older than one that it has seen.
     - If the time advances while the wall clock is past ``ceiling``, the clock sets
-      ``needs_ceiling``. The caller then stores a new ceiling with the write that has the time.
-      So the time does not go back after a restart, and an unused clock costs no write.
+      ``needs_ceiling``. The caller clears it, and stores a new ceiling with the write that has the
+      time. So the time does not go back after a restart, and an unused clock costs no write.
     - A ceiling is only a little ahead of the wall clock. After a crash the clock resumes there, and
       its writes would otherwise win against those that other nodes make later.
     - A time too far ahead of the wall clock is not adopted. So one wrong clock does not advance all
@@ -75,7 +75,8 @@ class HybridClock:
         return True
 
     def take_back(self, earlier: tuple[int, bool]) -> None:
-        """Return to an earlier ``last`` and ``needs_ceiling``. Nobody has seen the times since."""
+        """Restore the ``last`` and ``needs_ceiling`` from before an abandoned attempt at a write.
+        The times since then will be issued again, so none of them may have been stored or sent."""
         self.last, self.needs_ceiling = earlier
 
     def pass_by(self, time: int) -> None:

@@ -65,6 +65,7 @@ def _replaced(path: Path) -> Iterator[BinaryIO]:
         with os.fdopen(descriptor, "wb") as file:
             yield file
             file.flush()
+            # The store's own ``sync`` also flushes the drive's cache on macOS, unlike ``os.fsync``.
             with closing(RealFiles().open_append(part)) as same:
                 same.sync()
             with suppress(FileNotFoundError):

@@ -100,13 +100,15 @@ def _next_value(watch: Any, client: connection.Store, arguments: argparse.Namesp
             _say(f"older siblings that are not shown: {others}; the command explain lists them")
         if entry.value is not None or not arguments.atomic:
             return [entry.value]
-    # A watch notices the change of a set or a large entry, but decodes it as None at best.
+    # A watch notices the change of a set or a large entry, but cannot decode it: it raises, or
+    # gives None for an atomic key. ``_read`` fetches the whole value.
     return [_read(client, arguments)]
 
 
 def _line(value: Any, *, as_json: bool, undecoded: bool) -> str:
     if value is ABSENT:
         return MISSING_JSON if as_json else MISSING
+    # ``stored`` wraps bytes that only a custom serializer can decode in a JSON object.
     if undecoded and isinstance(value, bytes):
         return json.dumps(stored(value))
     if undecoded and type(value) is set:

@@ -92,6 +92,9 @@ class RingMetrics:
         return node_id
 
     def _combined(self, status: Status, answered: str) -> dict[str, Any]:
+        """One set of metrics from the last answer of each running member. ``answered`` is the
+        member that has answered last. Figures that are not combined are those of the member that
+        gave the ``status``, or else of any other."""
         known = {answered, *status["members"]}
         self._last = {node_id: last for node_id, last in self._last.items() if node_id in known}
         running = {answered, *_running(status)}

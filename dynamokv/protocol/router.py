@@ -333,6 +333,7 @@ class RequestRouter:
 
     def _coordinate_for(self, state: ExtendedState, peer: bytes, request: Any) -> list[Effect]:
         """Coordinate a request that a client or another member has forwarded."""
+        # A member whose disk refuses writes still coordinates ordinary reads.
         is_able = type(request) in (m.GetRequest, m.ListRange) or state.health.writable
         # ``could_serve``: it has its place in the ring, and at most waits for more partitions.
         if is_able and (self._node.life.phase is SERVING or self._node.life.could_serve):
@@ -345,6 +346,7 @@ class RequestRouter:
         if state.round_trips.distances and origin.peer == LOCAL and is_nearer(state, request):
             # A quorum is far away, and a nearby owner may have a leased copy.
             return self._pending.forward(origin, request)
+        # ``stalled``: this member's disk hangs, so another owner should coordinate.
         if state.health.stalled:
             return self._pending.forward(origin, request)
         kind = SloppyGet if request.level in SLOPPY else GetOp
@@ -382,6 +384,8 @@ class RequestRouter:
         state = self._state
         now = state.clock.monotonic()
         put = kind(state.new_id(), origin, request, now)
+        # While memory for large records is short, or other requests are deferred, ``start_in_turn``
+        # may defer this put too.
         is_busy = state.load.large_records.is_busy
         return start_in_turn(self._pending, put) if is_busy else self._pending.start(put, now)
 
@@ -461,7 +465,7 @@ class RequestRouter:
         # A Paxos proposer lets the caller's member count the votes, which saves one hop.
         accept = accept_of(message)
         if message.caller == state.node_id:
-            node.fast_path.on_proposal(message, accept)
+            node.fast_path.on_proposal(message, accept)  # prepares to count the owners' votes
         else:
             state.load.queue_delay.passed_on(peer, message.caller)
         return self.receive(message.caller, accept)

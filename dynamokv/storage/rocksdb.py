@@ -130,7 +130,9 @@ class RocksDBEngine:
         tune: Tune | None = None,
     ) -> None:
         self._directory = directory
+        # Why writes are refused; ``CLOSED`` after ``close``.
         self._failure: str | None = None
+        # What reads see while a batch is not synced yet. It stays if that batch fails.
         self._held: BeforeBatch | None = None
         self._scans: weakref.WeakSet[RangeReader] = weakref.WeakSet()
         self._scans_lock = threading.Lock()

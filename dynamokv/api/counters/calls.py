@@ -75,6 +75,8 @@ def batch_get(
 
 
 def _count_in(scope: Scope, record: bytes, default: int | None, _: bytes, key: Key) -> int | None:
+    """The count in a record, or the default. It has the signature of ``calls.value_of``, whose
+    place it takes in a batch, and ignores the fourth argument, the context's checksum."""
     try:
         count = counters.count_of(record, scope.clock.wall_ms())
     except ValueError:
@@ -94,9 +96,10 @@ def add(session: Access, options: Writing, key: Key, delta: int, sign: int) -> C
         )
     name = options.scope.name(key)
     amount = counters.encode_amount(sign * delta)
+    # Tasks that wait for the ring to allow counters go on in the order of their arrival, so that
+    # their writes keep that order. While any task waits in the ``turnstile``, a new one queues too.
     if session.turnstile or not has_key_kinds(session):
         gate = require_key_kinds(session, options.scope._replace(budget_ms=options.budget_ms))
-        # Tasks leave the gate in the order of their arrival, so that their writes keep it.
         yield InTurn(session, gate, lane=options.scope.kind)
     _check((yield options.request([name], [amount], [counters.INCREMENT])))
 
@@ -112,8 +115,8 @@ def reset(session: Access, options: Writing, key: Key, *, delete: bool) -> Call[
 
 
 def assign(options: Writing, name: bytes, count: Count | None) -> Call[None]:
-    """Give a counter this count and expiry, or delete it. The caller has passed the gate of the
-    ring's level. A repetition does no harm."""
+    """Give a counter this count and expiry, or delete it. The caller has run
+    ``require_key_kinds``. A repetition does no harm."""
     options, parts, token = yield from _read(options, name)
     yield from _replace(options, name, parts, token, count)
 
@@ -186,6 +189,7 @@ def estimated_count(session: Access, scope: Scope) -> Call[int]:
     while not listed.over:
         count += len((yield from page(session, scope, listed)))
         partitions_read = partition_of(listed.start)
+        # Extrapolate once the sample is large enough, and consists of whole partitions.
         if count >= listing.COUNTED and listed.start == partition_range(partitions_read)[0]:
             return round(count * listed.partitions / partitions_read)
     return count
@@ -193,6 +197,7 @@ def estimated_count(session: Access, scope: Scope) -> Call[int]:
 
 def clear(session: Access, scope: Scope, prefix: Key) -> Call[int]:
     """Delete the counters whose keys begin with the prefix. Returns their number."""
+    # ``with_hidden`` also lists the counters that have expired.
     listed = pages(scope, prefix, with_hidden=True)
     count = 0
     options = calls.writing(scope)
@@ -206,7 +211,8 @@ def clear(session: Access, scope: Scope, prefix: Key) -> Call[int]:
 
 def _clear_one(options: Writing, name: bytes) -> Call[bool]:
     options, parts, token = yield from _read(options, name)
-    # To delete a deleted counter again would put off its collection.
+    # To delete a deleted counter again would put off its collection. Such a one has no shares, no
+    # ``bases`` (sums of old shares), and no ``foreign`` values (ordinary ones, of an old client).
     if parts.shares or parts.bases or parts.foreign:
         yield from _replace(options, name, parts, token, None)
     return parts.count(options.scope.clock.wall_ms()) is not None

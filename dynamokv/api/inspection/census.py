@@ -141,13 +141,16 @@ def census(
     inquiry = Inquiry(state, patience=RATE_LIMIT_SECONDS)
     partitions = len(state.ring.owners)
     tallies = defaultdict[tuple[bytes, bool, KeyKind], _BucketTally](lambda: _BucketTally(limit))
-    # Any question finds the absent members, with one wait for all of them.
+    # Ask all members about an arbitrary key. That finds the absent ones with a single wait, and
+    # each answer lists as ``hinted`` the members for which its sender keeps hints.
     answers = yield from inquiry.ask_all(InspectTopic.KEY, row_keys.name_of(b"", b"-"))
     absent = set(inquiry.failures)
     behind = {member for it in answers.values() for member in it["hinted"]}
     rows = items = 0
     read = read_for_items = 0  # the partitions that were read in full, and at least for items
     for partition in range(partitions):
+        # Items do not count towards the sample. Once it is complete, the remaining partitions are
+        # read only for their items, and only if the ring may have any (``has_key_kinds``).
         is_sampled = rows - items < sample_rows
         if not (is_sampled or inquiry.has_key_kinds):
             break
@@ -166,6 +169,7 @@ def census(
         if is_sampled:
             read += 1
         read_for_items += 1
+        # Without items the census ends with the sample, so that measures the progress too.
         of_sample = 0 if inquiry.has_key_kinds else rows / sample_rows
         on_progress(min(1, max((partition + 1) / partitions, of_sample)), rows)
     if not read:

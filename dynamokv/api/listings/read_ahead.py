@@ -110,6 +110,8 @@ class ReadAhead:
                 self._at_once = 1
             else:
                 self._take(lane, reply)
+        # If the first lane was refused for load beside other lanes, they may have caused that load.
+        # So its error is not raised, and ``next_page`` repeats its request alone.
         first = replies[0]
         if type(first) is m.Failed and (len(lanes) == 1 or first.code not in _FOR_LOAD):
             raise error_of(first)
@@ -123,12 +125,16 @@ class ReadAhead:
 
     def _take(self, lane: _Lane, page: m.Scanned | m.Page) -> None:
         """Keep a page, and fit the width of later lanes to one page."""
+        # ``following`` is where the next page starts. Within a partition, the atomic keys come
+        # after the ordinary ones.
         last = partition_of(page.following)
         if self._skips_atomic and last < lane.until and page.following >= ordinary_range(last)[1]:
             page = page._replace(following=partition_range(last)[1])
         covered = partition_of(page.following) - partition_of(lane.start)
         lane.pages.append((lane.start, page))
         lane.start = page.following
+        # Widen later lanes if this one has ended without filling its page. If it needs a further
+        # page, narrow them to the partitions that this page has covered.
         if len(page.keys) < limits.SCAN_PAGE_ITEMS and lane.is_read:
             self._width = max(self._width, 4 * covered)
         elif not lane.is_read:

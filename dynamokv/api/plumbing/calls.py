@@ -196,6 +196,8 @@ class Scope(NamedTuple):
         Raises:
             InvalidKey, KeyTooLarge: it is no valid key.
         """
+        # Only a key of bytes can contain ``_SEPARATOR``, which is not valid UTF-8. It must not pass
+        # for a counter or an ordered item, except in a tool's scope, whose ``kind`` is None.
         if isinstance(key, str):
             try:
                 key = key.encode()
@@ -382,7 +384,7 @@ def read_here(
     """The record in this process's own replica or in the read table, ``b""`` for none, if that
     is enough for this ``get``. ``None`` otherwise. It comes without a context."""
     if timeout is not None:
-        scope.budget_of(timeout)
+        scope.budget_of(timeout)  # raises for an invalid timeout, even if no request follows
     level = consistency
     if level is not ONE:
         level = scope.level if consistency is None else scope.level_of(consistency)
@@ -391,7 +393,7 @@ def read_here(
         ):
             return None
     if scope.resolver is keep_all:
-        return None
+        return None  # its ``SiblingsError`` carries a context, so it needs a request
     name = scope.name(key)
     # ``SINGLES`` are the levels that one owner can serve alone.
     if level in SINGLES and (record := session.read_here(name)) is not None:
@@ -462,9 +464,13 @@ def entry_of(
     versions = records.newest_first(record) if record else []
     scope.lookups.with_siblings += len(versions) > 1
     alive = [version for version in versions if version.alive(wall_ms)]
+    # Under ``latest`` only the newest version counts. If that is a tombstone or has expired, the
+    # key is ``hidden``: it reads as missing, although older siblings are alive.
     shown = alive
     if scope.resolver is latest:
         shown = [version for version in versions[:1] if version.alive(wall_ms)]
+    # The entry expires with the last version that it shows, and never if one of those has no expiry
+    # (0).
     ends = [version.expires_ms for version in shown]
     expires_ms = max(ends) if ends and all(ends) else 0
     entry = Entry(
@@ -570,6 +576,7 @@ def writing(
     budget_ms = scope.budget_ms if timeout is None else scope.budget_of(timeout)
     if sloppy not in (None, True, False):
         raise errors.UsageError(f"sloppy must be True, False or None, not {errors.repr_of(sloppy)}")
+    # Unlike the other options, ``sloppy`` has no default in the bucket: None means True.
     return Writing(scope, ttl_ms, level, sloppy is None or bool(sloppy), budget_ms)
 
 

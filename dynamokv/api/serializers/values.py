@@ -63,6 +63,8 @@ _STRINGS = frozenset({str, bytes})
 _CONTAINERS = (dict, list, tuple, set, frozenset)
 
 _FOREIGN_TAGS = (1, 5, 25, 28, 29, 30, 35, 36, 52, 54, 256, 260, 261, 43000, 55799)
+"""CBOR tags that stored values do not use, and that cbor2 would decode without ``tag_hook``."""
+
 _CBOR_DEPTH_MAX = 2 * limits.VALUE_DEPTH_MAX + 3
 """A set has two levels in CBOR, a tag and a list. So has a Decimal, inside of all other levels. One
 more level is for ``_load_unmarked``."""
@@ -396,6 +398,7 @@ def _atoms() -> tuple[Any, ...]:
     _ENCODERS[date] = cbor2.CBOREncoder.encode_date
     _ENCODERS[Decimal] = cbor2.CBOREncoder.encode_decimal
     _ENCODERS[UUID] = cbor2.CBOREncoder.encode_uuid
+    # ``_check_atom`` and ``_as_base`` find the last four by their positions.
     return *PLAIN, datetime, date, Decimal, UUID
 
 
@@ -405,6 +408,7 @@ def _check(value: Any, depth: int, shape: bytearray, known: _Known, bytes_max: f
     ``bytes_max``. A part in ``known`` is not entered again, however often it is shared."""
     if not isinstance(value, _CONTAINERS):
         return _check_atom(value)
+    # The earlier check holds only if the part is nested no deeper here than it was there.
     if known and (found := known.get(id(value))) and depth <= found[0]:
         shape += found[1]
         if len(shape) > bytes_max:
@@ -429,6 +433,7 @@ def _check(value: Any, depth: int, shape: bytearray, known: _Known, bytes_max: f
             size += item.bit_length() >> 3
         elif kind not in PLAIN:
             size += _check(item, depth + 1, shape, known, bytes_max)
+    # This is a set. All arrays within it are tuples, so they need no bits in the shape.
     if items is value and not is_array:
         del shape[start:]
     if size > _REMEMBERED_BYTES:
@@ -554,6 +559,7 @@ def _packed(shape: bytearray) -> bytes:
 def _unpacked(data: bytes) -> Iterator[str]:
     end = len(data) - _MARK_BYTES - _SHAPE_LENGTH_BYTES
     size = int.from_bytes(data[end:-_MARK_BYTES])
+    # The slice drops ``0b``, and the leading 1 that ``_packed`` has added.
     return iter(bin(int.from_bytes(data[end - size : end]))[3:])
 
 

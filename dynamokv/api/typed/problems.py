@@ -47,6 +47,8 @@ def describe(error: BaseException, schema: object) -> str:
 def at(path: Path, problem: str, schema: object) -> str:
     """A problem with its place. In a type with secrets, the keys of dicts may be among them."""
     steps = [str(step) for step in path]
+    # The schema's text names types such as ``SecretStr``, and all declared fields. With secrets, a
+    # step is shown only if it is an integer or occurs in that text.
     text = repr(schema)
     if "Secret" in text:
         steps = [str(it) if type(it) is int or repr(it) in text else HIDDEN for it in path]
@@ -78,5 +80,6 @@ def _literal_parts(error: BaseException) -> str:
     literals = [it for it in literals if len(it) >= _LITERAL_LENGTH_MIN]
     pattern = "|".join(map(re.escape, sorted(literals, key=len, reverse=True)))
     parts = re.split(f"({pattern})", message) if literals else [message]
+    # ``re.split`` with a group puts the matched literals at the odd positions.
     shown = "".join(part if number % 2 else part and HIDDEN for number, part in enumerate(parts))
     return f"{shown} (raised in {frame.f_code.co_qualname}, line {line})"

@@ -159,6 +159,8 @@ class CellValues:
         if cell == "null" and (not kind.is_text if kind else tag in ("N", "BOOL")):
             return None
         if kind:
+            # Only a collection has ``parts``, the types of its elements. One that is not in the
+            # console's spelling is left to ``cell_value``, like any other declared cell.
             found = _declared_collection(column, kind, cell) if kind.parts else None
             return found or cell_value(column, kind, cell)
         if not tag:
@@ -177,6 +179,7 @@ class CellValues:
         return json.loads(cell) if self._is_console and _EMPTY_COLLECTION.fullmatch(cell) else cell
 
     def _note_types(self, column: str, cell: str) -> None:
+        """Narrow the types whose spelling fits every cell of this column so far."""
         is_absent = cell in ("", "null") and column not in self._keys
         if not is_absent and (kinds := self._fitting.get(column, _SPELLINGS)):
             self._fitting[column] = [it for it in kinds if _SPELLINGS[it].fullmatch(cell)]
@@ -193,6 +196,8 @@ class CellValues:
             )
 
     def _warn(self, column: str, cell: str, found: Any) -> None:
+        """Warn once that a cell is read as a typed collection. Such a cell shows that the file is
+        the console's, so from now on ``[]`` and ``{}`` are collections too."""
         if not self._has_warned:
             self._has_warned = self._is_console = True
             _log.warning(

@@ -31,6 +31,8 @@ def repair(
     """
     effects: list[Effect] = []
     for owner, answered in answers.items():
+        # An answer may hold only the first records, and ``joined`` ends with the shortest answer.
+        # The later keys are not repaired.
         stale = [
             (key, whole)
             for key, whole, held in zip(keys_read, joined, answered, strict=False)

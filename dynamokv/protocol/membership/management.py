@@ -123,7 +123,7 @@ class Manager:
         self._restarted_at = -math.inf  # set while a restart may still take back a leave
         self._last_epoch_as_member = 0
         self._join_server = join_server
-        self._rooms = join_server.changes.rooms
+        self._rooms = join_server.changes.rooms  # how full each member's store is
         self._recovery = recovery
         self._regrouping = regrouping
         # The callers that wait for the end of regrouping, and until when.
@@ -176,7 +176,8 @@ class Manager:
             )
         if len(request.members) != 1:
             return refused(origin, "leave, stay and remove take exactly one member at a time")
-        # A client may repeat its call, at another member.
+        # ``lost=True`` also finds a member that is already marked as lost, because a client may
+        # repeat its call at another member.
         if (member := named(topology, request.members[0], lost=True)) is None:
             return unknown_member(origin, request.members[0])
         return self._change(origin, request, member)
@@ -228,6 +229,8 @@ class Manager:
         return self.tick(self.state.clock.monotonic(), anyway=True)
 
     def _hand_over(self, origin: Origin, request: m.ManageRequest) -> list[Effect]:
+        """This member's host stops: for good, or with ``STEP_ASIDE`` until it returns with its
+        disk. ``is_guess`` says that perhaps only a worker ends, and not its host."""
         me = self.state.node_id
         for_good = request.action != m.Management.STEP_ASIDE
         if request.members not in ([me.hex()], [self.state.settings.address]):
@@ -298,9 +301,13 @@ class Manager:
         }
         is_leaving = mine is not None and mine.state is MemberState.LEAVING
         if is_leaving and now < self._restarted_at + LEARN_SECONDS and not self.stays:
+            # A restart asks for ``UP``, and an operator for ``STAYING``, so that the leader can
+            # tell them apart.
             stay = m.ChangeRequest(state.new_id(), state.node_id, MemberState.UP)
             self._background.send(state.node_id, ANY_LEADER, stay)
-            self._join_server.called_off.on_restart(state.node_id)  # it may lead afterwards
+            # This member may become the leader, and must then know that a restart has undone the
+            # leave, and not an operator's ``stay``.
+            self._join_server.called_off.on_restart(state.node_id)
         if self._is_busy:
             self.due = now
 
@@ -312,6 +319,8 @@ class Manager:
             if self._has_left_writes_behind(request):
                 return refused(origin, _LEFT_WHILE_AWAY)
             return [done(origin, {})]
+        # This member has left the ring, or the caller is remote and this member reaches too few
+        # voters. ``give_up`` answers ``undecided`` locally, and ``not_here`` to a client.
         if cannot_serve(self.state, origin):
             self._detach(origin)
             return give_up(origin)
@@ -337,6 +346,7 @@ class Manager:
         """Answer the caller if the member stays, or cannot; or else ask the leader again."""
         state = self.state
         member = self._member(request)
+        # ``exiting`` are the members whose hosts have announced that they stop for good.
         if member is None or member.state is MemberState.LOST:
             ending = refused(origin, _TOO_LATE_TO_STAY)
         elif member.node_id in self._join_server.changes.attendance.presence().exiting:
@@ -372,6 +382,8 @@ class Manager:
         return is_own and is_early and not state.custody.is_empty
 
     def _pursue_in_background(self, request: m.ChangeRequest) -> list[Effect]:
+        """Repeat a request that no caller waits for, until it is granted or has become
+        pointless."""
         state = self.state
         member = self._member(request)
         is_back = request.state == MemberState.LOST and request.node_id in state.peers.up

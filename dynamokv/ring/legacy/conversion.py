@@ -16,6 +16,7 @@ def read_stored(fields: object) -> RingRecord:
         ValueError: the row is damaged.
         ConversionError: it cannot be converted yet, or is of a later release.
     """
+    # A ``Topology`` begins with its ``cluster_id``, and a ring record with its format number.
     if isinstance(fields, list) and fields and type(fields[0]) is bytes:
         return convert(decode_topology(fields))
     if isinstance(fields, list) and fields and type(fields[0]) is int and fields[0] > NEWEST_FORMAT:
@@ -40,7 +41,7 @@ def convert(topology: Topology) -> RingRecord:
         ConversionError: a member is still bootstrapping. The ring record could not say which copies
             are complete.
     """
-    if topology.change is not None:
+    if topology.change is not None:  # the id of the member that is bootstrapping
         address = {it.node_id: it.address for it in topology.members}.get(topology.change)
         raise ConversionError(
             f"cannot upgrade this data directory, because member {address} is still "

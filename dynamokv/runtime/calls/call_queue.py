@@ -309,8 +309,9 @@ class CallQueue:
     def admit(self, *, keeps_order: bool = False) -> None:
         """Refuse the calls whose time is over, and start as many others as the limits allow.
 
-        ``keeps_order``: for the middle of a round of the loop. No answered caller can make its next
-        call there, so gathered calls would pass for a spike, and the first would wait for the rest.
+        ``keeps_order``: do not decide anew whether new calls go first. It is for the middle of a
+        round of the loop, where calls arrive, but no answered caller can make its next one. That
+        would look like a spike, and the earliest calls would then wait for all later ones.
         """
         self._scheduled = False
         now = self._state.clock.monotonic()

@@ -130,6 +130,7 @@ class Snapshots:
         self._losses: dict[bytes, SnapshotLoss] = {}
         self._pauses_end = inf  # the limit of the pauses that overlap now
         self._is_closed = False
+        # While it has images, the commit queue calls this before it begins a batch.
         queue.is_paused = self._review_pauses
 
     def serve(self, origin: Origin, request: SnapshotRequest) -> None:
@@ -168,8 +169,11 @@ class Snapshots:
         until = min(now + request.pause_ms / 1000, self._pauses_end)
         snapshot = Snapshot(state, queue.engine, self.directory, until)
         self._open[snapshot.id] = snapshot
+        # The queue shows each batch to these images first, so that they can copy the old rows.
         queue.images += (snapshot.images,)
         self._pin()
+        # ``lose`` only records a reason, of which the first stays. ``_review`` then ends the
+        # snapshot.
         if self._is_closed or state.ring.topology is None or request.member != state.node_id:
             snapshot.images.lose(SnapshotLoss.UNFIT)
         if self._review(snapshot):
@@ -201,6 +205,8 @@ class Snapshots:
         snapshot.images.is_cut = True
         if not (snapshot.images.loss or snapshot.has_clears):
             for partition in snapshot.partitions:
+                # This gives one hash of the partition's Merkle root, or none if it has no tree
+                # here.
                 for found in Comparison(state, roots_of(state, [partition])).fingerprints():
                     snapshot.fingerprints[partition] = found
 
@@ -231,6 +237,7 @@ class Snapshots:
                 snapshot.images.lose(SnapshotLoss.DISK_ERROR)
             self._answer(origin, snapshot, following=following, rows=rows.items())
 
+        # ``read`` may block, so it runs beside the commits. ``on_end`` then runs on the loop.
         self._queue.read_aside(read, on_end)
 
     def _answer(

@@ -32,7 +32,8 @@ _TAKE_A_VALUE: Final = frozenset(
 """The options that Flask, Quart and Celery accept before the command."""
 
 _running: Final[list[tuple[str, Any]]] = []
-"""A program and its open click context. Only one thread can ask click for that."""
+"""A program and its open click context; at most one pair. Click gives the context only to the
+thread that runs the command, so it is kept here for the others."""
 
 
 def started_as() -> PurePath:
@@ -68,7 +69,8 @@ def _first_argument() -> str | None:
     for word in words:
         if not word.startswith("-"):
             return word
-        # Of short options in one word, such as -qA, the last one may take the next word.
+        # Of short options in one word, such as -qA, the last one may take the next word. Celery's
+        # -q and -C take no value, so they are stripped.
         if word in _TAKE_A_VALUE or f"-{word[1:].lstrip('qC')}" in _TAKE_A_VALUE:
             next(words, None)
     return None

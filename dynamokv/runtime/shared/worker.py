@@ -95,6 +95,9 @@ class WorkerRuntime(DirectRuntime):
     Attributes:
         host: runs the member when no other process does.
         document: the member's last status reply.
+        before_close: the handle runs it before ``close``. It lets the member hand over if the
+            application ends with this process.
+        table: the member's read table, in shared memory. ``_table_link`` fetches and sets it.
     """
 
     core: WorkerNode
@@ -128,7 +131,7 @@ class WorkerRuntime(DirectRuntime):
         # Rate limits that this process has changed, by their bucket and whether they are for each
         # client. The next member gets them, too.
         self._limits: dict[tuple[str, str], m.ManageRequest] = {}
-        self._limit_sent: asyncio.Future[Any] | None = None
+        self._limit_sent: asyncio.Future[Any] | None = None  # the answer to the latest change
         self._path = path = directory.direct_socket
         self._pool = UnixPool(loop, path)
         self._table_link = TableLink(loop, path, partial(setattr, self, "table"))
@@ -150,12 +153,14 @@ class WorkerRuntime(DirectRuntime):
     # --- starting ---------------------------------------------------------------------------------
 
     def is_about_to_serve(self) -> bool:
+        """Whether some process runs the member, so that this start only has to connect to it."""
         return self.host.is_served()
 
     async def _finish_start(self, timeout: float) -> None:
         """Compare the settings of this process with those of the ring and of the member."""
         compare(self._config, self.state.ring.topology)
         await self.refresh()
+        # ``is_fixed``: the port is not random. A process that ``attaches`` never runs the member.
         if is_fixed(self._config.address) and not self._directory.attaches:
             await _until_at_fixed_address(self, timeout)
         _warn_of_differences(self._directory, self)
@@ -229,7 +234,8 @@ class WorkerRuntime(DirectRuntime):
         self._send_limit(request)
 
     def _send_limit(self, request: m.ManageRequest) -> None:
-        # No read may overtake the change by way of the table.
+        # A hit in the read table would bypass the new limit. So stop using the table until the
+        # member has answered.
         self._leave_table()
         self._limit_sent = sent = self.loop.create_future()
         sent.add_done_callback(self._on_limit_answered)
@@ -240,7 +246,8 @@ class WorkerRuntime(DirectRuntime):
             self.fetch_table()
 
     def last_report(self, part: str) -> dict[str, Any] | None:
-        """The last answer. The next call gets a newer one."""
+        """The "status" or "metrics" in the member's last reply, for a handle that cannot wait.
+        This also begins to fetch a newer one."""
         self._refresh_soon()
         found: dict[str, Any] = self.document[part]
         return found
@@ -282,6 +289,8 @@ class WorkerRuntime(DirectRuntime):
     # --- direct calls, on the calling thread ------------------------------------------------------
 
     def call_directly(self, request: Any) -> Any:
+        """Try a blocking call on its own thread. Returns the reply, or an ``Unfinished``, which the
+        handle passes to ``resume`` on the loop."""
         if (
             self.host.workers is not None  # the member runs in this process
             or type(request) not in REQUESTS
@@ -300,6 +309,8 @@ class WorkerRuntime(DirectRuntime):
             return _unanswered(request, started, began_ms)
         if is_refusal(reply):
             return _refused(request, started)
+        # The core looks a lost put up in the key's record, and needs the receipts to tell other
+        # writes from it. ``is_lost_put``: the put's coordinator shut down before it answered.
         if type(reply) is m.PutDone:
             self.core.note_receipt(reply)
         elif type(reply) is m.Failed and is_lost_put(request, reply):
@@ -310,11 +321,16 @@ class WorkerRuntime(DirectRuntime):
         return reply
 
     def note_interrupt(self, futures: list[ThreadFuture]) -> None:
+        """A signal has ended a thread's wait for these calls. No call goes by the pool until
+        ``forget`` has told the core, because it could overtake them."""
         self._interrupted.update(futures)
 
     # --- direct calls, on the loop ----------------------------------------------------------------
 
     def resume(self, unfinished: Unfinished, future: ThreadFuture) -> None:
+        """Continue a request that ``call_directly`` has not finished; ``future`` gets its reply. It
+        goes straight to the member if this process runs that and the core may be bypassed, and
+        otherwise through the core."""
         request = unfinished.request
         if isinstance(unfinished, Unanswered):
             self._give_lost(unfinished, future)
@@ -327,7 +343,7 @@ class WorkerRuntime(DirectRuntime):
         else:
             super().resume(unfinished, future)
             if not is_patched():
-                self._pool.grow()
+                self._pool.grow()  # opens a connection, so that a later call can go directly
 
     def forget(self, futures: list[ThreadFuture]) -> None:
         super().forget(futures)
@@ -338,7 +354,7 @@ class WorkerRuntime(DirectRuntime):
     def on_link(self, peer: bytes, up: bool) -> None:
         """A member runs, or is gone. The next one may belong to another ring."""
         if up:
-            self.executor.forget_ring()
+            self.executor.forget_ring()  # drops the ring's tag, which frames carry
         super().on_link(peer, up)
         if self.closed:
             return
@@ -356,7 +372,7 @@ class WorkerRuntime(DirectRuntime):
                 self._give_lost(_unanswered(*call), future)
 
     def fetch_table(self) -> None:
-        """Get the table of the present member. Until then, reads go to the member."""
+        """Get the read table of the present member. Until then, reads go to the member."""
         self._leave_table()
         if not self.closed:
             self._table_link.fetch()
@@ -366,6 +382,7 @@ class WorkerRuntime(DirectRuntime):
         self._table_link.stop()
 
     def _on_local_reply(self, future: ThreadFuture, reply: Any) -> None:
+        """Handle an answer of the member in this process, as ``call_directly`` does with others."""
         call = self._local.pop(future, None)
         if call is None:
             return
@@ -384,6 +401,8 @@ class WorkerRuntime(DirectRuntime):
 
     def _give_lost(self, unanswered: Unanswered, future: ThreadFuture) -> None:
         """Let the core find out what became of a request that may have been applied."""
+        # ``expect`` registers the future without a request. After the close it fails the future,
+        # and returns 0.
         if ticket := self.calls.expect(future):
             future.ticket = ticket
             lost = LostRequest(unanswered.request, unanswered.began, unanswered.began_ms)
@@ -429,6 +448,7 @@ async def open_shared(config: NodeConfig, timeout: float, hooks: Hooks = NO_HOOK
     host = Host(directory, timeout)
     try:
         with resources.explained():
+            # Fail early if too few file descriptors are free. The event loop already has its own.
             resources.require(resources.START - resources.LOOP)
             with suppress(DataDirLocked):
                 await host.run_if_free()
@@ -436,11 +456,11 @@ async def open_shared(config: NodeConfig, timeout: float, hooks: Hooks = NO_HOOK
                 client_state(config), f"{links.LOCAL}{directory.socket}", host.wake, host.why_absent
             )
             transport = ZeroMQTransport(loop)
-            forked.watch(transport)
+            forked.watch(transport)  # forked children drop its sockets
             worker = WorkerRuntime(
                 loop, core, transport, hooks, config=config, directory=directory, host=host
             )
-            host.follow()
+            host.follow()  # keeps polling whether this process has to run the member
             await worker.start(timeout, host.progress)
             return worker
     except BaseException:

@@ -2,7 +2,7 @@
 and the application keeps its handle.
 
 A member with a data directory rejoins only under ``remove_after`` or ``leave_on_exit``, or if it
-gives way to another history, or its directory is lost. Otherwise it was removed on purpose, or its
+gives way to a rival ring, or its directory is lost. Otherwise it was removed on purpose, or its
 place was given away.
 """
 
@@ -41,9 +41,10 @@ async def rejoin(lost: MemberRuntime, config: NodeConfig, timeout: float) -> Mem
             "new member"
         )
     others = life.ring_addresses
-    await finish_requests(lost)
+    await finish_requests(lost)  # those that it coordinates, so that clients learn their outcome
     seeds = tuple(dict.fromkeys([*config.seeds, *others]))
-    # Without ``expect_members``, it cannot found a ring of its own by mistake.
+    # Without ``expect_members``, it cannot found a ring of its own by mistake. The setting
+    # ``replace`` names a lost member whose place to take, which is only for the first start.
     config = replace(config, seeds=seeds, expect_members=None, replace=None)
     # The application's calls wait meanwhile, and are then passed to the new member.
     with closing(lost.calls.hold(lost.core.pending.retries)) as held:

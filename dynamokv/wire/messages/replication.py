@@ -148,7 +148,7 @@ class Refresh(NamedTuple):
 @message(38)
 class Stamp(NamedTuple):
     """The sender's clock when the frame was sent. Only stamps with the same ``run_id``, a random id
-    of the process, can be compared."""
+    of the process, can be compared. From them the receiver tells how long requests have queued."""
 
     run_id: int
     sent_ms: int

@@ -39,9 +39,9 @@ class Access(abc.ABC):
     """A session. The default methods suit one that is open from its start.
 
     Attributes:
-        must_yield: this round of the event loop has had its share of local reads. So a task lets
-            the others run before its next one.
-        turnstile: the tasks that wait for it to open, which no write may overtake.
+        must_yield: local reads never wait, and so many were made in this round of the event loop
+            that they might starve the member. So a task lets the loop run before its next read.
+        turnstile: the tasks that wait for the session to open, which no write may overtake.
     """
 
     must_yield = False
@@ -93,7 +93,8 @@ class Access(abc.ABC):
         return None
 
     def on_yield(self) -> None:  # noqa: B027
-        """A task obeys ``must_yield``. If this round has room, the next task need not."""
+        """Called by a task that yields because of ``must_yield``. The session may clear that flag,
+        if this round of the loop can afford more local reads."""
 
     def reads_locally_at(self, level: int) -> bool:
         """Whether this consistency level is known to allow local reads in this ring."""

@@ -1,4 +1,10 @@
-"""The sorted sets of django-redis. Members are stored in their order, so no read has to sort."""
+"""The sorted sets of django-redis. Members are stored in their order, so no read has to sort.
+
+A sorted set is one cache entry, which holds a dict from each encoded member to its score. Of the
+inherited methods, ``_member`` encodes a member, and ``_members`` reads the dict. ``_change`` lets a
+function edit the dict in place, stores it atomically, and returns the function's result. It runs
+the function again if another write came first.
+"""
 
 from __future__ import annotations
 
@@ -222,12 +228,15 @@ class SortedSetMethods(CollectionCache):
         return self._shown(_page(scored, start, num), withscores, score_cast_func)
 
     def _sort(self, members: Members) -> None:
+        """Order the dict by score, and equal scores by the bytes of their members, as Redis
+        does."""
         rank = self._encoding.rank
         scored = sorted(members.items(), key=lambda it: (it[1], rank(it[0])))
         members.clear()
         members.update(scored)
 
     def _pop(self, key: str, count: int | None, version: int | None, step: int) -> Any:
+        """Remove and return the lowest members if ``step`` is 1, or the highest if it is -1."""
         most = 1 if count is None else whole_number("count", count, may_be_negative=False)
 
         def pop(members: Members) -> list[Any]:
@@ -256,7 +265,8 @@ def _between(members: Members, least: Bound, most: Bound) -> Scored:
 
 
 def _included(bound: Any, inwards: float) -> float:
-    """The outermost score within a bound. No score is beyond infinity, and none compares to NaN."""
+    """A bound as an inclusive one. An exclusive bound moves to the next float towards ``inwards``.
+    If it is that infinity already, no score is within it, so it becomes NaN, which matches none."""
     text = bound.decode(errors="replace") if isinstance(bound, bytes) else bound
     if not (isinstance(text, str) and text.startswith("(")):
         return _score(text)

@@ -41,8 +41,11 @@ class ReadLeases(Mechanism):
     def __init__(self, state: ExtendedState) -> None:
         self._state = state
         self._leases = leases = state.leases
+        # ``state.leases`` has what the roles share, such as the lease time (``term``), and the
+        # ``answers`` of writes that wait for holders.
         copies = leases.copies
         table = leases.table
+        # The random id of this start of the process, by which peers notice a restart.
         run = state.load.queue_delay.run_id
         # The gate closes the read table when the first lease or loan ends.
         gate = TableGate(table) if table is not None and state.settings.read_lease else None
@@ -55,6 +58,7 @@ class ReadLeases(Mechanism):
         )
         self.borrower = Borrower(state, gate) if gate and state.settings.read_loans else None
         self.lender = Lender(state, self.holder, copies, leases.term)
+        # ``excuse`` tells a coordinator that its request waits for borrowers, not for this member.
         self.local = LocalReads(
             state, gate, self.holder, self.borrower, copies, leases.answers.excuse, run
         )
@@ -89,6 +93,8 @@ class ReadLeases(Mechanism):
 
     def upkeep(self, now: float) -> list[Effect]:
         self._traffic.note(self._totals(), now)
+        # ``adapt`` stretches the lease time for far or many owners, but only while leases are in
+        # use: this member has been read lately, or has granted some.
         is_used = bool(self.holder and self.holder.is_read) or self.grantor.has_holders(now)
         return self.lender.upkeep(now) + self._leases.term.adapt(now, is_used=is_used)
 
@@ -106,6 +112,7 @@ class ReadLeases(Mechanism):
         )
 
     def forget(self, ticket: int) -> list[Effect]:
+        """The application has stopped waiting for this call: drop its held answer, if any."""
         return self._leases.answers.forget(ticket)
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:

@@ -73,6 +73,8 @@ class ProbeTable(dict[int, ProbeT]):
             del self[id]
 
     def extend(self, seconds: float) -> None:
+        """Postpone all deadlines after a stall of this process, which is no fault of the
+        targets."""
         for probe in self.values():
             probe.deadline += seconds
 

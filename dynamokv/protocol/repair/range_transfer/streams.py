@@ -281,7 +281,8 @@ class StreamReceiver(Mechanism):
             # The owners with which this copy has already been found equal, if any.
             equal = self._incoming[partition].equal
             if equal or not sources or partition in state.trees.unreadable:
-                # The copy already equals that of an owner, or cannot be streamed.
+                # If the copy already equals that of an owner, any such owner counts as its source.
+                # Otherwise it cannot be streamed, and ``None`` leaves it to anti-entropy.
                 self._end(stream, min(equal, default=None))
             elif partition in state.trees.by_partition:
                 # The blocks' hashes need a Merkle tree, which a copy gets once any old rows are
@@ -355,6 +356,7 @@ class StreamReceiver(Mechanism):
         source = call.peer
         asked = call.request
         now = self.state.clock.monotonic()
+        # ``adapt`` grows or shrinks the window by the time that a far source has taken.
         if message is NoAnswer.TIMEOUT:
             self._window.adapt(source, now - call.began, now)
         self._window.leave(stream.partition)
@@ -455,6 +457,7 @@ class StreamReceiver(Mechanism):
             state.counters["copied_bytes"] += len(block.data)
             stream.failures = 0
             if block.following == stream.end and self._is_running(stream):
+                # Once the move is joint, ``catch_up`` fetches the later writes from this owner.
                 self.catch_up.sources[stream.partition] = stream.owner or source
                 self._end(stream, source)
         if any(summary.has_own for summary in table.summaries):

@@ -37,6 +37,8 @@ def export(job: Export, open_table: Callable[[TableMeta], Table]) -> Block:
             table = opened.enter_context(closing(open_table(meta)))
             yield from table.rows(job.start, job.end, LargeValues.DEFERRED)
 
+    # The job has the rows of the memtables, where ``None`` stands for a delete. They are newer than
+    # its ``runs``, the sorted runs of SSTables, and ``merge`` takes the newest first.
     in_memtables = dict(zip(job.keys, job.values, strict=True)) | dict.fromkeys(job.deleted)
     newest: list[Row] = sorted(in_memtables.items())
     with ExitStack() as opened:

@@ -4,8 +4,8 @@ This module changes no file.
 
 - The manifest that ``CURRENT`` names is used. If that is unreadable, the newest readable one is.
 - Invalid bytes at the end of a manifest count as an edit that a crash interrupted. They may also be
-  a damaged last edit, which looks the same. Then the files do not match the tree, and ``opening``
-  detects that, with the help of ``adopt``.
+  a damaged last edit, which looks the same. Then the files do not match the tree, and
+  ``lsm/opening.py`` detects that, with the help of ``adopt``.
 - All other invalid bytes are damage. Every valid edit around them is still applied, if it fits.
 - If edits may be lost, ``could_have_had`` tells which tables they may have added.
 
@@ -58,6 +58,7 @@ class FoundManifest:
     sequence: int = 0
     """Sequence of the next record."""
     cut_bytes: int = 0
+    """Size of the invalid bytes at the end, which count as an interrupted edit."""
     faults: list[FileFault] = field(default_factory=list)
     known_below: int = 0
     """Every edit about tables with smaller numbers was read."""
@@ -128,6 +129,8 @@ def _read_manifest(files: FileSystem, directory: Path, number: int) -> FoundMani
     header_faults = len(found.faults)
     for item in scan(data, header.salt, 0):
         if isinstance(item, Damage):
+            # If the search for the next record ``gave_up``, these bytes may still hold valid edits.
+            # So they count as damage even at the end of the file.
             if item.end == len(data) and not item.gave_up:
                 found.cut_bytes = item.end - item.offset
             else:

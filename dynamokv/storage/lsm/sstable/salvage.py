@@ -1,8 +1,9 @@
 """Salvage: reads what is left of a damaged SSTable.
 
-The index tells which keys a damaged block held. Without an index, the pieces are read one after the
-other, each by its own length field. If a length leads to no valid piece, the rest of the table is
-lost.
+A table is a sequence of *pieces*, each with a checksum and a length: first the blocks of rows, then
+the index and other metadata. The index tells which keys a damaged block held. Without an index, the
+pieces are read one after the other, each by its own length field. If a length leads to no valid
+piece, the rest of the table is lost.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ def _by_index(file: TableFile, index: BlockIndex) -> Iterator[list[Row] | LostRa
 
 def _walk(file: TableFile, reason: str) -> Iterator[list[Row] | LostRange]:
     # Every key below ``known`` was yielded, is lost, or never existed.
-    known, end = file.keys
+    known, end = file.keys  # the table's key range, whose end is exclusive
     offset = HEADER_BYTES
     bad = False
     while known < end and (size := _size_at(file, offset)):
