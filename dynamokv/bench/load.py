@@ -48,7 +48,8 @@ class Outcomes:
         goodput: the successful calls by the second of the phase in which they ended.
         errors: the failed calls by the name of their exception.
         examples: the first message of each exception.
-        missed: the successful reads that lacked a record, as their consistency level allows.
+        missed: the successful reads that lacked a record, as their consistency level allows. Only
+            the workloads of ``ycsb.py`` count them.
     """
 
     seconds: float = 0.0

@@ -273,6 +273,8 @@ def _show_first_key(entry: dict[str, Any]) -> None:
 
 
 def _dry_run(arguments: argparse.Namespace, table: dict[str, Any]) -> int:
+    # A dry run needs no ring. If only one argument is given, argparse has put it into ``ring``,
+    # although it may be the file.
     is_ring = "://" in arguments.ring or connection.addresses_in([arguments.ring])
     if arguments.file == STANDARD and not is_ring:
         arguments.file = arguments.ring
@@ -285,6 +287,7 @@ def _dry_run(arguments: argparse.Namespace, table: dict[str, Any]) -> int:
     )
     first: list[dict[str, Any]] = []
     count = expired = 0
+    # Each item has the entries of one key. A key that has expired has none.
     for entries in keys:
         count += len(entries)
         if not entries:

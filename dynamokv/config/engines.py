@@ -48,6 +48,7 @@ def engine(value: Any) -> Any:
         return word.lower() if word.lower() in BUILT_IN else word
     if isinstance(value, type) and name_of(value) == MEMORY:
         return MEMORY  # that class takes no directory
+    # Any factory will do whose signature takes one argument, the directory. It is not called here.
     if accepts(value, None):
         return value
     raise ValueError(f"{_FORMS}, not {repr_of(value)}")

@@ -41,7 +41,7 @@ class Adapters:
         # A list of the references is made in one step, so other threads may add meanwhile.
         alive = [it for reference in self._known.keyrefs() if (it := reference()) is not None]
         others = [self._known[it] for it in alive if it is not adapter]
-        if len(others) == len(alive):
+        if len(others) == len(alive):  # this adapter is not among the known ones
             return
         store, prefix = self._known[adapter]
         if any(theirs == prefix and is_same_ring(store, other) for other, theirs in others):
@@ -70,6 +70,7 @@ def _places(store: Any) -> set[Hashable]:
         places.add(os.path.realpath(directory))
     own = (getattr(config, name, None) for name in ("address", "advertise"))
     for address in (*own, *getattr(config, "seeds", ()), *getattr(config, "nodes", ())):
+        # The port 0, or a host that the member has yet to find, does not identify a ring.
         if address and split_address(address)[1] and not is_auto(address):
             places.add((Internals(store).scope.cluster, spelled(address)))
     return places

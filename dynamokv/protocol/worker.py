@@ -120,6 +120,7 @@ class WorkerNode:
 
     Attributes:
         member: the id of the member, once it is known.
+        ready: the first topology has arrived, and the runtime was told so. It stays true.
         linked: a member is connected, and has sent its feature level and its topology.
         why_not_ready: what this worker waits for, for error texts.
     """
@@ -160,7 +161,8 @@ class WorkerNode:
 
         The runtime does that to save time, and passes the request in as a ``LostRequest`` if no
         answer comes. It must not overtake one that was sent from here and is not waited for: a
-        change of a rate limit, or a call that was given up.
+        change of a rate limit, or a call that was given up. Nor may it go to a member whose release
+        may not know regions, because ``_send`` may have to rewrite it for that release.
         """
         return self.linked and not (self._unread_id or self.state.features.may_lack_regions)
 
@@ -223,8 +225,10 @@ class WorkerNode:
         if is_lost:
             call.lost = True
             call.is_uncertain = is_write(request)
+        # Such a request may change a rate limit, which no later call may overtake.
         elif type(request) is m.ManageRequest:
             self._unread_id = id
+        # A request with no time left is not sent. The next tick fails it.
         return self._send(id, call) if self.linked and request.budget_ms else []
 
     def receive(self, peer: bytes, message: Any) -> list[Effect]:

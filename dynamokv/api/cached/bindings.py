@@ -112,6 +112,8 @@ def of_class(kind: type) -> Bindings:
 def of_decorators(function: Callable[..., object], inner: FunctionType) -> str:
     """The form of the values that decorators hold, unless they are a part of a module's ``def``.
     Those without a form, such as a decorator's own lock, are left out."""
+    # ``inner`` is the function under all decorators. While those of its own ``def`` are applied,
+    # the module does not have it under its name yet.
     if "<locals>" not in inner.__qualname__ and inspect.unwrap(_named_like(inner)) is not inner:
         return ""
     forms = list(_Reader(inner).forms(function))
@@ -155,7 +157,8 @@ def _members(kind: type) -> Iterator[tuple[str, object]]:
 
 
 def _options(kind: type) -> dict[str, object]:
-    """The data that a class has under special names, such as ``__table_args__``."""
+    """The data that a class has under special names, such as ``__table_args__``. In an enum,
+    names such as ``_member_map_`` belong to the module ``enum``, and are left out."""
     return {
         name: it
         for name, it in vars(kind).items()
@@ -199,6 +202,7 @@ def _nested(code: CodeType) -> Iterator[CodeType]:
 
 
 def _is_generated(name: str, member: Any) -> bool:
+    # pydantic gives every model a configuration. One that is not empty was written by an author.
     if name == "model_config":
         return not member
     is_special_method = name.endswith("__") and type(member) is FunctionType
@@ -245,17 +249,22 @@ class _Reader:
                 return [value.__wrapped__]  # type: ignore[attr-defined]
             self.names |= names_in(value.__code__)
             held = [*defaults_of(value).values(), *(value.__closure__ or ())]
+            # A function from outside the class or function that is read also counts by its name.
+            # All lambdas of a scope have one name, so that does not identify them.
             if value.__qualname__.startswith(self._name):
                 return held
             self.is_complete &= value.__name__ != "<lambda>"
             return [qualified(value), *held]
         kind: type = type(value)
+        # Containers, closure cells and built-in wrappers are taken apart by ``parts``, which
+        # returns None for a value that it does not know.
         is_active = callable(value) or hasattr(kind, "__get__")  # as a decorator or a method is
         if not is_active or not is_pure_python(kind) or kind is cached_property:
             found = parts(value)
             self.is_complete &= found is not None
             return found or []
-        # Its other objects are not followed, because they may lead to the whole application.
+        # What is left is a decorator or a descriptor written in Python. Only those attributes count
+        # that are functions or have a form, because the others may lead to the whole application.
         state = [it for name, it in attributes(value).items() if name not in WRAPPER_ASSIGNMENTS]
         found = [it for it in state if type(it) is FunctionType or _form(it)]
         self.is_complete &= len(found) == len(state)

@@ -43,7 +43,11 @@ def _checked(startup_wait: Duration | None) -> float | None:
 
 
 class _Joining(RealMember):
-    """A member that reports on itself before it has joined."""
+    """A member that reports on itself before it has joined.
+
+    ``view_join`` calls a function with the ``ConnectionState`` of a join that is under way or has
+    failed. At other times it returns None, and the base class answers.
+    """
 
     def status(self) -> StatusT:  # type: ignore[type-var]
         """The state of this member, also while it joins."""
@@ -73,6 +77,8 @@ class BackgroundAsyncNode(_Joining, AsyncNode):
         return self
 
     async def _open(self) -> None:
+        """An awaited call runs this first if the member is not open. In start-up code, it waits
+        for the join."""
         if calls_wait_for_join.get() and self._session.joining is not None:
             await self.start()
         await super()._open()
@@ -87,6 +93,8 @@ class BackgroundNode(_Joining, Node):
         super().__init__(address, **settings)
 
     def _new_session(self, seconds: float) -> RingConnection:
+        """Make a connection. A shared member makes another one in each forked child, where
+        ``_first`` is the parent's. If that was not open yet, the child waits only briefly."""
         session = super()._new_session(seconds)
         if self._first is None:
             self._first = session
@@ -101,6 +109,7 @@ def _member(join: ConnectionState) -> MemberRuntime:
     runtime = join.starting
     if join.life is Life.FAILED:
         raise join.refusal()
+    # ``StillJoining`` is an ``Unavailable``: one answer was needed, none came, and no owner failed.
     if runtime is None or runtime.closed:
         raise StillJoining(1, 0, (), "joining: this member is opening its store")
     if not isinstance(runtime, MemberRuntime):

@@ -1,7 +1,9 @@
 """``kv.explain(key)``: what each owner holds of a key, and whether a get would be local.
 
 All members are asked, because any may have hints. The answer of each has its ``epoch``, the key's
-``partition`` and ``owners``, its own ``copy`` with a ``digest`` of that, and its ``hints``.
+``partition`` and ``owners``, its own ``copy`` with a ``digest`` of that, and its ``hints``. In a
+``copy``, ``warning`` says why it counts in no quorum, if so, and ``read`` says whether that member
+reads the key locally, and why.
 """
 
 from __future__ import annotations
@@ -75,6 +77,8 @@ def _read_here(
     process = store._session.running()
     level = Consistency.QUORUM if is_atomic_name(name) else scope.level
     is_regional = level in process.state.ring.regional
+    # Only a bucket with ``max_stale`` has this attribute. It first looks into the process's cache,
+    # ``Copies``, and after a miss asks at least a majority, whatever its own level is.
     if max_stale := getattr(store, "_max_stale", None):
         copies = store._session.parts().get(Copies)
         if copies is not None and not is_regional and copies.has(name, max_stale):

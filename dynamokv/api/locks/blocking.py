@@ -19,9 +19,10 @@ from dynamokv.util.interrupts import ignoring
 
 
 class BlockingHolder(Holder):
-    """A holder whose callers are threads."""
+    """A holder whose callers are threads. The base class acquires a ``Lease``, which stands for one
+    tenure of the lock, and is renewed on an event loop, its ``scheduler``."""
 
-    _blocks = True
+    _blocks = True  # ``on_lost`` may make blocking calls, so it gets a thread of its own
 
     def __init__(
         self, store: BaseStore, name: Key, ttl: Duration, on_lost: Callable[[], object] | None
@@ -31,14 +32,19 @@ class BlockingHolder(Holder):
         super().__init__(store, name, ttl, on_lost)
 
     def _caller(self) -> object:
+        """The identity by which the base class tells apart those who share this object."""
         return threading.current_thread()
 
     def _call_on_lost(self, lease: Lease) -> None:
+        """Run the application's callback for a lost lease. ``_handling`` logs its error, and makes
+        a ``release`` within the callback apply to this lease."""
         with self._handling(lease):
             if self._on_lost is not None:
                 self._on_lost()
 
     def _release(self, lease: Lease | None) -> None:
+        """Give the lease back, if there is one. Wait for the ring's answer, unless the scheduler is
+        closed, or this is its thread or another one of this library."""
         if lease is None:
             return
         future = ThreadFuture()

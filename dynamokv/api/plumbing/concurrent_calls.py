@@ -42,7 +42,8 @@ def together(calls: Sequence[Call[T]]) -> Call[list[T]]:
         if not replies and not pauses and not turns:
             replies = dict.fromkeys(grouped[: limits.TRANSACTIONS_AT_ONCE])
             del grouped[: limits.TRANSACTIONS_AT_ONCE]
-            yield NEXT_ROUND_SECONDS  # a lone member answers without any wait
+            # A lone member answers without any wait, so only this pause lets the event loop run.
+            yield NEXT_ROUND_SECONDS
         elif not replies and not pauses:
             yield from turns.values()
             replies = dict.fromkeys(turns)
@@ -66,6 +67,7 @@ def together(calls: Sequence[Call[T]]) -> Call[list[T]]:
                 elif type(step) is list:
                     places[at] = slice(len(requests), len(requests) + len(step))
                     requests += step
+                # A single request is a named tuple.
                 elif isinstance(step, tuple):
                     places[at] = len(requests)
                     requests += [step]

@@ -50,6 +50,7 @@ class SetBucket(SetBucketMethods):
     def _pages(
         self, prefix: Key, after: Key | None
     ) -> Generator[list[tuple[Key, SetState]], None, None]:
+        """The keys with their sets, a page at a time, for the inherited ``keys`` and ``items``."""
         pages = Pages(self._scope, prefix, after)
         while not pages.over:
             yield self._run(calls.page(self._session, self._scope, pages))

@@ -187,7 +187,8 @@ def _json(value: Any) -> Any:
 
 
 def _raise_interrupt(error: BaseException) -> None:
-    """pydantic collects the ``ValueError`` of a validator, and does not chain it."""
+    """Raise the error again if it is an interrupt, such as that of a signal handler, or wraps one.
+    pydantic collects the ``ValueError`` of a validator without chaining it, so look there too."""
     raise_interrupt(error)
     if isinstance(error, ValidationError):
         for problem in error.errors():

@@ -142,7 +142,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
 
     @property
     def _bucket(self) -> LargeBucket:
-        """The bucket in the open store, which is another one in tests."""
+        """The bucket in the open store, which is another one in tests. A caller that would ignore
+        the error is ``hurried``: it waits only for the first attempt to open the store."""
         store = self._source.store(hurried=self._ignores_all)
         if self._opened is None or self._opened[0] is not store:
             self._opened = store, _bucket_of(store, self.key_prefix, self._splits)
@@ -157,7 +158,11 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         return self._ignores_errors or process.migrates()
 
     def _ignores(self, error: DynamoKVError, key: object = None) -> bool:
-        """Whether a call continues as if the cache were empty. Wrong calls always raise."""
+        """Whether a call continues as if the cache were empty. Wrong calls always raise.
+
+        For a session, the options do not count. Its error is ignored only if the cache has just a
+        copy of a session in the database (``is_copy``), as with the engine ``cached_db``.
+        """
         if call := traced_call.get():
             call.note_error(error)
         is_too_large = isinstance(error, ValueTooLarge)
@@ -222,6 +227,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
                 self._report(error)
                 return default
             if sessions.is_session(key) and not sessions.is_copy(key):
+                # Django would take an error here for a missing session, and log the user out. This
+                # stand-in raises the error when it is used, or written back (``_dump``).
                 return sessions.UnreadSession(error)
             raise
         return default if data is _MISSING else self._encoding.load(data)
@@ -238,6 +245,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
             try:
                 bucket.delete(name) if ttl == 0 else bucket.put(name, data, ttl=ttl)
             except DynamoKVError as error:
+                # ``may_skip``: the value is too large, or may be evicted and has found no room.
                 if not bucket.may_skip(error):
                     raise
                 self._skip(key, name, error)
@@ -294,6 +302,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     def delete(self, key: str, version: int | None = None) -> bool | None:
         """Delete a key. Returns whether the key existed."""
         name = self._key(key, version)
+        # An error is never ignored for a session, which would outlive its logout.
         if sessions.is_session(key):
             return self._bucket.delete(name)
         with self._ignoring():
@@ -433,6 +442,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
                 deleted.raise_for_errors()
                 count += sum(deleted.values())
             if count:
+                # Delete the parts of large entries whose keys are gone.
                 bucket.sweep()
             return count
         return None
@@ -500,9 +510,11 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
 
     @property
     def _store_if_open(self) -> Any:
+        """The handle that ``traced`` describes, or None. Reading this opens nothing."""
         return self._opened[0] if self._opened else self._source.known_store()
 
     def _own_methods(self) -> dict[str, Any]:
+        """This library's versions of the read methods, by name, to detect overrides and patches."""
         return _OWN_METHODS
 
     def _reads_here(self, method: str) -> bool:
@@ -594,7 +606,8 @@ class _Encoding:
         return type(self.dump(0)) is int
 
     def dump(self, value: Any) -> Any:
-        """Encode a value for storage. A write refuses the result for one that is too large."""
+        """Encode a value for storage. One that is too large is only wrapped in an ``Unencoded``,
+        for which a write raises ``ValueTooLarge``."""
         return encoding.encoded(self._dumps, value)
 
     def _dumps(self, value: Any) -> Any:
@@ -605,6 +618,7 @@ class _Encoding:
 
     def load(self, data: Any) -> Any:
         """Decode a stored value."""
+        # ``get_or_set`` passes back what ``dump`` has made of a value too large to be cached.
         if type(data) is Unencoded:
             return data.value
         return data if type(data) is int else self._serializer.loads(data)

@@ -64,7 +64,7 @@ class DelegatedGet(GetOp):
         self.delegate, *self.spare = order
         self.waiting = [self.delegate]
         self.turn = now + self.backoff
-        load.hedging.budget.earn()
+        load.hedging.budget.earn()  # Each get earns a fraction of a hedge.
         return [Send(self.delegate, self.request._replace(id=self.id, version=self.version))]
 
     def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
@@ -79,12 +79,14 @@ class DelegatedGet(GetOp):
     def on_failure(
         self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
     ) -> list[Effect]:
-        """Start again, so that the delegate's copy can count too."""
+        """If the delegate or a hedged owner fails, start again as an ordinary get. In that, the
+        delegate may be asked for its own copy, which can then count in the quorum."""
         if self.delegate and peer in self.waiting:
             return self.start(state)
         return super().on_failure(state, peer, reason, untouched=untouched)
 
     def _hedge(self, state: NodeState, now: float) -> list[Effect]:
+        """``GetOp`` calls this when an answer is late: ask spare owners for their records."""
         if self.delegate is None:
             return super()._hedge(state, now)
         # Later reads avoid the late delegate. With no spare owner left, start again without it.

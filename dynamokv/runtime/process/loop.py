@@ -142,6 +142,7 @@ class Runtime(ServedInLongRounds):
         self.state.load.queue_delay.more_waits = transport.has_frames
         self.observer = make_observer(self)
         if keys is not None:
+            # Read the key files again periodically, and give changed keys to the transport.
             keys.follow(self.background, transport, lambda: self.closed)
 
     # --- what a handle may ask of any runtime -----------------------------------------------------
@@ -198,7 +199,7 @@ class Runtime(ServedInLongRounds):
     def begin(self) -> None:
         """``start``, without the wait."""
         self.on_drained = self._on_drained_at_start
-        self.background.watch_lag()
+        self.background.watch_lag()  # measures ``loop_lag``, which each ``Tick`` carries
         self.executor.perform(self.core.start())
         self.flush()
         SeedLookUps(self.state, self.transport.names, self._on_seed).start(self.background)
@@ -264,6 +265,7 @@ class Runtime(ServedInLongRounds):
         if self.checks_links and not (self.startup.done or self.closed):
             self._link_check = self._link_check or LinkCheck(self)
             self.background.every("link_check", BEAT_SECONDS, self._link_check.beat)
+        # From now on, calls in a long round of the application's loop may run ``handle_due``.
         self._let_calls_serve()
         self.startup.succeed()
 
@@ -312,12 +314,14 @@ class Runtime(ServedInLongRounds):
             self._flush_soon()
 
     def handle_due(self) -> None:
+        """Do now what the loop would do for the ring in its next round. The base class runs this
+        within an application's call, if the present round has lasted long."""
         if self.closed:
             return
         self._poll()  # first, so that no request times out whose answer has arrived
         if self.executor.tick_due <= self.state.clock.monotonic():
             self._tick()
-        self.calls.admit_in_round()
+        self.calls.admit_in_round()  # start the queued calls for which there is room now
         self._end_round()
 
     def _poll(self) -> None:
@@ -325,22 +329,24 @@ class Runtime(ServedInLongRounds):
         self.transport.poll()
 
     def _runs_here(self) -> bool:
+        """Whether the caller runs on the event loop. Only then may it run ``handle_due``."""
         return self.calls.runs_here()
 
     def _flush_soon(self) -> None:
         """Flush once after all callbacks that are ready, so that their calls share frames."""
-        if not self.calls.round_ends:
+        if not self.calls.round_ends:  # whether ``_end_round`` is scheduled already
             self.calls.round_ends = True
             self.loop.call_soon(self._end_round)
 
     def _end_round(self) -> None:
+        """Send what was batched or held in this round. After a long hold, pause the holding."""
         if self._held_since is not None:
             now = self.loop.time()
             if (held := now - self._held_since) > HOLD_SECONDS:
                 self._holds_from = now + held / LONG_HOLDS_SHARE
         self.calls.round_ends = False
         self._held_since = None
-        self.calls.end_round()
+        self.calls.end_round()  # passes the batched calls to the core
         self.flush()
 
     def _tick(self) -> None:

@@ -51,9 +51,11 @@ class DrainRequest:
         flags = os.O_RDWR | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW
         is_awaited = False
         with suppress(OSError), os.fdopen(os.open(self._path, flags), "r+b", 0) as file:
+            # A command waits if it holds its lock, and no result has been written since its ``?``.
             is_awaited = not _lock(file.fileno()) and not file.read().endswith(b"\n")
             if is_awaited:
-                file.write(text.encode())  # a full disk does not keep it from handing over
+                # If this fails on a full disk, the result stays true, so the member still drains.
+                file.write(text.encode())
         return is_awaited
 
     # --- for the command --------------------------------------------------------------------------
@@ -65,6 +67,7 @@ class DrainRequest:
             StorageError: the file cannot be written.
         """
         path = self._path
+        # ``owner_of`` is None if the directory is missing, or cannot be seen.
         if path is None or owner_of(path.parent) is None:
             return None
         try:

@@ -35,7 +35,8 @@ def may_move(config: NodeConfig) -> bool:
 
 
 def stamp(config: NodeConfig, directory: Path) -> None:
-    """Note whether the member serves without seeds."""
+    """Note in the directory whether the member serves without seeds. A member calls this after its
+    start. A copy of the directory takes the note along, and ``may_move`` finds it there."""
     with suppress(OSError):  # a member on a full disk has to start, so that it can delete
         if _has_only_an_address(config):
             os.close(open_private(directory / NO_SEEDS, os.O_WRONLY | os.O_NOFOLLOW))
@@ -44,4 +45,5 @@ def stamp(config: NodeConfig, directory: Path) -> None:
 
 
 def _has_only_an_address(config: NodeConfig) -> bool:
+    # ``FREE_PORT`` is any free port of the loopback interface, which no other host can reach.
     return not config.seeds and bool(config.advertise or config.address != FREE_PORT)

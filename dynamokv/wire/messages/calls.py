@@ -4,6 +4,9 @@ A client sends them to a member. A member that does not own the key forwards the
 
 A request begins with its ``id``, which the reply repeats, the ``version`` of the ring that its
 sender knows, and ``budget_ms``, the time that it has left. ``level`` is its consistency level.
+
+``@message`` gives a class its tag on the wire, and its *traits*, which say how the layers treat it.
+A ``Parallel`` list is as long as the last list before it that is not parallel itself.
 """
 
 from __future__ import annotations
@@ -231,6 +234,7 @@ class Failed(NamedTuple):
 
     @property
     def no_room(self) -> bool:
+        """Whether a member is full, or its disk has refused the write."""
         return NO_ROOM in self.cause
 
 
@@ -248,7 +252,7 @@ class Touch(NamedTuple):
 
     @property
     def names(self) -> tuple[bytes, ...]:
-        """It shares no request with others, and any member takes it."""
+        """Empty despite ``name``, because a touch is never batched, and any member takes it."""
         return ()
 
 

@@ -29,7 +29,9 @@ class RoundStep(IntEnum):
     - ``COLLECT``, to owners: all owners have the horizon, so rows that are dead below it may be
       deleted.
     - ``ABANDON``, to owners: the round has failed.
-    - ``HOLD``, to an owner: report whether its horizon is still at least this high.
+    - ``HOLD``, to an owner: report whether its horizon is still at least this high. This is no
+      step of a round: a member that has missed a collection asks it, before it deletes the old
+      versions that this owner lacks.
     """
 
     SETTLE = 1

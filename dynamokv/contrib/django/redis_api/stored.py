@@ -34,8 +34,8 @@ from dynamokv.util.interrupts import ignoring
 T = TypeVar("T")
 
 Members: TypeAlias = dict[Any, Any]
-"""Each member of a set with None or the claim of an ``smove``, each field with its value, or each
-member with its score."""
+"""A hash maps each field to its value, and a sorted set each member to its score. A set maps each
+member to None, or to the token of an ``smove`` that is moving it to another set."""
 
 
 def packed(kind: str, members: Members) -> Any:
@@ -60,13 +60,15 @@ def whole_number(name: str, given: Any, *, may_be_negative: bool = True) -> int:
 
 
 class CollectionCache(DynamoCache):
-    """Reads and changes collections."""
+    """Reads and changes collections, for the subclasses that have the commands of Redis."""
 
     _encoding: RedisEncoding
 
     def _member(self, value: Any, kind: str = SET) -> Any:
-        """The form in which a member is compared."""
+        """The form in which a member is compared: its encoding, or an integer if Redis would get
+        the same bytes for that integer."""
         data = self._dump(value)
+        # ``_dump`` returns this stand-in for a value that is too large.
         if type(data) is Unencoded:
             raise ValueTooLarge(data.reason)
         return self._encoding.identity(kind, data)
@@ -78,6 +80,8 @@ class CollectionCache(DynamoCache):
         if type(data) is not list or data[0] != kind:
             raise wrong_type(data, kind)
         members: Members = data[1]
+        # Unless the serializer encodes all types differently, as pickle does, two stored members
+        # may be the same one for Redis. ``merged`` makes one of them.
         if kind == HASH or self._encoding.keeps_types:
             return members
         return merged(members, partial(self._encoding.identity, kind))
@@ -101,6 +105,7 @@ class CollectionCache(DynamoCache):
         return edit({})
 
     def _remove(self, kind: str, key: str, version: int | None, unwanted: list[Any]) -> int:
+        """Remove these members, and return how many of them existed."""
         def remove(members: Members) -> int:
             count = len(members)
             for member in unwanted:
@@ -110,6 +115,7 @@ class CollectionCache(DynamoCache):
         return self._change(kind, key, version, remove)
 
     def _put(self, kind: str, key: str, version: int | None, wanted: Members) -> int:
+        """Add or replace these members, and return how many of them are new."""
         def put(members: Members) -> int:
             count = len(members)
             members.update(wanted)
@@ -124,5 +130,6 @@ class CollectionCache(DynamoCache):
             yield
         except DynamoKVError as error:
             is_ignored = process.migrates() and not isinstance(error, UsageError)
+            # Raising the error again inside the inherited ``_ignoring`` logs and swallows it.
             with self._ignoring() if is_ignored else nullcontext():
                 raise

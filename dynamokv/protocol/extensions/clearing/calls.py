@@ -90,6 +90,7 @@ class ClearCalls:
         self._silent: set[NodeId] = set()  # the members for which a barrier has waited in vain
 
     def begin(self, origin: Origin, request: wire.ClearRequest) -> list[Effect]:
+        """Start to coordinate a request. ``tick`` replies to it."""
         self.due = now = self._state.clock.monotonic()
         self._calls[self._state.new_id()] = _ClearCall(
             origin, request, now + request.budget_ms / 1000
@@ -97,6 +98,7 @@ class ClearCalls:
         return self.tick(now)
 
     def on_version(self, peer: bytes, message: wire.StoredVersion) -> list[Effect]:
+        """Note a member's answer to ``AskVersion``."""
         self._silent.discard(NodeId(peer))
         if (call := self._calls.get(message.id)) is not None:
             call.versions[NodeId(peer)] = max(message.version, call.versions.get(NodeId(peer), 0))

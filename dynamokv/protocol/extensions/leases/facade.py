@@ -37,7 +37,8 @@ class Leases:
         copies: the records that the holder may show without a quorum.
         loans: those of them that the lender has passed on to borrowers.
         table: the read table, which caches copies for other threads and processes; or None.
-        own_writes: the keys that this host's callers have written, without batches of atomic keys.
+        own_writes: how many keys this host's callers have written, not counting batches of atomic
+            keys. The router counts them. They are weighed against reads, to judge if leases pay.
         granted: flag: others hold leases. A read of an atomic key then asks all owners.
         leased: flag: this member holds leases.
         recalls: flag: borrowers have yet to drop copies.

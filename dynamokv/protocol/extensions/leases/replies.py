@@ -27,8 +27,8 @@ READS: Final = frozenset({m.GetRequest, m.AtomicRequest, m.AtomicBatch})
 """The requests that may be reads."""
 
 MISS_CAUSES: Final = ("no_lease", "unsettled", "not_borrowed")
-"""Why a read has asked other hosts: the first two for a key that its member owns. It had
-no lease, or did not know whether its record is the latest."""
+"""Why a read has asked other hosts. A member that owns the key had no lease, or did not know
+whether its record is the latest. A process that does not own it had no borrowed copy."""
 
 _SERVED_LEVELS: Final = MAJORITIES | {int(Consistency.TWO)}
 """The levels that ask for a majority of the owners. ``TWO`` does so with three owners."""
@@ -61,6 +61,7 @@ def may_be_local(state: ProcessState, request: Any) -> bool:
     """Whether a copy would save this request of ``READS`` its quorum."""
     if type(request) is m.GetRequest:
         return request.level in _SERVED_LEVELS and request.level not in state.ring.regional
+    # A *lease name* is that of a lock or an election. Those are never read from a copy.
     return only_reads(request) and not is_lease_name(request.names[0])
 
 

@@ -69,7 +69,8 @@ class MovePlans:
     """The plans of one member, while it leads.
 
     Attributes:
-        under_way: the remaining steps of a plan, if one is being made.
+        under_way: the remaining steps of a plan, if one is being made. The leader advances this
+            generator by one step at each tick, and calls ``due`` again only after the last.
     """
 
     def __init__(self) -> None:
@@ -121,6 +122,7 @@ class MovePlans:
 
 
 def _is_calm(record: RingRecord, presence: Presence) -> bool:
+    # ``exiting`` members have announced that they stop for good, and ``pausing`` ones will return.
     are_all_there = len(presence.up - presence.exiting - presence.pausing) == len(record.members)
     # ``replicas`` is the fewest copies that a partition has, and ``safe_n`` what it needs.
     return are_all_there and any(record.moves) and record.replicas >= record.safe_n

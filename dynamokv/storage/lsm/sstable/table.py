@@ -249,6 +249,7 @@ class Table:
             except TableDamaged as error:
                 raise self.file.damaged(error.reason, self.block_keys(key)) from error
             self._blocks.offer(self._id | offset, block)
+        # A block stores the lowest byte of each key's hash, and compares only keys that match it.
         found = find(block, key, hash & 0xFF)
         if found is MISSING:
             self.filter_false += 1
@@ -257,7 +258,7 @@ class Table:
     def warm(self) -> None:
         """Load what is pinned, so that the first reader need not wait for it."""
         if self.words is None:
-            self._pinned_filter()
+            self._pinned_filter()  # before it loads a filter, it loads the index, if pinned
 
     def rows(
         self, start: bytes, end: bytes | None, large: LargeValues = LargeValues.WHOLE
@@ -397,7 +398,8 @@ class Table:
         return rows[bisect_right(ends, within * ends[-1], 0, len(rows) - 1)]
 
     def key_at(self, share: float) -> tuple[bytes, int | None]:
-        """``row_at`` with about the size of the value. It is remembered, so ask for few shares."""
+        """The key of ``row_at``, and about the size of its value; ``None`` for a deletion marker.
+        The result is remembered, so ask for few shares."""
         if (row := self._keys_at.get(share)) is None:
             key, value = self.row_at(share, LargeValues.DEFERRED)
             row = key, None if value is None else len(value)

@@ -68,6 +68,7 @@ class OwnedChannels(QueuedSessions[bytes]):
         self._counters["messages_published"] += 1
         taken = self._taken
         now = self._clock.monotonic()
+        # ``previous`` is 0 if the message names no predecessor.
         if publish.previous and taken.pop((publish.publisher, publish.previous), None) is None:
             publish = publish._replace(previous=publish.previous | wire.ELSEWHERE)
         taken[publish.publisher, publish.number] = now
@@ -93,4 +94,6 @@ class OwnedChannels(QueuedSessions[bytes]):
 
     def contents(self, session: FeedSession[bytes], now: float) -> Contents:
         """The answer to a poll: what its session has queued."""
+        # ``take`` removes one answer's worth from the queue, and returns its handles and records.
+        # Messages have no contexts to seal, and no subscription is reported as lagging behind.
         return Contents(now, *self.take(session), seals=[], behind=[])
