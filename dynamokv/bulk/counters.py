@@ -67,6 +67,8 @@ class CounterWrites:
         wall_ms = self._store.clock.wall_ms()
         chosen = []
         for name, count in saved.items():
+            # The ring's count, from the record in ``found``. One that this import has written
+            # itself is no conflict, and is replaced.
             held = None if name in own else CounterParts.of(found[name][0]).count(wall_ms)
             if held and count and held.value != count.value:
                 self._note_difference(name, held.value, count.value)

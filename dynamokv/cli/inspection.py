@@ -87,13 +87,14 @@ def _bucket_lines(found: dict[str, Any]) -> list[str]:
         rest = f"{about}{bucket['evictable_share']:.0%}", about + size(bucket["dead_bytes"])
         with_siblings = f"{about}{bucket['keys_with_siblings']:,}"
         totals.append((name, bucket["kind"], *amounts(about, bucket), *rest, with_siblings))
+        # ``parts`` is the internal bucket that holds the pieces of large entries.
         if bucket["kind"] != "parts":
             for it in bucket["largest_prefixes"]:
                 prefix = {"key": it["prefix"], "counter": bucket["kind"] == "counters"}
                 prefixes.append((*amounts(about, it), _named(bucket | prefix)))
             keys += [(size(it["bytes"]), _named(bucket | it)) for it in bucket["largest_keys"]]
     heads = "bucket", "kind", "keys", "size", "evictable", "dead", "siblings"
-    lines = _section(heads, totals)[1:]
+    lines = _section(heads, totals)[1:]  # without the blank line before a section
     if any(it["kind"] == "parts" for it in found["buckets"]):
         lines.append("the parts of large entries also count in the buckets of those entries")
     if found["estimate"]:
@@ -181,6 +182,7 @@ def explain(arguments: argparse.Namespace) -> int:
         found = bucket_in(kv, arguments).explain(key_in(arguments))
         _print(arguments, _explain_lines(found), found)
         if all(owner["state"] == "missing" for owner in found["owners"]):
+            # If other buckets have keys, say so: the arguments may name the wrong one.
             explain_miss(kv, arguments, "no such key")
     return 0
 
@@ -206,10 +208,13 @@ def _explain_lines(found: dict[str, Any]) -> list[str]:
 
 
 def _copy_rows(owner: dict[str, Any]) -> list[Sequence[str]]:
+    """The table rows of one owner's copy: the first with its address, and an indented one for each
+    further sibling."""
     clock = " ".join(f"{actor[:6]}:{time}" for actor, time in owner["vector_clock"].items())
     versions = owner["versions"]
     if versions and "part" in versions[0]:
-        # The row of the owner is about the whole counter, and its parts follow.
+        # Only the versions of a counter have a ``part``, such as share, base or reset. The owner's
+        # row then sums up the whole counter, and all parts follow.
         ends = [it["expires"] for it in versions if it["part"] != "reset"]
         whole = {
             "state": owner["state"],

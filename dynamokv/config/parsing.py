@@ -8,6 +8,9 @@ name.
 
 If a value is invalid, the parser raises ``ValueError``. The caller puts the name of the setting
 before the message: "weight" and "must be a whole number, not 'x'".
+
+A signal handler may raise an exception of any class within a parser. ``raise_interrupt`` raises
+such a one again, and otherwise returns. ``ignoring`` is a ``suppress`` that lets it pass.
 """
 
 from __future__ import annotations
@@ -259,6 +262,7 @@ def rate_limit(value: Any) -> RateLimit:
 
 def _rate_limit_in(text: str) -> RateLimit | None:
     found = dict[str, float]()
+    # The last alternative matches any other word. Its groups are empty, so ``float`` refuses it.
     for rate, unit, burst in re.findall(
         r"([\d.]+)\s*([a-z]*)\s*/\s*s\b|burst\s*([\d.]+\s*[a-z]*)|[^\s,;]+", text, re.ASCII
     ):
@@ -297,6 +301,7 @@ def flag(value: Any) -> bool:
 
 
 def sharing(value: Any) -> bool | str:
+    """A flag, or ``attach``: the process uses its host's shared member, but never runs it."""
     if isinstance(value, str) and unquoted(value).lower() == "attach":
         return "attach"
     with ignoring(ValueError):
@@ -324,6 +329,7 @@ def consistency(value: Any) -> int:
     level = unquoted(value) if isinstance(value, str) else value
     if isinstance(level, str) and re.fullmatch(r"\d{1,20}", level, re.ASCII):
         level = int(level)
+    # ``parse`` refuses the codes of these two as plain numbers, which are 0 and 255.
     if level == Consistency.QUORUM or level == Consistency.ALL:
         return Consistency(int(level))
     try:

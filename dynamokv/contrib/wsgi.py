@@ -43,6 +43,8 @@ class Monitor:
         """Answer one request."""
         path = environ.get("PATH_INFO")
         mount = environ.get("SCRIPT_NAME", "")
+        # The URL is the mount point without its final slash, so the page needs other relative
+        # links.
         if not path and mount.rpartition("/")[2]:
             found = web.page_without_slash(mount.encode("latin-1"))
         else:
@@ -51,6 +53,8 @@ class Monitor:
         return [found.body]
 
     def _answer(self, path: str, query: str) -> web.Response:
+        """``web.SHOWN`` names, for each path, the reports that it shows, such as ``status``.
+        ``web.question`` returns the function that gets one from the store."""
         if path not in web.SHOWN:
             return web.absent(path)
         if path == "/livez":
@@ -58,6 +62,8 @@ class Monitor:
         found: dict[str, Any] = {}
         try:
             for name in web.SHOWN[path]:
+                # A client combines the metrics of all members. ``SHOWN`` lists the status first,
+                # which names them.
                 if name == "metrics" and is_client(self._store):
                     found[name] = self._ring.read(self._store, found["status"])
                 else:

@@ -39,6 +39,7 @@ def admit(incoming: bytes, ours: Context, horizon: int) -> bytes:
     left = tuple(v for v in versions if v.dot.time >= horizon or covers(ours, v.dot))
     if not left and max(context.values()) < horizon:
         return records.ABSENT
+    # ``pruned`` drops the context entries that the context's floor makes redundant.
     return records.encode(pruned(left, context))
 
 

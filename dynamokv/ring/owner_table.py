@@ -219,6 +219,7 @@ class OwnerTable:
                 self._exchange(partition, middle, taker)
                 if self._take(middle, above):
                     return True
+                # The third member has found no partition to take in turn, so undo the exchange.
                 self._gives[taker].pop()
                 self._exchange(partition, taker, middle)
         return False

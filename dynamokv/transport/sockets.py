@@ -50,7 +50,11 @@ def encrypt(socket: zmq.Socket[bytes], keys: ConnectionKeys) -> None:
 
 
 def configured(socket: zmq.Socket[bytes], *, has_domain: bool = True) -> zmq.Socket[bytes]:
-    """The socket, with all limits and timeouts set."""
+    """The socket, with all limits and timeouts set.
+
+    ``has_domain`` is False for the outgoing links of a process that checks the users of incoming
+    connections by ZAP. With a domain, those links would ask its ZAP handler too.
+    """
     for option, value in (
         (zmq.LINGER, 0),
         (zmq.SNDHWM, limits.SEND_QUEUE_FRAMES),

@@ -52,6 +52,7 @@ class ResultClaim:
         ttl_ms: the lifetime of the claim.
 
     Attributes:
+        content: the random integer, as the key stores it.
         was_taken: whether the ring has confirmed the claim.
     """
 
@@ -64,7 +65,7 @@ class ResultClaim:
         self._ttl_ms = ttl_ms
         self._version = _NO_SUCH_VERSION
         self._renewed = scope.clock.monotonic()
-        self._result = b""
+        self._result = b""  # replaces the claim at its end; to write ``b""`` deletes the key
         self._may_stand = True  # the key may hold this claim
         self._has_ended = False
         self._task = Task(scheduler, self._keep())
@@ -76,6 +77,8 @@ class ResultClaim:
         try:
             done = yield from self._write(self.content, version, self._ttl_ms)
         except (Overloaded, Unavailable):
+            # Nothing was written. After any other error, the key may hold the claim, and
+            # ``_settle`` finds that out.
             self._may_stand = False
             raise
         self._version = done.version
@@ -90,10 +93,12 @@ class ResultClaim:
     def end(self) -> None:
         """Stop renewing. A claim that still stands is replaced by its result, or deleted."""
         self._has_ended = True
-        if not self._scheduler.is_inherited:
+        if not self._scheduler.is_inherited:  # a forked child's copy does not run
             self._scheduler.post_if_open(self._task.wake)
 
     def _keep(self) -> Call[None]:
+        """The background task: renew the claim while it is wanted, and then settle it."""
+        # The close of the handle calls the keys of ``on_close``, and so ends the pause below.
         self._scheduler.on_close[self._task.wake] = None
         while self._is_wanted:
             yield self._ttl_ms / 1000 * RENEW_AFTER
@@ -123,6 +128,7 @@ class ResultClaim:
         return self._may_stand and not self._has_ended and not self._scheduler.closed
 
     def _settle(self) -> Call[None]:
+        """Replace the claim by the result, or delete it if there is none."""
         try:
             yield from self._replace(self._result, self._scope.ttl_ms)
         except DynamoKVError as error:

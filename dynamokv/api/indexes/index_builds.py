@@ -82,6 +82,10 @@ _ALL_OWNERS: Final = "a build needs all owners, so start those that are down, or
 class IndexBuild(IndexCheck):
     """One caller's part in the build of an index, after it has raised the fence.
 
+    From ``IndexCheck`` it has ``_stored``, the index as the catalog defines it; ``_entries``, which
+    derives the entries of an item; and ``_tally``, the counts for the report. ``_examine_all``
+    examines entries with ``_fault_of_entry``, or items with ``_fault_of_item``.
+
     Attributes:
         last_entries: those of its latest step, which a concurrent drop may have missed.
     """
@@ -93,9 +97,11 @@ class IndexBuild(IndexCheck):
     ) -> None:
         super().__init__(session, index, repair=True, progress=progress)
         self._persistence = persistence
-        self._items = self._entries.items
+        self._items = self._entries.items  # the scope of the indexed bucket
         self._raw_scope = HeldKeys(ask, self._items, until=0).scope  # takes storage names as keys
         self._shared = SharedCheckpoint(self._items, self._entries.index.name)
+        # All items before its ``position``, a row key, have their entries; that is empty at the
+        # start. Its ``adding`` names the entries of the step under way.
         self._checkpoint = BuildCheckpoint()
         self.last_entries: list[bytes] = []
 
@@ -106,6 +112,8 @@ class IndexBuild(IndexCheck):
         while (yield from self._is_building()):
             self._checkpoint = found = yield from self._persist(self._shared.read)
             self._tally = found.tally()
+            # A recent checkpoint shows that another caller builds. Otherwise the caller that saves
+            # it first, by a compare-and-set, takes over.
             if self._shared.has_builder(found):
                 self._report_progress()
                 reason = f"another caller has built it for {self._tally.counts['items']:,} items"
@@ -119,6 +127,7 @@ class IndexBuild(IndexCheck):
         return self._tally.report()
 
     def _persist(self, start: Callable[[], Call[T]]) -> Call[T]:
+        """Repeat a call through faults of the ring, until the timeout of the build."""
         return self._persistence(start)
 
     def _is_building(self) -> Call[bool]:
@@ -146,6 +155,8 @@ class IndexBuild(IndexCheck):
             with suppress(errors.DynamoKVError):  # so that the next caller need not wait
                 yield from self._shared.save(self._checkpoint, goes_on=False)
             raise
+        # ``key`` is the index's function, if it has one. The catalog notes that it has failed for
+        # some items, because it may succeed in another process.
         leaves_out = bool(self._tally.left_out and self._entries.index.key)
         yield from self._persist(
             partial(catalogs.change, self._items, lambda it: it.with_ready(stored, leaves_out))
@@ -167,9 +178,11 @@ class IndexBuild(IndexCheck):
         yield from self._persistence.wait(0.0, f"{self._tally.counts['items']:,} items are done")
 
     def _remove_stale(self) -> Call[bool]:
-        """Examine the entries that a dead builder, or a declared index, may have left."""
+        """Examine the entries that a dead builder, or a declared index, may have left. False
+        if this builder has given way."""
         entries = self._entries
         yield from self._examine_all(self._checkpoint.adding, self._fault_of_entry)
+        # A builder has reached the items, so it has finished the pass over the entries.
         if self._checkpoint.position:
             return True
         pages = Pages(entries.scope, entries.stem, of_items=True)
@@ -250,8 +263,8 @@ class IndexBuild(IndexCheck):
                 item = row[ROW_PREFIX_BYTES:]
                 value = records.only_value(record)  # None if the owners have different ones
                 heads[row] = records.without_values(record)
-                # ``latest`` is the register: the version, the content and the expiry of the atomic
-                # key.
+                # ``latest`` gives the version, content and expiry of the atomic key. They count as
+                # listed unless a transaction holds the key (``INTENT``), or it has expired.
                 agreed = value and latest(record)
                 if agreed and agreed.content[:2] != INTENT and not 0 < agreed.expires_ms <= wall_ms:
                     states[item] = KeyCopy(agreed.version, agreed.content, agreed.expires_ms)
@@ -266,6 +279,7 @@ class IndexBuild(IndexCheck):
 
     def _settle(self, item: bytes, *, is_disputed: bool) -> Call[KeyCopy]:
         """The state of an item, which no proposal from before the fence can change any more."""
+        # ``again`` keeps the read from the fast path, and from an owner's copy under a lease.
         found = yield from ask(self._raw_scope, item, None, Action.READ, again=is_disputed)
         if found.content or not is_disputed:
             return KeyCopy.found_by(found)

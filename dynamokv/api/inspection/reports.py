@@ -38,9 +38,14 @@ def ask_status(scope: Scope) -> Call[Status]:
 
 
 def status_in(document: Mapping[str, Any], level: int) -> Status:
-    """The status in a member's answer, for a caller with this default level."""
+    """The status in a member's answer, for a caller with this default level.
+
+    ``healthy_at`` and ``ready_at`` list the levels at which the member is healthy or ready.
+    ``split`` describes a rival ring, if the member knows one.
+    """
     found: Status = document["status"].copy()
-    # Members of earlier releases know no regions, and the earliest ones report no levels.
+    # Members of earlier releases know no regions, so ``LOCAL_QUORUM`` and ``EACH_QUORUM`` mean
+    # ``QUORUM`` there. The earliest ones report no levels at all.
     is_quorum = level in REGIONAL - SLOPPY and "regions" not in found
     level = Consistency.QUORUM if is_quorum else level
     if "healthy_at" in document:
@@ -59,7 +64,8 @@ def ask_own_region(session: Access, scope: Scope) -> Call[Status]:
     """The status of a member in this client's region, or of any other if it reaches none."""
     found = yield from ask_status(scope)
     state = session.running().state
-    # Other calls may take turns in between.
+    # Each request goes to the next member. Other calls may take turns in between, so it allows two
+    # rounds. It stops at a member of this region, or if only those ``abroad`` are up.
     for _ in range(2 * len(state.ring.member_ids)):
         if (
             bytes.fromhex(found["node_id"]) not in state.ring.abroad

@@ -91,6 +91,7 @@ class ValueMerger:
         if isinstance(value, (set, frozenset)):
             return set
         if isinstance(value, (list, tuple)):
+            # A named tuple is merged field by field, and only with others of its class.
             return type(value) if hasattr(value, "_fields") else list
         if isinstance(value, dict):
             return dict

@@ -18,7 +18,11 @@ E = TypeVar("E")
 
 
 class BaseWatch(BaseFeed, Generic[E]):
-    """What both kinds of watch share: the key, and the last state that the caller has got."""
+    """What both kinds of watch share: the key, and the last state that the caller has got.
+
+    A ``Watcher`` of the class ``kind`` follows the key on the scheduler. The base class keeps it as
+    ``_follower``, and closes it with the watch. ``_seen`` identifies the caller's last state.
+    """
 
     _NOUN = "watch"
     _follower: Watcher | None
@@ -37,7 +41,8 @@ class BaseWatch(BaseFeed, Generic[E]):
         return f"{self._key!r} of {self._store!r}{', closed' * self._closed}"
 
     def _running(self) -> Watcher:
-        """The watcher in the present process."""
+        """The watcher, which is started at first use, and again for a new scheduler, as after a
+        fork."""
         scheduler = self._store._session.scheduler()
         if self._follower is None or self._follower.scheduler is not scheduler:
             self._follow(self._kind(scheduler, self._store._scope, self._key))
@@ -45,15 +50,17 @@ class BaseWatch(BaseFeed, Generic[E]):
         return self._follower
 
     def _next(self, seconds: float | None) -> Call[E | None]:
+        """The entry of the next state after ``_seen``; None if none comes within these seconds."""
         watcher = self._running()
         begin = partial(watcher.wait, self._seen, seconds)
         result: WatchedState | None = yield from self._wait(watcher.scheduler, begin)
         if result is None:
             return None
         try:
+            # ``unshared`` copies a mutable default, so that each entry has its own.
             entry: E = result.entry(unshared(self._default, self._store._scope.serializer))
         except Exception as error:
-            raise_interrupt(error)
+            raise_interrupt(error)  # the exception of a signal handler must not skip a state
             self._seen = result.mark  # a value that cannot be decoded raises once
             raise
         self._seen = result.mark
@@ -103,5 +110,6 @@ class AsyncWatch(BaseWatch[E], AsyncFeed[E]):
     async def get(self, timeout: Duration | None = None) -> E | None:
         """Wait for the next state of the key, and return its entry, or None if the key has not
         changed within ``timeout`` seconds. The errors are those of ``Watch.get``."""
+        # This empty call opens a store that is not open yet, whose scheduler ``_next`` needs.
         await self._store._run(nothing())
         return await run_async(self._store._session, self._next(seconds_to_wait(timeout)))

@@ -43,7 +43,8 @@ exceed that of the unlimited run. Dashed lines are the p99 targets.</p>
 
 
 def figures(workload: str, offered: int | None, outcomes: Outcomes) -> dict[str, Any]:
-    """One run, as it appears in the JSON. An operation that never succeeded has no latencies."""
+    """One run, as it appears in the JSON. An operation that never succeeded has no latencies.
+    ``offered`` is the fixed rate in calls a second; None for an unlimited run."""
     return {
         "workload": workload,
         "offered": offered,

@@ -56,5 +56,6 @@ class Mechanism:
         return []
 
     def close(self) -> list[Effect]:
-        """A clean shutdown begins. Its record is written after these effects."""
+        """A clean shutdown begins. The row that marks it as clean is written after these
+        effects."""
         return []

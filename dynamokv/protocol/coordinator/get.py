@@ -54,6 +54,8 @@ class GetOp(QuorumOperation[NodeState]):
         waiting: owners that were asked and have not answered.
         spare: owners that may still be asked, the preferred ones first.
         version: the version of the ring under which this attempt chose its owners.
+        epoch: that of the topology at the same moment; 0 before the first attempt.
+        replied: the client has its answer, and only the repair is left.
         turn: when the next hedge is due, in the clock's monotonic seconds.
         backoff: seconds between two hedges; it doubles each time.
         hedges: how many were sent.
@@ -215,7 +217,9 @@ class GetOp(QuorumOperation[NodeState]):
         if self.origin.peer != LOCAL:
             merged = records.fitting(merged)  # into one message; the client asks for the rest
         if quorum.is_majority and self.request.level not in state.ring.regional:
-            # A majority of all owners has answered, so a read lease may cache the result.
+            # A majority of all owners has answered, so a read lease may cache the result. The
+            # levels in ``ring.regional`` are left out, because they count each region's owners
+            # apart.
             state.after_read(self.began, keys, merged, quorum.yes)
         # A client that means to write back needs *seals*: the checksums of the contexts.
         seals = seals_of(state, keys, merged) if self.request.sealed else []

@@ -66,7 +66,10 @@ class Retransmission(Mechanism):
         return [effect for id in stalled for effect in self._send_again(id, peers, now)]
 
     def _send_again(self, id: int, peers: set[NodeId], now: float) -> list[Effect]:
+        """Repeat the open questions of one request to these peers. Its operation keeps in ``sent``
+        the effects under its present id."""
         state = self._pending.state
+        # This turns an operation of the fast path into the general one.
         operation = self._pending.full_operation(id)
         assert operation is not None
         # A slow member has probably lost nothing, and more work would make it slower.

@@ -132,8 +132,8 @@ def catch_up_soon(state: NodeState, refused: m.Message) -> None:
 
 
 def _is_held_off(state: NodeState, message: Any) -> bool:
-    """Whether a member with a stalled disk refuses a request. One that has withdrawn does not read
-    for others either."""
+    """Whether a member whose disk hangs refuses a request. It refuses all writes. Once it has
+    withdrawn (``health.stalled``), it does not read for others either."""
     has_withdrawn = state.health.stalled
     return type(message) not in _NEED_NO_STORE if has_withdrawn else type(message) in _WRITES
 
@@ -156,6 +156,7 @@ def park(state: NodeState, parked: Parked, peer: bytes, message: Any) -> list[Ef
     if len(parked) >= limits.PARKED_MAX:
         state.counters["parked_dropped"] += 1
         return []
+    # A request without a budget waits for a fixed time.
     budget = getattr(message, "budget_ms", 0) / 1000 or limits.FOUND_GRACE_SECONDS
     # Only a member is named by a node id.
     is_client = len(peer) != NODE_ID_BYTES

@@ -57,7 +57,8 @@ _IDENTITY_SPELLINGS: Final = (
     b64encode(IDENTITY_ROW)[3:-2],
 )
 """The key that every member's store has, as engines may write it: raw, escaped, in hex or in
-base64."""
+base64. The slices leave out its two leading bytes, and the end of the base64, which depends on the
+bytes that follow."""
 
 
 def is_of_member(name: str) -> bool:
@@ -136,7 +137,9 @@ class EngineClaim:
                 break
             if _has_identity(path):
                 return f"{path.relative_to(directory)} has a member's rows"
-        # A member that has set its store aside leaves its stamp without one.
+        # A member that runs leaves the file ``STAMP``, so beside unknown files that suggests a
+        # store. But not if the member has set its store aside, into a folder ``removed*``.
+        # ``owner_of`` is None for a file that cannot be seen.
         is_unexplained = size_bytes and not self._is_marked and not any(directory.glob("removed*"))
         if is_unexplained and owner_of(directory / STAMP) is not None:
             return f"{STAMP} shows that a member has run there"
@@ -144,7 +147,8 @@ class EngineClaim:
 
 
 def _finds_member(engine: StorageEngine) -> bool:
-    """An engine that reports damage has found its own files."""
+    """Whether the engine has a member's store. One that reports damage, or lost writes
+    (``forgot``), has found its own files."""
     try:
         return engine.get(IDENTITY_ROW) is not None or engine.forgot
     except CorruptionError:

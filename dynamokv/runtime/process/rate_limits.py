@@ -239,6 +239,7 @@ class RateLimits:
 def _limited_part(message: Any) -> Any:
     """The request without its calls that are exempt from limits; None if all are."""
     if type(message) is m.Poll:
+        # A poll lists only the names that it begins to follow.
         return message if message.names else None
     if type(message) is m.Inspect:
         return None if message.topic in (InspectTopic.ACTIVITY, InspectTopic.WAITS) else message
@@ -320,9 +321,12 @@ def limit_core(
 ) -> None:
     """Put the limits of this configuration between an executor and the core of its member."""
     limits = config.rate_limit, config.client_rate_limit, dict(config.bucket_rate_limits)
+    # With this flag, the member lends no copies for other processes to cache.
     core.state.load.has_rate_limits = any(limits)
     if not any(limits):
         executor.core = core
+        # ``count_answers`` gets the answers that the runtime gives in place of the core. ``list``
+        # passes them on uncounted.
         executor.count_answers = list
         return
     if not isinstance(executor.core, RateLimits):

@@ -85,10 +85,15 @@ def unshared_stop(member: MemberRuntime, config: NodeConfig) -> MemberStop | Non
 
 
 class MemberStop:
-    """The ``StopPolicy`` of one run of a member.
+    """Decides whether and when one run of a member hands over.
+
+    The member's ``startup`` is ``done`` once its core is ready or has failed, and ``over`` once its
+    start has returned. ``stopping.note_begin`` lets the close exceed its time limit. ``is_guess``
+    tells a hand-over whether the application may go on after all; it then gives up sooner.
 
     Attributes:
-        returns_at: when it joins again after it has left for a stop, in monotonic seconds.
+        returns_at: when it joins again after it has left for a stop, in monotonic seconds. It is
+            infinite while it leaves, and None if no return is planned.
     """
 
     def __init__(self, member: MemberRuntime, config: NodeConfig, program: Program) -> None:
@@ -161,7 +166,7 @@ class MemberStop:
 
     def _poll(self) -> None:
         self._polled_at = monotonic()
-        is_drained = self._request.acknowledge()
+        is_drained = self._request.acknowledge()  # whether the command waits for a result
         if is_drained:
             self._on_drain()
         if self._is_closing or (self._task is not None and not self._task.done()):
@@ -175,6 +180,7 @@ class MemberStop:
             self._without_stop()
 
     async def _drain(self) -> None:
+        """Hand over for the command ``drain``, and tell it the result."""
         await self._await_admission()
         result = "not_needed"
         if self._is_needed():
@@ -197,7 +203,7 @@ class MemberStop:
         """Let the start return if the member has left, or is new and can serve while it copies."""
         life = self._member.core.life
         if life.phase is Phase.LEFT or (self._was_new and life.could_serve):
-            self._member.on_ready()
+            self._member.on_ready()  # as if the core had reported that it is ready
 
     def _without_stop(self) -> None:
         """Nothing says that the host stops: return to the ring when that is due. Once a called-off
@@ -240,6 +246,7 @@ class MemberStop:
         return hand_over.is_needed(member, for_good=self._leaves_for_good())
 
     def _leaves_for_good(self) -> bool:
+        """Whether it leaves: under ``leave_on_exit``, or as a newcomer that joins beside others."""
         return self._for_good or (self._has_company and not self._member.startup.over)
 
     def _note_company(self, _: frozenset[int]) -> None:
@@ -274,6 +281,8 @@ class MemberStop:
             )
         finally:
             if self._for_good:
+                # A platform stops the host within one grace period. If it still runs well after
+                # that, the stop was called off.
                 self.returns_at = monotonic() + GRACE_PERIODS * self._config.grace_period
 
     def _call_off_join(self) -> None:

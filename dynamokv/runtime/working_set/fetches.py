@@ -63,7 +63,8 @@ class Fetches:
         return DiskFetch(self.count, finish)
 
     def run(self, fetch: DiskFetch, work: Callable[[], object], threads: int) -> None:
-        """Run the work on ``threads`` threads, and then end the fetch. With 0, end it at once."""
+        """Run the work on ``threads`` threads, and then end the fetch. With 0, end it at once.
+        Each thread calls the same ``work``, which has to share out what there is to read."""
 
         def run() -> None:
             fetch.outcome = outcome_of(work)

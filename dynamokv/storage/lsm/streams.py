@@ -60,6 +60,7 @@ class Streams:
     """The streams of one store. All methods raise ``StorageError`` if the disk fails.
 
     Args:
+        salt: returns random bytes, which make the names of a job's temporary files unique.
         perform: runs a job; a large one in a worker process.
         scan: returns the live rows of a range; it may cut large values.
         damaged: gets the number of a damaged table, and the reason.
@@ -93,7 +94,7 @@ class Streams:
         """The first rows with start <= key < end, until they fill ``size_bytes``."""
         for _ in range(EXPORT_TRIES):
             view = self._store.view
-            view.check_lost(start, end)
+            view.check_lost(start, end)  # raises if the range is quarantined
             _, outcome = self._run(_export_of(view, start, end, size_bytes))
             if isinstance(outcome, Built) and outcome.blocks:
                 return outcome.blocks[0]
@@ -120,6 +121,8 @@ class Streams:
         self._log.sync()
         if any(next(self._scan(*keys), None) for keys in ranges):
             raise StorageError("the key range of a stream has rows already")
+        # Without live rows, all that the memtables and tables have in these ranges is deleted. So
+        # flush the active memtable if it has any of that, and ``drop`` it from the tables.
         if any(store.view.active.between(*keys) for keys in ranges):
             self._write_stall.flush_early()
         view = store.view
@@ -132,7 +135,7 @@ class Streams:
             store.drop(marked)
         store.install_ingested(prepared.tag, prepared.built.tables)
         self._installed()
-        self._write_stall.wake()
+        self._write_stall.wake()  # runs the compactions that the new table makes due
         return True
 
     def discard(self, prepared: Prepared) -> None:

@@ -34,6 +34,8 @@ class SimulatedCommitter(CommitQueue):
         held: no write is started before ``let_go``.
     """
 
+    # Acknowledgements go out before the queue's listener, the Merkle trees, learns of a batch. In
+    # return, this class has to call ``_tell_listener`` after each job.
     answers_first = True
 
     def __init__(
@@ -80,6 +82,7 @@ class SimulatedCommitter(CommitQueue):
             return
 
         def work() -> None:
+            # ``at_rest`` waits until no write is under way, and ``work_off`` runs all due jobs.
             self.at_rest(engine.write_stall.work_off)
             self.run_background_jobs(seconds)
 
@@ -93,6 +96,7 @@ class SimulatedCommitter(CommitQueue):
         return job[0] if job is not None else lambda: ""  # the work, without its callback
 
     def _start(self, job: Job) -> None:
+        """Run a job of the queue after one latency."""
         self._job = job
 
         def when_due() -> None:

@@ -52,6 +52,7 @@ class SubmittedAccept(NamedTuple):
 
 
 def submit_of(id: int, version: int, request: Any) -> Submit:
+    """The ``Submit`` for an ``AtomicRequest`` or an ``AtomicBatch``."""
     calls = [atomic.encode_call(request)] if type(request) is AtomicRequest else request.calls
     return Submit(id, version, request.budget_ms, request.names, calls)
 
@@ -59,6 +60,7 @@ def submit_of(id: int, version: int, request: Any) -> Submit:
 def request_of(submit: Submit) -> AtomicRequest | AtomicBatch:
     id, version, budget_ms, names, calls = submit
     if len(names) > 1:
+        # Only earlier releases fill ``confirmed``, and it is ignored.
         return AtomicBatch(id, version, budget_ms, names, calls, confirmed=[])
     return atomic.decode_call(names[0], calls[0], id, version, budget_ms)
 

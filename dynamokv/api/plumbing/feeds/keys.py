@@ -31,7 +31,8 @@ class Listener(Protocol):
 
     def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         """The record of the key, ``b""`` for none; it may equal the last one. From now on,
-        ``subscription.confirmed`` says how recent it is."""
+        ``subscription.confirmed`` says how recent it is. ``seal`` is the keyed checksum that a
+        write needs to use the record's context."""
 
     def on_silence(self, seconds: float, why: str) -> None:
         """No majority of the key's owners has confirmed its state for this long."""
@@ -77,6 +78,8 @@ class SharedName:
         is_news = self._note(record, seal)
         recipients = self._served
         if subscription is self._next:
+            # The served listeners keep the old subscription object. So ``renew`` lets that continue
+            # in place of the new one, which is kept only if there is no old one.
             if self._present is not None:
                 self._subscriptions.renew(self._present, subscription)
             self._present = subscription = self._present or subscription

@@ -1,15 +1,16 @@
 """The life cycle of a connection: its table of states, and the attempts to open it.
 
 A *connection* is the running member or client behind a handle. Each has one ``ConnectionState``.
-Its ``begin`` opens the connection in a task of the event loop, and any thread or task
-can ``wait`` for that.
+Its ``begin`` opens the connection in a task of the event loop, and any thread or task can ``wait``
+for that. The *opening* is the series of attempts that this task makes.
 
 Rules:
     - Callers wait for the same attempt, and share its error. With an attempt each, the last one
       would wait for the timeouts of all others. The attempt continues if they give up.
     - An error ends the opening, so a wrong setting fails the start of an application. There are two
       exceptions. While ``JOINING``, a ``JoinTimeout`` begins another attempt, because the other
-      hosts may still come up. An opening that ``persists`` retries after any error.
+      hosts may still come up. An opening that ``persists`` retries after any error but a
+      ``HandleError``, which says that the handle is closed, or was opened before a fork.
     - A caller takes no lock, because a signal handler may interrupt it and call again. It publishes
       its future and then reads the state; the loop changes the state and then sets the futures.
 """
@@ -98,6 +99,8 @@ class ConnectionState:
         has_started: it has reached ``JOINING`` or ``OPEN``, so callers no longer wait.
         error: why the last attempt has failed.
         starting: the process of the present attempt, before it can serve.
+        made_at: in monotonic seconds. A fork or an exit waits for the opening only for a limited
+            time from then.
     """
 
     def __init__(self) -> None:
@@ -115,6 +118,7 @@ class ConnectionState:
 
     @property
     def is_waited_for(self) -> bool:
+        """Whether a call has to wait for the opening."""
         return self.life in (Life.NEW, Life.OPENING)
 
     @property

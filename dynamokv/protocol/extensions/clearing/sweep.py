@@ -82,7 +82,11 @@ class _Deletes(NamedTuple):
 
 
 class ClearSweep(BackgroundTask):
-    """The sweep of one member. ``coordinate`` begins a request of this process."""
+    """The sweep of one member. ``coordinate`` begins a request of this process.
+
+    The base class calls ``step`` at the time ``due``, and then every ``step_seconds``, unless the
+    step sets ``due`` itself. Its ``scan`` reads a page, and calls ``on_damage`` if that fails.
+    """
 
     name = "clearing"
     step_seconds = STEP_SECONDS
@@ -169,7 +173,7 @@ class ClearSweep(BackgroundTask):
         partition = partition_of(start)
         rows = partial(state.reader.scan_visible, start, end)
         if not (page := self.scan(partition, rows, ROWS_AT_ONCE, limits.SCAN_PAGE_BYTES)):
-            return []  # the page is being fetched from the disk
+            return []  # the page is being fetched from the disk, or ``on_damage`` has skipped it
         # Keep the rest of the range, from the key ``following`` the page, unless it was the last.
         self._ranges[-1:] = [(page.following, end)] if page.following else []
         keys = [key for key, row in page.rows if has_cleared_value(state.ring.clears, key, row)]

@@ -100,11 +100,11 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
 
 
 def _waiting(life: Lifecycle) -> Moves:
-    """The moves that have yet to begin. A plan holds up requests, so none is made for a ring in
-    which all moves begin at once."""
+    """The moves that have yet to begin, as the next owners by partition. To find them takes a run
+    of the planner, which holds up requests. So that is skipped if all moves begin at once."""
     record = life.state.ring.record
-    rooms = life.changes.rooms.known
-    crowded = RoomLedger(record, rooms).crowded  # no room for another partition
+    rooms = life.changes.rooms.known  # by member, what is known of its free space
+    crowded = RoomLedger(record, rooms).crowded  # the members without room for another partition
     # No move waits if each partition has just the copies that it needs, no member goes, and room is
     # no concern. ``replicas`` and ``widest`` are the fewest and the most copies of a partition in a
     # region. ``large`` has the sizes of partitions whose copying a member had to stop for lack of
@@ -155,6 +155,8 @@ class _Obstacles:
         self._crowded: _ByRole = defaultdict(set)  # those that have no room for its moves
         moves = begun(record) | waiting
         if self._wrong_clocks or not self._working.issuperset(record.region_of):
+            # Some member does not work, or has a wrong clock. Moves between the same owners depend
+            # on the same members, so each such kind is looked at once.
             kinds = {(record.owners[p], following, p in waiting) for p, following in moves.items()}
             for kind in kinds:
                 self._note_members(*kind)
@@ -173,6 +175,7 @@ class _Obstacles:
         # The owners count only if those that work may lack an acknowledged write, or are no quorum.
         if not have_all_writes(record, owners, working):
             old.update(owners)
+        # All next owners count if, in some region, those of them that work are no majority.
         parts = record.by_region(following).values()
         if any(2 * len(working.intersection(part)) <= len(part) for part in parts):
             old.update(following)

@@ -49,6 +49,8 @@ Command = DynamoKVCommand
 
 
 def _cache_of(alias: str | None, is_session: bool, version: int | None) -> site.SiteCache:
+    """How to reach the ring of a cache, and how that cache stores keys and values. The arguments
+    are the options ``--cache``, ``--session`` and ``--version``."""
     backends = {name: import_string(it["BACKEND"]) for name, it in caches.settings.items()}
     ours = [name for name, it in backends.items() if DynamoCache in getattr(it, "__mro__", ())]
     if alias is None and is_session:
@@ -60,6 +62,8 @@ def _cache_of(alias: str | None, is_session: bool, version: int | None) -> site.
         raise ConfigError(f"CACHES has no dynamokv cache named {alias!r}: {cure}")
     cache = caches[alias]
     prefix = _session_prefix() if is_session else ""
+    # ``_source.config`` gives the settings with which a command reaches the ring without starting a
+    # member. ``_key`` and ``_dump`` are the backend's own encodings.
     return site.SiteCache(
         config=cache._source.config(),
         bucket=bucket_name(cache.key_prefix),

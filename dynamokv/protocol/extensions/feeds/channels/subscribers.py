@@ -78,7 +78,13 @@ class SubscribedChannel:
 
 
 class SubscribedChannels(QueuedSessions[SubscribedChannel]):
-    """The sessions of ``Feed.CHANNELS``. ``reach`` is the failure detector."""
+    """The sessions of ``Feed.CHANNELS``. ``reach`` is the failure detector.
+
+    The base classes serve the applications' polls, and call ``subscribe``, ``unsubscribe`` and
+    ``contents``. They keep a queue of records for each session, which ``put`` fills and ``take``
+    empties. ``due`` is their next deadline, and ``hold`` the shortest time for which a session lets
+    its poll wait.
+    """
 
     def __init__(self, state: NodeState, reach: Reachability) -> None:
         super().__init__(state)
