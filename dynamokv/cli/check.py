@@ -109,10 +109,13 @@ def check(
     changes: list[str],
     silent: Sequence[str] = (),
 ) -> tuple[bool, list[str]]:
-    """Whether the check passes, and what it says. ``changes`` describe the data that moves."""
+    """Whether the check passes, and what it says. ``ring`` has the command's words that name the
+    ring, such as addresses or a URL. ``changes`` describe the data that moves."""
     heading, *details = verdict(status, silent)
     obstacles = list(changes)
     directory = connection.directory_in(ring)
+    # The words name this host's shared member. If the store is only a client, that member does not
+    # run, and the command has connected to its seeds instead.
     if directory is not None and not isinstance(store.config, dynamokv.NodeConfig):
         if directory.exists():
             obstacles.append(
@@ -152,7 +155,10 @@ def _seed_count(status: Status, store: connection.Store, ring: Sequence[str]) ->
 
 
 def _awaits_share(status: Status) -> bool:
-    """A member is admitted by one ring record, and its moves begin with a later one."""
+    """Whether a member has yet to get its data, although nothing moves. One ring record admits a
+    member, and its moves begin only with a later one."""
+    # ``replicas`` is the fewest owners that a partition has now. ``lacks_copies`` says that the
+    # ring is meant to have more.
     is_short = status["replicas"] < min(safe_n(status), len(status["members"]))
     is_joining = any(member.get("joining") for member in status["members"].values())
     return is_joining or bool(is_short and status.get("lacks_copies"))

@@ -118,6 +118,7 @@ def _read(client: connection.Store, arguments: argparse.Namespace) -> Any:
     if arguments.counters:
         counters = bucket_in(client, arguments)
         return count if (count := counters.get(key)) or key in counters else ABSENT
+    # Try the key as a set first. That raises ``SerializationError`` for an ordinary value.
     if arguments.bucket and not arguments.atomic and arguments.ordered is None:
         with suppress(SerializationError):  # the ordinary read says what is wrong, if anything
             return client.sets(fsencode(arguments.bucket)).get(key) or ABSENT
@@ -177,7 +178,9 @@ def put(arguments: argparse.Namespace) -> int:
         value, settings = _from_json(_text(word))
     else:
         value = _text(word)
-    if "stored_value" in arguments:  # the cache of a site has its own encoding
+    # Under Django's ``manage.py``, ``site.py`` adds this function, which encodes a value as the
+    # site's cache does.
+    if "stored_value" in arguments:
         value = arguments.stored_value(value)
     with connection.connected(arguments, [arguments.ring], **settings) as client:
         bucket = bucket_in(client, arguments, may_be_first=True)
@@ -188,7 +191,8 @@ def put(arguments: argparse.Namespace) -> int:
 
 @contextmanager
 def _minding_indexes(client: connection.Store, arguments: argparse.Namespace) -> Iterator[None]:
-    """Surrounds a write. Only atomic buckets have indexes."""
+    """Surrounds a write. It adds advice if an index by a function refuses the write, and warns of
+    declared indexes, which a command cannot update. Only atomic buckets have indexes."""
     if not arguments.atomic:
         yield
         return
@@ -249,6 +253,7 @@ def delete(arguments: argparse.Namespace) -> int:
 
 
 def _record(bucket: Internals, key: bytes) -> bytes:
+    """The undecoded record of an ordinary key, with all its siblings; empty if it has none."""
     name = bucket.scope.name(key)
     return bucket.run(bucket.read_records([name], bucket.scope.level))[name][0]
 
@@ -399,7 +404,8 @@ def bucket_in(
     *,
     may_be_first: bool = False,
 ) -> Any:
-    """The store, or the bucket of any kind, that the arguments name."""
+    """The store, or the bucket of any kind, that the arguments name. Unless ``may_be_first``, it
+    raises ``UsageError`` for a kind of key that the ring has not enabled yet."""
     bucket = fsencode(arguments.bucket)
     if arguments.atomic:
         return _atomic_bucket(client, arguments, may_be_first=may_be_first)
@@ -421,6 +427,7 @@ def _atomic_bucket(
 ) -> Any:
     if arguments.counters:
         raise UsageError("--counters is not allowed with --atomic: omit one of them")
+    # A ring enables atomic items together with transactions.
     if names_key_kind(arguments) and not (may_be_first or Internals(client).has_transactions()):
         raise UsageError(
             "this ring has never had atomic items: check its address, or omit --atomic"

@@ -205,6 +205,8 @@ class CommonConfig:
         }
         chosen = _overridden(values, explicit)
         config = cls(**chosen)
+        # A cluster, zone or region name from the environment may include a ``# comment`` by
+        # mistake. That is an error for a new member, and else a warning: the ring may use the name.
         check_names(chosen, lambda: _is_new_member(config))
         return config
 
@@ -634,6 +636,7 @@ def _parse_fields(
         value = getattr(config, option)
         if is_default(value):
             continue
+        # ``Given`` wraps a value from a file or the environment, together with its source.
         if type(value) is Given:
             sources[option] = value.source
             value = value.value
@@ -775,6 +778,7 @@ def _member_conflicts(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
             ["rollback_to", "region"],
             f"release {config.rollback_to} has no regions: remove either region or rollback_to",
         )
+    # The number of regions is not known here, so allow for as many as ``REPLICAS_MAX`` permits.
     copies = config.n * (limits.REPLICAS_MAX // config.n if config.region else 1)
     if (
         config.consistency not in (*MAJORITIES, Consistency.ANY, Consistency.ALL)

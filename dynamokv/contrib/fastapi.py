@@ -82,6 +82,8 @@ def _def_handler(connection: HTTPConnection) -> str:
 
     A ``def`` dependency may take the store, because it can pass it on to an ``async def`` handler.
     """
+    # FastAPI's ``dependant`` has a route's handler (``call``) and its dependencies. A dependency
+    # has a ``name`` only if it fills a parameter.
     dependant = getattr(connection.scope.get("route"), "dependant", None)
     if dependant is None or inspect.iscoroutinefunction(dependant.call):
         return ""
@@ -107,4 +109,5 @@ def _candidates(connection: HTTPConnection) -> Iterator[object]:
     # A mounted application replaces ``scope["app"]``, but the router stays that of the outermost.
     outermost = getattr(connection.scope.get("router"), "dependency_overrides_provider", None)
     yield getattr(getattr(outermost, "state", None), "kv", None)
-    yield from _given[-1:]  # in a test that runs no lifespan
+    # The store of the innermost ``asgi.using(...)``, for a test that runs no lifespan.
+    yield from _given[-1:]

@@ -285,6 +285,8 @@ class MemberNode:
         state = self.state
         stored = self.life.stored_topology
         partitions = stored.partitions if stored is not None else limits.PARTITIONS_MAX
+        # A store that ``forgot`` has lost writes of unknown partitions, so its horizons are
+        # dropped.
         state.horizons.load(forgot=state.health.store_forgot, partitions=partitions)
         # New versions have to be later than all tombstones that were collected. The ``watermark``
         # is the time below which this member has promised to make no write.
@@ -296,6 +298,7 @@ class MemberNode:
         self.ring_level.releases.load()
         self.stale_disk.start()
         self.read_leases.start()
+        # This starts eviction if the store is near its size limit already.
         self.eviction.check_bound()
         return effects + self.catching_up.tick(state.clock.monotonic())
 
@@ -446,6 +449,7 @@ class MemberNode:
         store holds: its votes in quorums, its version counter, its Paxos promises, its leases."""
         state = self.state
         state.health.on_lost_writes(range(len(state.ring.owners)), cause)
+        # ``regained`` only keeps the new actor id from logging a warning of its own.
         state.dots.take_new_actor(regained=True)
         state.acceptor.on_data_loss(state.dots.unused_counter())
         state.leases.on_loss()

@@ -19,6 +19,11 @@ the first reasons go before the others:
 6. A partition with more than n owners first drops the surplus, in a move that copies nothing and so
    needs no room. Owners that are down go first, or it could be left with a bare quorum.
 
+The planner first finds the final owners in an ``OwnerTable``, whose members are indices: ``repair``
+sees to the number of copies and to rule 1, ``balance`` to rules 2 and 3, and the ``gather``
+functions to rule 5. It then takes one move towards those owners. ``plan_in_steps`` yields between
+its passes, so that the event loop can go on, and ``plan`` is the same without the pauses.
+
 Further rules:
     - The result depends on the arguments only: members are sorted by id, and no set is iterated.
     - A lost or unknown owner holds no copy. A leaving owner holds one until it is replaced.
@@ -215,6 +220,7 @@ def _steps(
         else:
             following = _next_owners(alive, target, known)
         copied = sum([owner not in present for owner in following])
+        # The sort key: the most missing copies first, and then the fewest new owners.
         steps.append((min(0, len(alive) - len(target)), copied, partition, following))
     return [(partition, following) for _, _, partition, following in sorted(steps)]
 
@@ -224,6 +230,8 @@ def _without_surplus(staying: Sequence[PlannedMember], target: Sequence[NodeId])
     kept: list[PlannedMember] = []
     for _ in target:
         zones = [member.zone for member in kept if member.zone]
+        # Keep residents before visitors, then those that are not down, then those of the target,
+        # and then those whose zones have the fewest copies so far.
         ranks = {
             it: (it.visitor, it.down, it.node_id not in target, zones.count(it.zone))
             for it in staying
@@ -263,7 +271,8 @@ def _with_coordinators(
     Args:
         following: partition -> its next owners.
         owners: the present owners of all partitions.
-        fair: member -> how many partitions it should be the first owner of, in units of ``COPY``.
+        fair: member -> how many partitions it should be the first owner of, in units of ``COPY``,
+            the fixed-point integer for one partition.
     """
     excess = defaultdict(int, {node: -share for node, share in fair.items()})
     for partition, present in enumerate(owners):

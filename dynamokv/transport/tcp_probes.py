@@ -58,7 +58,8 @@ async def why_refused(peers: list[tuple[str, int]], *, has_keys: bool) -> str:
 
 
 async def _refuses_this_user(ip: str, port: int) -> bool:
-    """Whether the peer is another user's, and hangs up after the greetings (``user_gate``)."""
+    """Whether another user owns the peer's listening socket, and the peer hangs up after the
+    greetings. That is how a member without keys shuts out other users (``user_gate.py``)."""
     with suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
         if ip != "127.0.0.1" or user_of((ip, port), LISTENING) in (None, os.geteuid()):
             return False

@@ -74,8 +74,9 @@ def give_back(taken: list[int]) -> None:
 
 
 def require(count: int) -> None:
-    """Raise ``ResourceExhausted`` unless ``count`` descriptors are free now. Every opening
-    begins here, so this also raises ``ConfigError`` on a system that is not supported."""
+    """Raise ``ResourceExhausted`` unless ``count`` descriptors are free now. Every member, client
+    and worker calls this at its start, so it also raises ``ConfigError`` on a system that is not
+    supported."""
     require_posix()
     taken = take(count)
     found = len(taken)

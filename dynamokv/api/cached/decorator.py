@@ -169,6 +169,8 @@ class CacheDecorator:
         return (self._for_tasks if is_async else self._for_threads)(function, keys)
 
     def _for_threads(self, function: Callable[..., Any], keys: Keys) -> Any:
+        """The cached version of a plain function. After ``NoKey``, a call skips the cache."""
+
         def call(*args: Any, **kwargs: Any) -> Any:
             with suppress(NoKey):
                 key, compute = _prepared(function, keys, args, kwargs)
@@ -217,6 +219,7 @@ class CacheDecorator:
             yield from self._delete_all(stem)
         elif longer:
             (yield from batches.batch_delete(self._scope, longer, None)).raise_for_errors()
+        # A large result is stored in parts. Delete those too, if this handle has seen it large.
         yield from LargeEntries(store._session, self._scope).sweep_seen([stem, *(longer or ())])
 
     def _delete_all(self, start: str) -> Call[None]:
@@ -228,7 +231,8 @@ class CacheDecorator:
         return clear_cache(self._session, self._scope, prefix, lengths)
 
     def _view(self, api: str) -> BaseStore:
-        """The store in this API. It has a view only for the one that is not its own."""
+        """The handle for the API "blocking" or "asyncio". A store has an attribute of that name
+        only for the other API, and serves its own API itself."""
         return getattr(self._store, api, self._store)
 
     def _lookup(self, store: BaseStore, key: str) -> Lookup:

@@ -235,14 +235,17 @@ def load(scope: Scope, timeout: Duration | None = None) -> Call[IndexCatalog]:
 def change(
     scope: Scope, step: Callable[[IndexCatalog], IndexCatalog], timeout: Duration | None = None
 ) -> Call[IndexCatalog]:
-    """Replace a bucket's catalog by ``step(catalog)``, and return that. An attempt is lost only to
-    the step of another caller, and each index has just four."""
+    """Replace a bucket's catalog by ``step(catalog)``, and return that. The retries need no
+    bound: a compare-and-set fails only after another caller's step, and an index goes through just
+    four steps from its creation to its drop."""
     catalogs = catalogs_of(scope)
     key = catalog_key(scope)
     while True:
         found = yield from calls.ask(catalogs, key, timeout, Action.READ)
         after = before = catalog_in(scope, found.content)
-        if 0 < before.version < fence_of(scope):  # if it has only changed since, the write fails
+        # A catalog below its fence means that rows were lost. It may also have been replaced since
+        # the read, but then the compare-and-set below fails.
+        if 0 < before.version < fence_of(scope):
             after = before.renewed(new_version(scope))
         if (after := step(after)) == before:
             return after

@@ -41,6 +41,7 @@ def page_of_sizes(
     """The next page; None if no owner answers. One that has failed is asked last."""
     for owner in sorted(owners, key=inquiry.failures.__contains__):
         began = clock.monotonic()
+        # ``ask`` returns the answers by member, without those that have failed.
         if page := (yield from inquiry.ask([owner], topic, position)).get(owner):
             if sum(size + ROW_BYTES for _, size, _ in page["rows"]) > SMALL_PAGE_BYTES:
                 yield min((clock.monotonic() - began) * PAUSE_FACTOR, PAUSE_SECONDS_MAX)

@@ -66,7 +66,8 @@ class Waiters:
     """The waiters for one lock, in the order of their arrival. It exists while there are any.
 
     Attributes:
-        error: why the last attempt has failed; None if the ring has answered it.
+        error: why the last attempt has failed; None if the ring has answered it. The waiter that
+            made the attempt sets it (``lease.py``).
         asked: since when an attempt has been waiting for its answer; infinite if none is.
     """
 
@@ -89,6 +90,7 @@ class Waiters:
     @classmethod
     def find(cls, scheduler: Scheduler, name: bytes) -> Waiters | None:
         """The waiters of this process for a lock, if it has any."""
+        # ``parts`` has the per-process state of each class: for this one, the waiters by lock.
         found: Waiters | None = scheduler.parts.get(cls, {}).get(name)
         return found
 
@@ -124,6 +126,8 @@ class Waiters:
             return inf
         if self._free_at < inf:
             return self._free_at
+        # A holder that renews on time postpones the poll, except after a failed attempt, or shortly
+        # after a release.
         polls = self.error is not None or self._next_poll < self._busy_until
         due = self._next_poll if polls else max(self._next_poll, self._held_until)
         return min(due, self._expires_at)
@@ -166,6 +170,7 @@ class Waiters:
     def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         """The watch reports the key's record."""
         register = latest(record)
+        # A lock is free if its key has no content.
         if register is None or not register.content:
             self._held_until = -inf
             self.on_release(0 if register is None else register.version)

@@ -134,6 +134,7 @@ def _check_function(given: Resolver) -> None:
         # A decorator may supply arguments, so the wrapper's own signature counts.
         signature = inspect.signature(given, follow_wrapped=False)
     except (TypeError, ValueError) as error:
+        # An error that a signal handler has raised must not be taken for a missing signature.
         raise_interrupt(error)
         # Some built-ins, such as max, have no signature. Nor has a partial with surplus arguments.
         if not any(hasattr(it, "__code__") for it in functions):

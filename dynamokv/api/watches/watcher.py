@@ -186,6 +186,7 @@ class Watcher(abc.ABC):
                 else:
                     pause = CHECK_LOSS_SECONDS
                 now = self._now()
+                # The timeout means "no change" only while the last confirmation is recent enough.
                 if deadline <= now <= holds_until:
                     return None
                 pause = min(pause, deadline - now if now < deadline else RECHECK_SECONDS)
@@ -197,6 +198,8 @@ class Watcher(abc.ABC):
         """Whether the owners that would have a seen state lack it. Raises ``ReadFailed`` if too few
         of them have answered for the store's timeout."""
         scope = self._scope
+        # Any quorum overlaps a majority that has had the state. A read's result may be on a single
+        # owner, so only all owners can show that it is lost.
         level = Consistency.QUORUM if seen.is_agreed else Consistency.ALL
         patience = scope.budget_ms / 1000
         reply = yield calls.get_request(scope, self._key, level, min(patience, CHECK_LOSS_SECONDS))
@@ -264,6 +267,8 @@ class KeyWatcher(Watcher):
         scope = self._scope
         wall_ms = scope.clock.wall_ms()
         alive = [it for it in records.newest_first(record) if it.alive(wall_ms)] if record else []
+        # Under the resolver ``latest``, a key whose newest version is deleted or expired does not
+        # exist (``is_shown_at``), even if older siblings are alive.
         values = len(alive) if alive and calls.is_shown_at(scope, record, wall_ms) else 0
         receipt = Receipt(context=token_of(record, seal), needed=0, replicas=())
         dots = tuple(records.dots_of(record)) if record else ()

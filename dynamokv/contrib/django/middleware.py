@@ -68,4 +68,5 @@ def _readiness(query: str) -> web.Response:
         ]
     except DynamoKVError as error:
         return web.failure("/readyz", error)
+    # Responses are tuples that begin with their HTTP status, so a 503 wins over a 200.
     return max(answers, default=web.readiness(ready=True, reason=""))

@@ -141,6 +141,7 @@ class Django(Layout):
         has_prefix = key.startswith(self.prefix) and self._VERSION.match(key, len(self.prefix))
         if not (has_prefix or (self.is_bucket_given and self._is_unclaimed(key, data))):
             return None
+        # django-redis may compress a value, and its ``HerdClient`` wraps it in a tuple. Undo both.
         if (plain := without_herd(decompressed(data))) is None:
             raise LeftOut(UNKNOWN_VALUE)
         return key if len(key) <= limits.KEY_BYTES_MAX else _hex_hash(key), _cached(plain, b"")
@@ -161,11 +162,13 @@ class Django(Layout):
             return False
         # A ``KEY_FUNCTION`` may hide the name of a session, but not the login in it.
         is_session = b"django.contrib.sessions.cache" in key or b"_auth_user_id" in value
+        # A session of the engine ``cached_db`` may be evicted, because the database has it too.
         return not is_session or b"django.contrib.sessions.cached_db" in key
 
 
 class Cachelib(Layout):
-    """cachelib's ``RedisCache``. The prefix begins each key in Redis, and names the bucket."""
+    """cachelib's ``RedisCache``. The prefix begins each key in Redis, and names the bucket.
+    cachelib writes ``!`` before each pickle."""
 
     HAS_LARGE_ENTRIES = True
 
@@ -189,6 +192,8 @@ class Cachelib(Layout):
         return type(value) is bytes and not _is_pickle(value, b"!")
 
     def may_evict(self, key: bytes, value: Any) -> bool:
+        # Sessions are never evicted. By default, Flask-Session's keys begin with ``session:``, and
+        # its values have the field ``_permanent``.
         is_named = key.startswith(self.prefix + b"session:")
         is_session = is_named or b"session" in (self.prefix + self.bucket).lower()
         return type(value) is bytes and not is_session and b"_permanent" not in value

@@ -24,6 +24,7 @@ def admitted_users(config: NodeConfig) -> set[int] | None:
     if not is_private(config) or not are_users_known():
         return None
     owner = owner_of(config.data_dir) if config.data_dir else None
+    # Root, the user of this process, and the owner of the data directory.
     return {0, os.geteuid(), owner or 0}
 
 
@@ -34,6 +35,8 @@ def tell_if_open(config: NodeConfig, transport: ZeroMQTransport) -> None:
     if config.has_keys or transport.gate is not None:
         return
     is_local = is_loopback(split_address(transport.address)[0])
+    # Someone reads the log if it has a handler. For a shared member, ``has_log`` also counts
+    # running in a server.
     is_read = has_log(config) if config.shared else log.hasHandlers()
     warns = is_read and config.data_dir is not None and not config.insecure
     (log.warning if warns else log.info)(

@@ -130,6 +130,8 @@ class FetchedRanges:
         return next((it for it in self.fetched if it.kind == kind and it.serves(start, end)), None)
 
     def _fetch(self, kind: ScanKind, scan: OpenScan, start: bytes, end: bytes) -> _FetchedRange:
+        """Begin to read a range on a thread. If too many fetches are under way, the result has no
+        ``fetch`` and is not kept, so the next miss tries again."""
         new = _FetchedRange(kind, start, end)
         rows = list[Row]()
         count = SCAN_ROWS if kind in ("values", "heads") else WALK_ROWS
@@ -142,6 +144,7 @@ class FetchedRanges:
 
     def _on_fetched(self, it: _FetchedRange, rows: list[Row]) -> None:
         assert it.fetch is not None
+        # What ``_take`` has returned or raised on the thread.
         outcome = it.fetch.outcome
         it.fetch = None
         it.is_old = False
@@ -217,6 +220,8 @@ class SnapshotScan:
         return self._rows.popleft()
 
     def _refill(self) -> None:
+        """Take the rows of the finished fetch, and begin the next one. A fetch's ``outcome`` is
+        its error, or whether it has read the last row. ``begin`` returns None if too many run."""
         fetch = self._fetch = self._fetch or self._fetches.begin(self._read, self._on_read)
         if fetch is None or not fetch.is_done:
             raise WouldBlock(fetch)
@@ -240,7 +245,9 @@ class SnapshotScan:
 
 
 def without_waiting(rows: Iterator[Row]) -> Iterator[Row]:
-    """These rows, until one is not in memory. That raises ``WouldBlock``."""
+    """These rows, until one is not in memory. That raises ``WouldBlock``, as all file access
+    does while ``this_thread.may_wait`` is false. The flag is true again while the caller has a
+    row."""
     try:
         this_thread.may_wait = False
         for row in rows:

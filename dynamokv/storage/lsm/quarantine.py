@@ -44,6 +44,7 @@ def _keys(tables: Iterable[Table], lost: LostRange) -> list[bytes] | None:
     """The keys that the tables hold in this range, in order; ``None`` if there are too many."""
     keys: set[bytes] = set()
     for table in tables:
+        # Only the keys are needed, so ``HEADS`` reads just the beginning of a large value.
         for rows in table.rows(lost.start, lost.end, LargeValues.HEADS):
             keys.update(key for key, _ in rows)
             if len(keys) > LOST_MAX:

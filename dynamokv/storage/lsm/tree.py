@@ -99,7 +99,7 @@ class TreeEdit:
     healed: tuple[Range, ...] = ()
     """Ranges whose quarantine ends."""
     forgot: bool | None = None
-    """Whether an opening has found a data loss that the member has yet to handle."""
+    """The new value of ``LevelTree.forgot``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +112,8 @@ class LevelTree:
     next_number: int = 1
     lost: tuple[LostRange, ...] = ()
     forgot: bool = False
-    """An opening found a data loss, and its consequences are not durable yet."""
+    """Acknowledged writes were found missing when the store was opened. Every later start reports
+    that again, until the member has made its reaction durable."""
 
     def apply(self, edit: TreeEdit) -> LevelTree:
         """The tree after an edit.

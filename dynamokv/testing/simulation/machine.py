@@ -62,7 +62,7 @@ class Machine:
         fsync_interval_seconds: time between two fsyncs at ``Durability.INTERVAL``.
         loss: what its disk loses when the process ends at a disk call (``SimulatedDisk.crash_at``).
         random: source of identities and salts.
-        table: the copies of its last member, which workers go on reading when that has ended.
+        table: the read table of its last member, which workers go on reading after its end.
     """
 
     cold_disk: ColdDisk | None = None
@@ -170,6 +170,7 @@ class Machine:
 
     def snapshot(self) -> SimulatedDisk | MemoryDisk:
         """A copy of the disk as it is now, for ``restore`` or for another machine."""
+        # ``survivor`` makes the disk that the next process would find, and a kill loses nothing.
         return self.disk.survivor(Kill())
 
     def restore(self, copy: SimulatedDisk | MemoryDisk) -> None:

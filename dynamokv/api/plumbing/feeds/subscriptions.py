@@ -58,7 +58,8 @@ class Subscriber(Protocol):
     """What a subscription reports to. The methods run on the scheduler, and must not block."""
 
     def on_record(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
-        """News has arrived."""
+        """News has arrived: a key's record, or an event of a channel. ``seal`` is the keyed
+        checksum of the record's context; empty if the answer has none."""
 
     def on_restart(self, subscription: FeedSubscription) -> None:
         """A new session begins. News since the last record may have been lost."""
@@ -139,6 +140,7 @@ class Subscriptions:
         self._backoff = Backoff(*BACKOFF_SECONDS)
         self._next_poll: Timer | None = None
         self._next_check: Timer | None = None
+        # ``on_close`` is an ordered set of the callbacks that run when the handle closes.
         scheduler.on_close[lambda: self._end_all(ClosedError(CLOSED))] = None
 
     def add(
@@ -232,11 +234,15 @@ class Subscriptions:
                 subscription.fall_behind()
                 self._behind[handle] = subscription
         self.confirmed = confirmed
+        # A subscription catches up if the member no longer names it as behind, and it has had its
+        # first record of this session.
         for handle in lagged.union(news.handles) - self._lagging:
             if handle in self._behind and handle not in self._unreported:
                 self._behind.pop(handle).catch_up()
 
     def _on_failure(self, poll: m.Poll, failed: m.Failed) -> None:
+        # After a refusal for overload, ``_poller.refused`` takes the poll back, so that the session
+        # goes on. It returns False if a later poll is under way, which needs a new session.
         error = error_of(failed)
         if isinstance(error, UsageError):
             self._poller.restart()
@@ -291,7 +297,8 @@ class Subscriptions:
 
 
 class _Answer:
-    """Waits for the answer to a poll."""
+    """Stands in for the future to which the runtime gives a poll's answer, and calls ``handle``
+    with it. It is never ``done``, because the runtime skips a future that is."""
 
     def __init__(self, handle: Callable[[Any], None]) -> None:
         self._handle = handle

@@ -11,7 +11,7 @@ A connection's ``lifecycle`` holds its state. It ``has_started`` once callers ne
 open, or goes on joining in the background. It ``is_over`` if it failed or was closed before that.
 
 Rules:
-    - A failed opening is forgotten, so the next call makes a new one.
+    - A connection that has failed to open is forgotten, so the next call makes a new one.
     - The lock is reentrant because of signal handlers. It is held only until the thread of a new
       connection runs, and a forked child gets a new one.
 """
@@ -36,7 +36,7 @@ from dynamokv.util.real_time import monotonic
 from dynamokv.util.threads import check_may_wait
 
 FORK_SECONDS: Final = 3.0
-"""A fork waits until a connection is open, or has been opening for this long. By then the opening
+"""A fork waits until a connection is open, or has been opening for this long. By then its thread
 only waits for peers, and holds no lock that the child would inherit."""
 
 
@@ -62,7 +62,7 @@ def _forget_parent() -> None:
 
 
 def _close_connections() -> None:
-    """Their handles stay usable, and open new ones."""
+    """Close all connections of this process. Their handles stay usable, and open new ones."""
     while _connections:
         connection = _connections.popitem()[1]
         connection.end()
@@ -74,7 +74,8 @@ class SharingPolicy:
 
     Attributes:
         current: the connection that it has last used or begun to open.
-        turnstile: that of all handles which share its connection.
+        turnstile: keeps the order of the tasks that wait for the connection to open. All handles
+            that share the connection have the same one.
         interim: a policy whose connection answers local reads while there is no ``current``. Only
             the subclass in ``api/for_adapters/host.py`` sets it, for a process that uses its host's
             shared member, but has not offered to run it.
@@ -109,6 +110,7 @@ class SharingPolicy:
 
     def open_now(self) -> None:
         """For ``kv.start()``: open the connection. After a failure, the next call tries again."""
+        # ``running`` raises if the connection cannot serve calls, as during a background join.
         self.choose().running()
 
     def open(self) -> None:
@@ -134,6 +136,8 @@ class SharingPolicy:
             connection = _connections.get(self._key)
             if connection is None or connection.lifecycle.is_over:
                 connection = self._new_connection()
+            # A connection that ``persists`` retries after any error, and ``users`` counts the
+            # handles that share it.
             connection.lifecycle.persists |= self._persists
             if connection is not self.current:
                 connection.users += 1
@@ -156,7 +160,7 @@ class SharingPolicy:
                 ours.end()
 
     def wait_until_open(self, seconds: float | None = None) -> bool:
-        """Whether the connection opens within this time. Raises the error of the opening."""
+        """Whether the connection opens within this time. Raises the error if it fails to."""
         check_may_wait()  # raises on a thread of this library, which would deadlock
         lifecycle = self.open_soon()
         connection = self.current

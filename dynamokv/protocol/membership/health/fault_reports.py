@@ -120,6 +120,7 @@ class FaultReports(Mechanism):
         state = self._state
         reach = self._life.reach
         before = state.clock.monotonic() - UNREACHED_SECONDS
+        # ``missing_since`` has the members that are slow or down for this one, and since when.
         for peer, since in reach.missing_since.items():
             is_alive = reach.gossiped_state(peer) in (ProbedState.ALIVE, ProbedState.SLOW)
             if is_alive and since <= before and peer not in state.peers.up:

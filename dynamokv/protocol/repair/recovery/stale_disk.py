@@ -160,6 +160,7 @@ class StaleDiskDetection(Mechanism):
         """
         state = self._state
         if state.peers.unheard and state.dots.actor == self._first_actor:
+            # No write is known to be lost, so ``regained`` spares the operator a warning.
             state.dots.take_new_actor(regained=True)
 
     def _release(self, *, ends_grace: bool) -> list[Effect]:
@@ -273,6 +274,7 @@ class StaleDiskDetection(Mechanism):
         if message.mark > counters.told:
             # The store has gone back in time.
             counters.told = message.mark
+            # Blame damage, and not a restore, if the store or this counter's own row was damaged.
             is_damaged = state.health.store_damaged or counters.was_unreadable
             effects += self._on_loss(DoubtCause.DAMAGE if is_damaged else DoubtCause.OLDER_COPY)
         is_first = counters.confirmed is None

@@ -15,6 +15,10 @@ A *step* is one leveled compaction of the largest size (``step_bytes``). Two cas
 - An ``INGESTED`` table comes from no memtable. Another member has *streamed* its rows, because a
   partition is moving here. Such tables may be many, and small.
 
+Three options count the tables of level 0: ``merge_tables`` trigger a compaction, ``slow_tables``
+throttle writes, and ``stop_tables`` stall them. The last is also the most that one merge takes from
+that level.
+
 Invariants:
 
 - Where tables share keys, a table that stays in a level is newer than one that leaves it. Otherwise
@@ -290,6 +294,7 @@ def _pick_tiered(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> 
         return None
     cheapest = min(chosen, key=lambda window: sum(run.size_bytes for run in window) / len(window))
     level = cheapest[-1].level
+    # A run in level 0 is a single table, so its size has no limit (0).
     table_bytes = options.table_bytes if level else 0
     return _merge(tree, [run.tables for run in cheapest], level, table_bytes)
 
@@ -358,5 +363,5 @@ def _overlapping_sorted(tables: Tables, first: bytes, last: bytes) -> Tables:
 
 
 def _size(tables: Iterable[TableMeta], busy: frozenset[int] = frozenset()) -> int:
-    """Busy tables do not count, because they are already leaving."""
+    """The bytes of these tables, without the busy ones, which no compaction may take."""
     return sum(table.size_bytes for table in tables if table.number not in busy)
