@@ -197,7 +197,8 @@ class AsyncManagement(AsyncStore):
         return await self._session.manage_async(action, names, seconds, **options)
 
     async def _refresh(self) -> None:
-        """Make the next ``status()`` and ``metrics()`` up to date."""
+        """Make the next ``status()`` and ``metrics()`` up to date. A blocking view calls this
+        first. Only a member overrides it, because a shared one answers from its last reply."""
 
 
 class AsyncHandleView(AsyncView[Any]):
@@ -248,6 +249,7 @@ class MemberRole(ABC):
 
     def ring(self) -> dict[str, Any]:
         """Return a dict that says which members store each partition of the key space."""
+        # ``view`` calls the function with the runtime, on its event loop, and returns the result.
         found: dict[str, Any] = self._session.view(owners.ring)
         return found
 
@@ -363,6 +365,7 @@ class AsyncClientRole(AsyncManagement):
 
     async def ring(self) -> dict[str, Any]:
         """Return a dict that says which members store each partition of the key space."""
+        # This sends no request. It only opens the client, if that is not open yet.
         await self._run(calls.nothing())
         return owners.ring(self._session.running())
 

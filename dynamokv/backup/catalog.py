@@ -6,7 +6,8 @@
     BACKUP/000001.list     keys, and where their records are: here, or in data of earlier backups
     BACKUP/manifest        written last: without it, a backup is unfinished
 
-A backup is named after the time at which it began.
+A backup is named after the time at which it began. It has a *snapshot*, and is ``consistent``, if
+all its atomic keys were read as of one instant.
 
 Rules:
     - A list is written after the data that it refers to. So the lists of an interrupted backup are

@@ -2,7 +2,8 @@
 
 Rules:
     - Each error is one line on stderr. The exit status is 2 for arguments and settings, 3 for a key
-      that has no value, 4 for an index that lacks items, 1 for other errors.
+      that has no value, 4 for an index that lacks items, 5 for a required snapshot that could not
+      be taken, 1 for other errors.
     - Results go to stdout, which may be a pipe that the reader closes early.
     - Commands act on a ring only through public names of the library, so that an application can do
       the same. The exceptions are ``inspect``, ``abandon`` and ``rescue``, which open a member's
@@ -172,6 +173,8 @@ class _Parser(argparse.ArgumentParser):
 
     def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
         """Each word of each argument passes here, before it is converted."""
+        # Refuse a secret or a password in an argument that might print it. ``PARSER`` marks the
+        # subcommand, whose words pass here again in its own parser.
         if action.nargs != argparse.PARSER and (why := why_misplaced(action, arg_string)):
             raise argparse.ArgumentError(action, why)
         return super()._get_value(action, arg_string)
@@ -179,17 +182,22 @@ class _Parser(argparse.ArgumentParser):
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
         """Say where a setting belongs that is no option of this command."""
         arguments, unknown = super().parse_known_args(args, namespace)
+        # Only the parser of a subcommand has a default for ``run``.
         for option in (word.partition("=")[0] for word in unknown if word.startswith("--")):
             if self.get_default("run") and (advice := self._advice(option[2:].replace("-", "_"))):
                 self.error(f"unrecognized argument {option}: {advice}")
         return arguments, unknown
 
     def _advice(self, name: str) -> str | None:
+        """What to do instead of the unknown option for this name; None if there is no advice."""
         options = self._option_string_actions
         if (spelled := f"--{name.replace('_', '-')}") in options:
             return f"write {spelled}"
+        # Only a command with ``--cluster`` reads a ring's settings. A serializer is an object,
+        # which no text can give.
         if "--cluster" not in options or name == "serializer":
             return None
+        # Only ``member`` has ``--seeds``.
         if "--seeds" not in options and name in ("address", "nodes", "seeds", "data_dir"):
             return "the ring is named by an argument without an option"
         if name in {field.name for field in fields(NodeConfig)}:

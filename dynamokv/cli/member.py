@@ -232,13 +232,16 @@ async def _serve(arguments: argparse.Namespace) -> int:
 
     def stop() -> None:
         on_signal(lambda: None)  # a second Ctrl-C must not interrupt the clean stop
-        # What lasts longer is a hand-over, which keeps what it has achieved.
+        # Only a hand-over makes a stop last longer than this. Ctrl-C may interrupt that, because
+        # what it has handed over is not lost.
         loop.call_later(CLOSE_SECONDS_MAX, loop.add_signal_handler, signal.SIGINT, stop)
         this_task.cancel()
 
     on_signal(stop)
     farewell = "stopped before the member had joined a ring"
     config, timeout = _settings(arguments)
+    # This class can report its status while it joins. With ``startup_wait=None``, entering it still
+    # waits for the whole join. The address is in ``config``.
     node = BackgroundAsyncNode(address=None, startup_wait=None, config=config, timeout=timeout)
     try:
         async with AsyncExitStack() as stack:
@@ -281,6 +284,7 @@ class _ThreadProxy:
 
     def __getattr__(self, name: str) -> Callable[[], Any]:
         async def ask() -> Any:
+            # A shared member would otherwise answer from its last reply.
             await refresh(self._node)
             return getattr(self._node, name)()
 

@@ -107,7 +107,7 @@ def from_file(file: Path, known: Collection[str]) -> dict[str, Given]:
             f"{file} is not TOML: {error}; put strings in quotes, and use only ASCII spaces"
         ) from error
     except ValueError as error:  # Python converts only so many digits
-        raise_interrupt(error)
+        raise_interrupt(error)  # raises it again if it came from a signal handler
         raise ConfigError(f"a number in {file} has too many digits: correct it") from None
     except RecursionError:
         raise ConfigError(f"a value in {file} {TOO_DEEP}") from None

@@ -60,7 +60,8 @@ class Session(SecureCookieSession):
         # The same entries encoded again, which is what an unchanged value is equal to at the end.
         self._unchanged: Entries = {}
         self._renewed = self._cleared = self._failed = False
-        # Whether another request has just ended the id in the cookie, and has given a new one.
+        # ``_just_ended``: another request has ended the id in the cookie, and its response may
+        # still be on its way. ``_replaced``: that request has also given the session a new id.
         self._just_ended = self._replaced = False
 
     def renew(self) -> None:
@@ -146,6 +147,8 @@ class Sessions(SessionInterface):
             )
         if isinstance(login_keys, str):
             raise errors.UsageError(f"login_keys must be a list: write [{login_keys!r}]")
+        # If the handle is a shared member that is not open yet, this may start it in the
+        # background.
         boot.start(kv)
         self._kv = kv
         self._bucket = bucket
@@ -225,6 +228,7 @@ class Sessions(SessionInterface):
             for name, value in encoded.items()
         }
         other_user = any(before.get(name) != after.get(name) for name in self._login_keys)
+        # Whether a "remember me" cookie has logged the user in, without any act of that user.
         remembered = (
             after.get(FLASK_LOGIN_FRESH) == self._encode(False)
             and FLASK_LOGIN_USER in after.keys() - before.keys()
@@ -235,11 +239,12 @@ class Sessions(SessionInterface):
     def _encode(self, value: Any) -> str | list[Any]:
         """Flask's tagged JSON. What that refuses, such as a set, is left to the handle's
         serializer, in a list of one item."""
+        # This raises ``ValueTooLarge`` for a value whose JSON would be too large to store.
         check_text(value, Internals(self._kv).scope.serializer)
         try:
             return self.serializer.dumps(value)
         except TypeError as error:
-            raise_interrupt(error)
+            raise_interrupt(error)  # raises it again if it came from a signal handler
             return [copy.deepcopy(value)]
 
     def _decode(self, stored: str | list[Any]) -> Any:

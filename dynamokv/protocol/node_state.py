@@ -62,6 +62,7 @@ class NodeState(ProcessState):
         store, health, dots: the replica's records, its condition, and the stamps of new versions.
         hybrid: the hybrid logical clock.
         trees, hints, horizons: what anti-entropy, hinted handoff and tombstone collection store.
+        saved_trees: checkpoints of the trees, so that a start need not hash the whole store.
         custody: the rows and hints that may not be deleted, because the owners may lack them.
         calls: the background requests that await an answer.
         has_owned: this member has owned a partition, in this run or an earlier one.
@@ -91,7 +92,9 @@ class NodeState(ProcessState):
     ) -> None:
         super().__init__(settings, clock, rng, node_id)
         if self.named_level < Feature.SLOPPY_LEVELS:
-            self.features.strict.add(node_id)  # as its peers do, to which it names an earlier level
+            # ``strict`` has the members whose release lacks the sloppy levels. This one announces
+            # such a release, so it counts itself among them, as its peers do.
+            self.features.strict.add(node_id)
         ring = self.ring
         counters = self.counters
         self.reader = reader

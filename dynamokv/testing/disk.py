@@ -81,6 +81,8 @@ class SimulatedDisk:
         self.trace: list[Call] = []
         self.tracing = tracing
         self.crashed = False
+        # The tree of directories and files. Their ``visible`` content is what the process sees,
+        # synced or not. ``step`` changes names atomically, and ``sync_dir`` makes that durable.
         self.image = Image() if image is None else image
         self.open_files: weakref.WeakSet[_File] = weakref.WeakSet()
         self._turn = threading.RLock()
@@ -151,7 +153,7 @@ class SimulatedDisk:
     def remove(self, path: Path) -> None:
         """Delete a file."""
         with _TrackedCall(self, Operation.REMOVE, path):
-            self.image.file(path)
+            self.image.file(path)  # raises unless it is a file
             directory = self.image.parent(path)
             self.image.step(NameChange(directory, path.name, None))
 
@@ -228,7 +230,7 @@ class SimulatedDisk:
 
     def lose(self, path: Path) -> None:
         """Remove a file durably."""
-        self.image.file(path)
+        self.image.file(path)  # raises unless it is a file
         directory = self.image.parent(path)
         self.image.step(NameChange(directory, path.name, None))
         self.image.sync_dir(directory)
@@ -272,6 +274,8 @@ class _TrackedCall:
             if disk.on_call is not ignore:
                 disk.on_call(call)
             self._fault = fault = disk._what_fails(call)
+            # ``done`` is the share of the call that takes effect. A call that cannot fail halfway
+            # does nothing below 1.0. At 1.0 it does its work, and ``__exit__`` raises the error.
             if fault is not None and call.operation not in _PARTIAL and fault.done < 1.0:
                 raise os_error(fault.error, call.path)
         except BaseException:

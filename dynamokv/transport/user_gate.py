@@ -11,7 +11,7 @@ descriptor of each accepted connection before.
 Rules:
     - At a question, each connection that is not known to be of an admitted user is shut down.
     - The answer is always yes, but it waits until libzmq has dropped all those connections. So it
-      reaches no stranger, and admitted frames need no check.
+      reaches only admitted users, and their frames need no check.
     - libzmq may close a descriptor at any time, and another file may get its number. So a copy is
       examined, and only a connection to this port is shut down.
     - The transport's outgoing sockets must not ask, and so have no ZAP domain. Such a socket
@@ -41,7 +41,11 @@ log = get_logger("dynamokv.transport")
 
 class UserGate(Watched):
     """Admits these ``users``, and the present user of this process. It must exist before the port
-    listens, and ``watch`` it before the loop goes on."""
+    listens, and ``watch`` it before the loop goes on.
+
+    ``asked`` is the socket on which libzmq asks its questions. The base class reads that on the
+    event loop, as ``socket``, and calls ``handle`` for each question.
+    """
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, asked: zmq.Socket[bytes], users: Collection[int]
@@ -55,6 +59,7 @@ class UserGate(Watched):
         super().__init__(loop, asked)
 
     def watch(self, monitor: ConnectionMonitor, address: SocketAddress) -> None:
+        """Follow the connections of the socket that listens at ``address``, by its monitor."""
         self._monitor = monitor
         self._address = address
         monitor.on_accepted = self._unadmitted.add
@@ -84,7 +89,7 @@ class UserGate(Watched):
     def _answer(self, question: list[bytes]) -> None:
         # The question's envelope, version and id; then status, its text, user id and metadata.
         self.socket.send_multipart([*question[:4], b"200", b"OK", b"", b""], nonblocking.NOBLOCK)
-        self.check_after_send()
+        self.check_after_send()  # a send may consume the signal that another question has arrived
 
     def _admit_or_cut(self, descriptor: int) -> bool:
         """Shut a connection down unless its user is admitted. Returns whether it is admitted. One

@@ -5,6 +5,7 @@ loop or in a *factory* (a function that defines functions), one function under d
 They must not return each other's cached results.
 
 A *form* is a text that stands for a value in a key, and is the same in every process.
+``canonical`` returns it, or raises ``NoStableForm`` for a value that has none.
 
 Rules:
     - A lambda, or a closure over variables of its factory, may be one of several functions with its
@@ -44,6 +45,7 @@ _PARTS_BY_TYPE: Final[dict[type, tuple[str, ...]]] = {
 }
 
 FIELD_TABLES: Final = ("__dataclass_fields__", "__pydantic_fields__")
+"""The class attributes in which dataclasses and pydantic keep a class's fields."""
 
 INCIDENTAL: Final = frozenset(
     {"_abc_impl", "__annotate__", "__annotate_func__", "__doc__", "__firstlineno__", "__module__"}
@@ -58,6 +60,9 @@ _ADDRESS: Final = re.compile(r" at 0x[0-9a-f]+")
 
 class Definition:
     """A function that has no ``name=``. Raises ``UsageError`` if it needs one.
+
+    Args:
+        namespace: tells the buckets apart. Only functions of one bucket are compared.
 
     Attributes:
         name: its module and qualified name.
@@ -169,6 +174,7 @@ class Definition:
 
 
 _definitions: dict[tuple[bytes, str, str], Definition] = {}
+"""By namespace, name and ``code``: the definition with which later ones are compared."""
 
 
 class Classes:
@@ -182,6 +188,8 @@ class Classes:
         name = qualified(kind)
         earlier = self._by_name.setdefault(name, kind)
         if earlier is not kind and not _is_interactive(kind):
+            # A second class of this name outside any function is compared leniently, like the
+            # functions of a module that has run again.
             if not _Comparison(is_lenient="<locals>" not in name).are_alike(earlier, kind):
                 raise NoStableForm(f"two different classes are called {name}")
             self._by_name[name] = kind
@@ -323,6 +331,7 @@ class _Comparison:
         try:
             return canonical(old) == canonical(new)
         except NoStableForm:
+            # Two bare ``object()`` are sentinels, which hold nothing that could differ.
             return self._is_lenient or type(old) is object
 
     def have_alike_globals(self, old: FunctionType, new: FunctionType) -> bool:

@@ -58,11 +58,13 @@ class SharedCheckpoint:
     """The key with the checkpoint of one index.
 
     Attributes:
-        tag: names the ring, and the version of the catalog's key that was last read.
+        tag: the ring's id, and the version of the catalog's key. The builder sets it whenever it
+            reads the catalog. A checkpoint that was saved with another tag does not count.
     """
 
     def __init__(self, items: Scope, name: str) -> None:
         prefix = atomic_name(BUILD_BUCKET, b"")
+        # The key is the stem of the index's entries, which names the bucket and the index.
         self._key = place_of_entries(items, name)[1]
         self._scope = catalogs_of(items)._replace(prefix=prefix, ttl_ms=KEPT_MS)
         self._version = 0
@@ -79,7 +81,8 @@ class SharedCheckpoint:
         return BuildCheckpoint(*found.value[2:]) if is_valid else BuildCheckpoint()
 
     def has_builder(self, found: BuildCheckpoint) -> bool:
-        """Whether the checkpoint that was last read is recent, by both clocks."""
+        """Whether the checkpoint that was last read is recent: its ``saved_ms`` is, by the wall
+        clock, and this caller has not watched it stay the same for too long."""
         clock = self._scope.clock
         watched_ms = (clock.monotonic() - self._unchanged_since) * 1000
         return max(watched_ms, clock.wall_ms() - found.saved_ms) < PATIENCE_MS

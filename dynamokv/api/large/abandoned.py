@@ -33,7 +33,7 @@ class AbandonedParts:
     Args:
         scope: of the bucket of parts.
         seconds: until they, or the lease of their writer, have expired.
-        are_used: finds out whether the key holds their head. None if it cannot.
+        are_used: finds out whether the key holds their head. None if no head was sent.
     """
 
     def __init__(
@@ -53,16 +53,19 @@ class AbandonedParts:
 
     def delete_soon(self) -> None:
         """Begin. Any thread may call, and none waits."""
+        # A forked child's copy of the scheduler does not run.
         if not self._scheduler.is_inherited:
             self._scheduler.post_if_open(self._task.start)
 
     def _roll_back(self) -> Call[None]:
         scheduler = self._scheduler
+        # ``on_close`` is an ordered set of callbacks. So closing the handle ends a pause early.
         scheduler.on_close[self._task.wake] = None
         with suppress(DynamoKVError):
             if self._are_used is None:
                 yield from self._delete()
             if not scheduler.closed:
+                # Sleep until the write's last request has timed out.
                 yield self._scope.budget_ms / 1000
             if not (scheduler.closed or (yield from self._is_committed())):
                 yield from self._delete()
@@ -76,6 +79,7 @@ class AbandonedParts:
             yield from self._persist(partial(atomic_calls.delete, self._scope, name))
 
     def _persist(self, call: Callable[[], Call[bool]]) -> Call[bool]:
+        """Repeat a call until it succeeds. Raises once the handle is closed, or the time is up."""
         while True:
             try:
                 return (yield from call())

@@ -98,6 +98,7 @@ def run_transaction(
         if isinstance(error, _NO_VERDICT):
             raise error
         if error is not None:
+            # The commit then writes no value, and only checks the reads.
             space.writes.clear()
         began = now()
         commit = Commit(keys, space, patience_ms)
@@ -149,6 +150,12 @@ def attempt_of(step: Callable[[Workspace], T]) -> Body:
 class Commit:
     """The end of one attempt.
 
+    Args:
+        keys: sends the requests, up to its deadline ``until``.
+        space: the attempt's ``reads`` and ``writes``, by name. Its ``versions`` get those of the
+            new values. If the attempt is a write with a ``request`` id, its ``primary`` is the key
+            that has to remember that id, as the ``commit_token``. Otherwise both are empty.
+
     Attributes:
         was_aborted: another call has undone its primary, because it took too long.
         blocked: the keys that another transaction held.
@@ -194,12 +201,14 @@ class Commit:
             done = yield from self._keys.send(
                 first, Action.COMMIT, primary.id, version, token=token
             )
-            # With another version, the answer is that of another write with the same request id.
+            # A key that remembers the token repeats its earlier answer. So with another version,
+            # the answer is that of another write with the same request id.
             if done.applied and (not token or done.version == version):
                 if others:
                     yield from self._clean_up(self._keys.finish(primary))
                 return True
             self.was_aborted = True
+        # This differs from ``UNDO`` only in the metrics.
         yield from self._undo(primary.id, Release.UNDO_AFTER_CONFLICT)
         return False
 
@@ -256,6 +265,7 @@ class Commit:
         read = self._space.reads.get(name)
         before = read or KeyCopy(ANY_VERSION)
         after = self._space.writes.get(name, before)
+        # ``new`` is None if the key keeps its content and its version.
         content = WriteIntent(
             primary.id,
             primary.primary,
@@ -272,6 +282,8 @@ class Commit:
         return content, before.version, after.ttl_ms
 
     def _hold(self, name: bytes, *options: Any) -> Call[bool]:
+        """Whether the key is held now. After an error that is raised, the hold may have been
+        applied, so the key stays in ``_maybe_held``, to be undone."""
         self._maybe_held.append(name)
         try:
             done = yield from self._keys.send(name, Action.HOLD, *options)

@@ -115,10 +115,13 @@ def import_redis(
             except InvalidKey:
                 server.leave_out(key, INVALID_KEY)
             else:
+                # A row is a storage name and a record. Only the first is shown to ``on_first``.
                 first.offer(*row)
                 writes.add(*row)
     writes.finish()
     _warn_of(adapters)
+    # ``gone`` counts the keys that vanished between their listing and their read. ``report`` logs
+    # the keys that were left out, and returns their numbers by reason.
     return Copied(writes.written, writes.kept, writes.expired + server.gone, server.report("Redis"))
 
 

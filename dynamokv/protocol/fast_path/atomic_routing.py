@@ -143,7 +143,8 @@ class AtomicRouting:
         )
         self._pending.track(operation, now, size)
         state.load.retries.earn()  # each request pays for a fraction of a retry
-        # Flow control counts the message as in flight until it is answered.
+        # Flow control counts the message as in flight until it is answered. ``fetches`` would also
+        # list it among the unanswered reads.
         state.load.credit.take_from((first,), id, (size, now, operation.deadline), fetches=False)
         send = Send(first, request._replace(id=id, version=ring.version))
         operation.sent = [send]  # for retransmission

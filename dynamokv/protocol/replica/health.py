@@ -203,6 +203,8 @@ class ReplicaHealth:
     def on_failed_read(self, partitions: Iterable[int]) -> None:
         """Mark these partitions for repair: other owners must restore what cannot be read."""
         damaged = set(partitions)
+        # ``cannot_read`` drops the partition's tree, and adds the partition to ``unreadable``. It
+        # returns whether that is new.
         news = [partition for partition in damaged if self._trees.cannot_read(partition)]
         self._on_damage(damaged, bool(news))
 

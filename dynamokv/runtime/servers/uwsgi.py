@@ -36,6 +36,7 @@ from dynamokv.util.system import IS_POSIX
 STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGTERM) if IS_POSIX else ()
 
 _importer: Final = forks.origin()
+"""The process that has imported this module. In a forked child, ``origin`` returns another."""
 
 _when_loaded: Final = ExitStack()
 _in_workers: Final = ExitStack()
@@ -52,9 +53,12 @@ class Uwsgi(Program):
     """A signal to one worker looks like a shutdown, so only the last worker acts on it."""
 
     def observe(self) -> None:
+        """Note the id of the master process, if there is one. Called when the member is opened."""
         self.master = (server.masterpid() or None) if (server := embedding()) else None
 
     def is_stopping(self) -> bool | None:
+        """False if uWSGI seems to go on, and otherwise None, for unknown. It is never certain that
+        all workers end."""
         return False if (server := embedding()) and not _seems_to_stop(server) else None
 
 
@@ -98,6 +102,7 @@ def _seems_to_stop(server: Any) -> bool:
         return True
     if (server.worker_id(), b"cheap") in [(it["id"], it["status"]) for it in server.workers()]:
         return False
+    # ``handles``: the main thread of that process blocks one of the signals, as in its handler.
     return handles("self", signal.SIGINT) or handles(master, *STOP_SIGNALS)
 
 
@@ -154,7 +159,8 @@ def _set_hook() -> None:
 
 
 def _start_worker(replaced: Callable[[], object] | None) -> None:
-    forks.origin()
-    _in_workers.close()
+    """Our ``post_fork_hook``. ``replaced`` is the hook that was set before."""
+    forks.origin()  # its first call in a child runs this library's fork hooks
+    _in_workers.close()  # runs the actions of ``in_workers``
     if replaced is not None:
         replaced()

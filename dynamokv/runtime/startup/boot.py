@@ -62,6 +62,7 @@ def remembered(engine: StorageEngine, rng: Rng) -> Remembered:
             f"the store's own rows (identity, topology or votes) are damaged ({error}): move the "
             "data directory aside, and join again as a new member"
         ) from error
+    # ``damaged`` is optional for an engine. Without it, any loss may include synced writes.
     damaged = getattr(engine, "damaged", engine.forgot)
     return Remembered(identity, topology, votes, was_clean, damaged)
 
@@ -97,6 +98,7 @@ def member(
         table=table,
         bounded=bounded,
     )
+    # The store's size and limit, which decide whether a moving partition fits.
     state.store.room = bounded or volume
     return MemberNode(state, topology, votes)
 

@@ -31,6 +31,11 @@ AHEAD_THREADS: Final = 8
 class RowFetch:
     """Reads rows until it has all, or ``AHEAD_BYTES`` of them, and then ends its fetch.
 
+    Args:
+        fetches: its ``soon`` calls a function on the loop later. Its ``run`` does work on a number
+            of threads, and then ends ``fetch``, which wakes those who wait for the rows.
+        read: looks one row up in the store.
+
     Attributes:
         found: the rows that were read, or their errors.
         misses: its look-ups that came too early.
@@ -60,6 +65,8 @@ class RowFetch:
 
     def _attempt(self, key: bytes, missed: tuple[int, ...]) -> None:
         """Look a row up on the loop, without waiting. After the last one, start the threads."""
+        # A miss starts a read. So once ``AHEAD_BYTES`` have been missed, only the look-ups that
+        # have missed before go on. The others are left to the threads.
         if self._found_bytes < AHEAD_BYTES and (missed or self._missed_bytes < AHEAD_BYTES):
             try:
                 this_thread.may_wait = False
@@ -72,7 +79,7 @@ class RowFetch:
                     self._missed_bytes += size_bytes
                     self._fetches.soon(partial(self._attempt, key, (*missed, offset)))
                     return
-            except WouldBlock:
+            except WouldBlock:  # it names no offset to poll for, so the row is late at once
                 self.misses += 1
             except Exception as error:  # raised again by the read that needs the row
                 self.found[key] = error.with_traceback(None)

@@ -33,8 +33,11 @@ _logger = get_logger("dynamokv.storage")
 
 def storage_error(doing: str, error: OSError) -> StorageError:
     """Convert an ``OSError`` to ``StorageError``, or to ``DiskFull`` if the disk is full."""
-    raise_interrupt(error)  # a read of the own replica runs on the caller's thread
+    # A read of the own replica runs on the caller's thread, where a signal handler may have raised
+    # this error. Then it is no fault of the disk, and is raised again as it is.
+    raise_interrupt(error)
     kind = DiskFull if error.errno in FULL else StorageError
+    # ``whose`` names the other user who owns the file, if that is the cause, and is else empty.
     cure = (
         " (raise ulimit -n, or close some files)" if error.errno in NO_DESCRIPTOR else whose(error)
     )
@@ -121,6 +124,7 @@ class RecordWriter:
         file = self._file
         if file is None or self.failure is not None:
             raise self._refusal()
+        # ``append_synced`` may be used only on a file whose earlier content is synced.
         through = self._through if synced and not self.unsynced else None
         try:
             if through is None:

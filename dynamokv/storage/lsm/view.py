@@ -35,6 +35,7 @@ from dynamokv.storage.walks import newest_rows
 
 _MASKS: Final = masks()
 _heads_of: Final = attrgetter("heads")
+"""Where a table keeps the first bytes of its large values; ``None`` if it has no such values."""
 
 Tables: TypeAlias = Mapping[int, Table]
 """Open tables by number."""
@@ -76,6 +77,7 @@ class View:
         self.lost = tree.lost
         self.level0_tables = len(tree.levels[0])
         self._level0 = tuple(tables[meta.number] for meta in tree.levels[0])
+        # For each deeper level that has tables: their last keys, for bisection, and the tables.
         self._levels = [
             ([meta.last_key for meta in level], [tables[meta.number] for meta in level])
             for level in tree.levels[1:]

@@ -64,6 +64,8 @@ class MemoryDisk(MemoryEngine):
             left._durable = dict(self._durable)
             left._unsynced = list(self._unsynced)
             return left
+        # ``contents`` is the share of the unsynced changes that were written, in order, before the
+        # cut.
         share = loss.contents if isinstance(loss, PowerCut) else 0.0
         rows = dict(self._durable)
         apply_to_dict(rows, chain(*self._unsynced[: int(len(self._unsynced) * share)]))

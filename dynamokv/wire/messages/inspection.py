@@ -36,8 +36,11 @@ class RowKind(IntEnum):
     DEAD = 0
     """Its value was deleted or cleared, or has expired."""
     KEPT = 1
+    """A live value that is never evicted."""
     EVICTABLE = 2
+    """A cache entry, which a full store may evict."""
     SET = 3
+    """A value of a bucket of sets."""
     SIBLINGS = 4
     """As ``KEPT``, with several concurrent values. Earlier releases take it for ``KEPT``."""
 

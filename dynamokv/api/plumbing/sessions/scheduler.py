@@ -137,6 +137,7 @@ class Scheduler(abc.ABC):
 
     def may_wait(self) -> bool:
         """Whether this thread can wait for the scheduler."""
+        # ``on_own_thread``: this is one of the library's threads, which may make no blocking call.
         return not self.closed and not on_own_thread()
 
     def serves(self, loop: asyncio.AbstractEventLoop) -> bool:
@@ -249,6 +250,9 @@ def _one_by_one(step: Any, steps: Call[None]) -> Call[None]:
 class LoopScheduler(Scheduler):
     """The scheduler of a real process.
 
+    Args:
+        thread: runs the loop of a blocking handle; None if the loop is the application's.
+
     Attributes:
         runtime: serves the requests. A member that joins its ring again gets a new one.
     """
@@ -258,6 +262,7 @@ class LoopScheduler(Scheduler):
         self.runtime = runtime
         self._loop = runtime.loop
         self._thread = thread
+        # How other threads wait for the loop, and learn whether it still runs.
         self._from_outside = thread or ApplicationLoop(runtime.loop)
 
     def post(self, action: Action) -> None:
@@ -275,6 +280,8 @@ class LoopScheduler(Scheduler):
 
     def submit(self, request: m.Message, task: Task) -> None:
         runtime = self.runtime
+        # The reply goes to the task. ``timed_if_lock`` also measures it if the request writes a
+        # lock.
         runtime.calls.submit(
             request, runtime.observer.timed_if_lock(request, task, runtime.latencies)
         )

@@ -50,6 +50,10 @@ class AtomicBatchOp(PaxosRound):
         ballots: by key, this member's ballot for its partition.
         records, registers: by key, what this member had stored at the start, and the same decoded.
         changed: by key, the records that are proposed.
+        quorum: the answers in the current phase. This and the following are inherited.
+        proposed: an Accept was sent, so the calls may take effect even if the batch fails.
+        stored_bytes: the size of ``records``.
+        _updater: makes this member's proposals, and keeps what they need between requests.
     """
 
     keys: list[bytes]
@@ -203,6 +207,7 @@ class AtomicBatchOp(PaxosRound):
         # unless it was an Accept that left out unchanged keys.
         is_covered = not changed or len(changed) == len(shown)
         done = atomic.AtomicBatchDone(self.origin.id, self.outcomes)
+        # This replies once no holder of a read lease can return anything older than ``shown``.
         return self._answer(state, done, shown, is_covered=is_covered)
 
     # --- answers, timers and failures -------------------------------------------------------------

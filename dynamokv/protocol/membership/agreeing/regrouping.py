@@ -73,6 +73,7 @@ class Regrouping(Mechanism):
         self._moved_at = -inf  # when the topology last had moves
         self.handlers = {WantRegrouping: self._on_want, RegroupingRound: self._on_round}
         changes.when_idle.append(self._next_record)
+        # Between the steps of a round, the usual plan must not move the partitions back.
         changes.is_in_round = lambda record: bool(self._rest_of_round(record))
 
     @property
@@ -149,6 +150,8 @@ class Regrouping(Mechanism):
         if health.doubt.partitions or health.memory_full:
             return False
         presence = self._changes.attendance.presence()
+        # ``exiting`` and ``pausing`` members have said that they stop: permanently, or to return.
+        # ``presence.full`` is about disks, and ``_vitals.full`` about the size limits of stores.
         unfit = presence.full | presence.exiting | presence.pausing | state.peers.in_doubt
         fit = presence.up - unfit - {peer for peer, is_full in self._vitals.full.items() if is_full}
         return all(it.state is MemberState.UP and it.node_id in fit for it in self._members)
@@ -160,6 +163,7 @@ class Regrouping(Mechanism):
         return [it for it in self._state.ring.member_ids if it != self._state.node_id]
 
     def _name_round(self) -> list[Effect]:
+        """Tell the other members at which epoch the latest round, or its latest step, began."""
         peers = filter(self._knows_regrouping, self._others())
         return [Send(peer, RegroupingRound(self._round_epoch)) for peer in peers]
 

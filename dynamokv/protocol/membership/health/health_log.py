@@ -43,6 +43,7 @@ class HealthLog(Mechanism):
         lasting |= faults.keys() & {HINTS_FULL}
         before = self._logged
         self._logged = lasting
+        # ``losses`` adds the delayed warnings that the ring has lost most voters or copies.
         return [
             *self._life.losses.warnings(now),
             *(Report("ring", "INFO", f"resolved: {it}") for it in sorted(before - lasting)),
@@ -52,7 +53,8 @@ class HealthLog(Mechanism):
     def _why_unreadable(self) -> str:
         state = self._life.state
         reach = self._life.reach
-        # A region that owns nothing yet has a warning of its own.
+        # At ``SLOPPY_QUORUM`` only the owners in this region count, and at ``ANY`` all do. A region
+        # that owns nothing yet has a warning of its own.
         has_data = state.ring.region in state.ring.record.regions
         level = Consistency.SLOPPY_QUORUM if has_data else Consistency.ANY
         return alerts.why_unreadable(state, reach.answering(), level) if reach.missing_since else ""

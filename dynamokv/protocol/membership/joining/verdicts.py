@@ -7,8 +7,9 @@ serve. Both sides read the same table with the same two introductions, and so ag
 
 ``tests/protocol/membership/joining/model.py`` searches all short lives of a site with this table.
 
-A *site* is one deployment, with one cluster name. ``meetings.py`` and ``seeker.py`` call ``meet``
-with the ``Introduction`` of their own process, ``me``, and that of the other, ``it``::
+A *site* is one deployment, with one cluster name. An *only member* is the sole member of its ring.
+``meetings.py`` and ``seeker.py`` call ``meet`` with the ``Introduction`` of their own process,
+``me``, and that of the other, ``it``::
 
     member, run          its node id; a random number that tells two processes with one id apart
     ring                 the id of its ring, which has the founding time; empty without a ring
@@ -32,7 +33,7 @@ Between two copies of one member, ``_is_original`` decides. The loser stops serv
 ``_may_follow`` says whether it also joins the winner without an operator.
 
 Rules:
-    - The cluster name says which site a process belongs to. Nothing else makes it a stranger.
+    - The cluster name alone says which site a process belongs to.
     - Within one ring the higher epoch wins, also if its record no longer names the other member.
       So a copy of an only member wins if it has admitted others while the original was out of
       reach. No fact tells that from a ring that was restored from an image on purpose, whose lost

@@ -33,6 +33,9 @@ class TreeBuilder(BackgroundTask):
 
     It is a background task whose ``due`` is computed from the work that is left. An assignment to
     ``due`` only sets the earliest time of the next step.
+
+    The base class reads pages of rows (``scan``), and calls ``on_damage`` if that fails. It also
+    keeps the backoff: ``back_off`` puts a partition into ``failed``, to wait until ``retry_at``.
     """
 
     name = "trees"
@@ -127,6 +130,7 @@ class TreeBuilder(BackgroundTask):
         if not (page := self.scan(build.partition, build.remaining, left)):
             return 0  # The rows are being fetched from the disk, or ``on_damage`` was called.
         self.state.trees.grow(build, page.rows)
+        # ``following`` is the key at which the scan goes on, and empty after the last page.
         if not page.following:
             self._finish(build, effects, now)
         return left - page.cost

@@ -134,6 +134,8 @@ class _SequentialCache(Cache[int]):
 
 
 class _JobRun:
+    """One execution of a task, and what it has produced so far."""
+
     def __init__(
         self,
         task: CompactionTask,
@@ -146,12 +148,12 @@ class _JobRun:
         self._files = MeteredFiles(files, throttle)
         self._open_files = OpenFiles(self._files, table_descriptors())
         cache_bytes = PURGE_CACHE_BYTES if isinstance(task.job, Purge) else 0
-        self._parts = _SequentialCache(cache_bytes)
+        self._parts = _SequentialCache(cache_bytes)  # of partitioned indexes and filters
         self._block_cache = _SequentialCache(cache_bytes)
         self._directory = directory
         self._salt = salt
         self._output: OutputTables | None = None
-        self._has_deferred = False
+        self._has_deferred = False  # some rows may have a reference in place of a large value
         self._lost: list[LostRange] = []
         self._blocks: list[Block] = []
         self._summaries: list[BlockSummary] = []
@@ -250,6 +252,7 @@ class _JobRun:
         new = self._begin(tables, (oldest, newest), job.table_bytes)
         # A few large rows could make a table many times its size, and its compactions too.
         slice_bytes = min(SLICE_BYTES, max(job.table_bytes or SLICE_BYTES, SLICE_BYTES_MIN))
+        # The keys at which a new table begins, whatever the size of the current one.
         cuts = deque(job.cuts)
         with ExitStack() as opened:
             for merged in merge([self._rows(run, opened) for run in job.runs], slice_bytes):
@@ -352,7 +355,8 @@ class _JobRun:
             self._add_lost(meta, LostRange(error.file, error.start, error.end, error.reason))
 
     def _add_lost(self, meta: TableMeta, lost: LostRange) -> None:
-        """Record a lost range, joined with an adjacent one. Dropped ranges are not a loss."""
+        """Record a lost range, joined with an adjacent one. A range in ``meta.dropped`` is no
+        loss: the store has given those rows up, although the file still holds them."""
         if any(start <= lost.start and lost.end <= end for start, end in meta.dropped):
             return
         last = self._lost[-1] if self._lost else None
@@ -366,6 +370,7 @@ class _JobRun:
         files = self._open_files
         blocks = self._block_cache
         table = Table(files, path, meta, blocks=blocks, parts=self._parts, damaged_ok=damaged_ok)
+        # Keep neither its index nor its Bloom filter in memory.
         table.pin(index=False, filter=False)
         return table
 
