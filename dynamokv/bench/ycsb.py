@@ -144,6 +144,8 @@ class YcsbLoad(Load):
             "scan": self._scan,
             "read-modify-write": self._modify,
         }
+        # ``Load`` makes the calls in the order of ``mix``, each with a key from the second
+        # argument. It counts the results in ``_outcomes``.
         super().__init__(calls, self._recent_key if workload == "D" else self._popular_key, mix)
 
     def _popular_key(self) -> str:
@@ -262,7 +264,8 @@ def _check(key: str, value: object) -> None:
 
 
 def _scan_fault(numbers: range, limit: int, keys: list[str]) -> str:
-    """A scan has the initial records ``numbers`` up to its limit, and any inserts among them."""
+    """What is wrong with the keys of a scan; empty if nothing is. They have to be the initial
+    records ``numbers`` and any inserts among them, in order, up to the limit."""
     initial = set(map(_post_key, numbers[:limit]))
     expected = sorted(initial.union(key for key in keys if key.partition(INSERTED)[0] in initial))
     for key, due in itertools.zip_longest(keys, expected[:limit]):

@@ -65,7 +65,9 @@ class _Host:
         self.is_initialized = False
 
     def _deliver(self, item: object) -> None:
-        if self.inbox.put(item):  # A blocking inbox waits instead, so the subscription overflows.
+        # The ``put`` of an asyncio inbox returns True when it begins to drop messages. A blocking
+        # inbox waits instead, and returns None, so the subscription overflows.
+        if self.inbox.put(item):
             log.warning("this server is too far behind, and drops new messages")
 
 
@@ -92,7 +94,7 @@ class _Manager:
         self.json = json or standard_json  # older releases take no such argument
         self._missed_event = missed_event
         self._own = boot.store_of(store) if isinstance(store, str) else None
-        boot.start(store)
+        boot.start(store)  # in a server, this starts a shared member in the background
         get = _getter(store if self._own is None else self._own)
         self._host = PerProcess(lambda: _Host(get, channel, self._new_inbox()))
 
@@ -134,7 +136,8 @@ class _Manager:
         return self.json.dumps(data)
 
     def _messages(self: Any, item: Any) -> list[Any]:
-        """What the base class shall handle for an item of the inbox."""
+        """What the base class shall handle for an item of the inbox. The item ``MISSED`` stands
+        where messages may have been lost, and becomes the ``missed_event`` in each namespace."""
         if item is not MISSED:
             return [item]
         event = {"method": "emit", "event": self._missed_event, "data": []}

@@ -79,6 +79,7 @@ class Crowding:
 
         ``capacity_share``: the capacity as a share of the volume; 1 if a setting allows less.
         """
+        # Data this far below the bound is not being pushed out, so its earlier peak is forgotten.
         if self._peak_bytes is None or data_bytes < bound_bytes / 2:
             self._peak_bytes = data_bytes
         # The store's own growth beyond the bound says nothing about other programs.

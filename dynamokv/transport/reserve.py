@@ -54,6 +54,8 @@ class Reserve:
     def spend(self, count: int, now: float) -> bool:
         """Make sure that this many descriptors are free. Returns False if some are missing and the
         reserve is empty."""
+        # Count the free descriptors: ``take`` opens as many as it can, and ``give_back`` closes
+        # them, and empties their list.
         free = resources.take(count)
         missing = count - len(free)
         resources.give_back(free)

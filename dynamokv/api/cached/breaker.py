@@ -61,7 +61,9 @@ class Breaker:
         """Whether a call should ask the ring. If an attempt to connect has timed out, this begins
         the next one."""
         if (scheduler := self._probing) is not None:
-            return scheduler.closed  # then the call raises
+            return scheduler.closed  # a call of a closed handle is let through, so that it raises
+        # An attempt ``is_waited_for`` until it has an outcome. Only a timeout keeps the breaker
+        # open: after any other error, the call connects by itself, and so gets that error.
         if (attempt := self._connecting) is not None and not attempt.is_waited_for:
             retries = isinstance(attempt.error, JoinTimeout) and not session.opened
             self._connecting = session.open_soon() if retries else None

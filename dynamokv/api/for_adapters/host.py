@@ -82,7 +82,8 @@ class Fallback(Enum):
 
 
 def member_of_host(config: NodeConfig, timeout: float, *, last_resort: bool = False) -> Node:
-    """A handle that is a guest until its policy is told to ``keep_open``."""
+    """A handle that is a guest until its policy is told to ``keep_open``. With ``last_resort``,
+    even a guest runs the member if no seed answers."""
     node = HostNode._lazy(config, timeout, None)
     node._policy = HostPolicy(config, timeout, last_resort)
     node._session = LazySession(node._policy)
@@ -95,7 +96,8 @@ def actual_handle(store: BlockingStore) -> BlockingStore:
 
 
 def is_missed(config: NodeConfig) -> bool:
-    """Whether no process runs this member, and starting it would add no stranger to a ring."""
+    """Whether no process runs this member, and starting it would add no unexpected member to a
+    ring: it has run before and keeps its place at an exit, or is the only member, or is a seed."""
     directory = _directory(config)
     has_place = directory.was_used() and not config.leave_on_exit
     is_known = has_place or _is_alone(config) or config.address in config.seeds
@@ -168,13 +170,15 @@ class HostPolicy(SharingPolicy):
         if config.shared is True and _is_alone(config):
             self._fallback = Fallback.OWN_MEMBER
         super().__init__(*self._way(HostState.SERVER, partial(open_shared, config, JOIN_SECONDS)))
+        # The session takes local reads from ``interim`` until the server has a connection.
         self._guest = self.interim = SharingPolicy(*self._way(HostState.GUEST, self._open_as_guest))
         self._detour = SharingPolicy(*self._way(HostState.DETOUR, self._open_without_member))
 
     def _way(
         self, state: HostState, open_runtime: Callable[[Hooks], Coroutine[Any, Any, Runtime]]
     ) -> tuple[Callable[[], RingConnection], str, Hashable]:
-        """The arguments of the ``SharingPolicy`` for the connection of this state."""
+        """The arguments of the ``SharingPolicy`` for the connection of this state: a function that
+        makes it, the name of its thread, and the key under which handles share it."""
         may_serve = state is HostState.SERVER or self._last_resort
         make = partial(
             RingConnection,
@@ -236,6 +240,8 @@ class HostPolicy(SharingPolicy):
     async def _open_without_member(self, hooks: Hooks) -> Runtime:
         config = self._config
         if self._fallback is Fallback.SEEDS:
+            # This raises if a member of another data directory has this address, as when a staging
+            # site has copied the URL of production.
             await check_command(config, _directory(config).is_taken, self._brief / 2)
             try:
                 return await open_client(client_of(config), self._brief, hooks)
@@ -310,5 +316,6 @@ class HostPolicy(SharingPolicy):
 
 
 def _has_lost_member(guest: SharingPolicy) -> bool:
+    """Whether the guest has attached to the member, and its link to that is down now."""
     runtime = guest.choose().running() if guest.opened else None
     return isinstance(runtime, WorkerRuntime) and not runtime.core.linked

@@ -80,12 +80,14 @@ class WidthSearch:
         self._copies = defaultdict[int, Counter[bytes]](Counter)
         self._left: list[int] = []  # the partitions to search, the fullest last
         self._position = b""  # within the last of them; empty at its start
-        self._has_gaps = False
+        self._has_gaps = False  # the rest of a partition was skipped, because no owner answered
 
     @property
     def is_complete(self) -> bool:
         """Whether the result is final, and no partition is missing from it."""
         has_ended = len(self._copies) == self._partitions and not self._left
+        # Without ``has_key_kinds``, the ring cannot have ordered items, so there is nothing to
+        # find.
         return not self._inquiry.has_key_kinds or (has_ended and not self._has_gaps)
 
     def go_on(self, until: float) -> Call[None]:
@@ -97,8 +99,10 @@ class WidthSearch:
                 yield from self._count_page()
 
     def _rank_partitions(self) -> Call[None]:
+        """Ask the members how many rows each of their partitions has, and sort these by that."""
         inquiry = self._inquiry
         present = [it for it in inquiry.addresses if it not in inquiry.failures]
+        # Each question has a subject, but this topic ignores it.
         answers = yield from inquiry.ask(present, InspectTopic.ROW_COUNTS, partition_range(0)[0])
         for member, answer in answers.items():
             for partition, rows in answer["rows"]:
@@ -106,6 +110,7 @@ class WidthSearch:
         self._left = sorted(self._copies, key=lambda it: max(self._copies[it].values()))
 
     def _count_page(self) -> Call[None]:
+        """Count the next page of the fullest partition that is left, or end the search."""
         owners, rows = zip(*self._copies[self._left[-1]].most_common(), strict=True)
         if not self._position and rows[0] <= self.widest.to_exceed():
             self._left.clear()
@@ -114,6 +119,7 @@ class WidthSearch:
         topic = InspectTopic.ITEM_SIZES
         page = yield from page_of_sizes(self._inquiry, topic, position, owners, self._clock)
         self._has_gaps |= page is None
+        # A page has its rows, and the position after them, which is empty at the partition's end.
         items, self._position = page or ([], b"")
         for name, size, kind in items:
             if kind != RowKind.DEAD:

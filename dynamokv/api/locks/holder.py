@@ -87,11 +87,13 @@ class Holder(Handle, abc.ABC):
         """Call the application's ``on_lost`` within ``_handling``."""
 
     def _locked(self) -> Call[bool]:
+        """Whether anyone holds the lock: the read counts as ``applied`` if its key has a value."""
         scope, name, _ = self._terms
         return (yield from atomic_calls.ask(scope, name, None, Action.READ)).applied
 
     def _current(self) -> Lease | None:
-        """The lease that this process has acquired, and not released."""
+        """The lease that this process has acquired, and not released. A lease is ``wanted`` until
+        its release, even if it is lost, and ``inherited`` in a forked child."""
         lease = self._lease
         return lease if lease is not None and lease.wanted and not lease.inherited else None
 
@@ -141,6 +143,7 @@ class Holder(Handle, abc.ABC):
             result = yield Until(lease.scheduler, partial(lease.acquire, timeout), seconds)
             if isinstance(result, DynamoKVError):
                 raise result
+            # The result is whether the lease was taken, or None if the loop has not answered.
             if result is None:
                 lease.release()
                 log.warning(NOT_ACQUIRED, self._terms.name, STUCK)
@@ -160,17 +163,21 @@ class Holder(Handle, abc.ABC):
         lease = self._current()
         handled = self._handlers.get(caller)
         if handled is not None:
+            # The caller is ``on_lost``, which releases only the lease that it acts on.
             lease = handled if handled.wanted else None
         elif caller in self._released_for and (lease is None or lease.owner is not caller):
             self._released_for.discard(caller)
             self._warn_of_loss()
             return None
         elif lease is None:
+            # It is no mistake to release a lease that was lost, or was inherited through a fork.
             last = self._lease
             if must_be_held and not (last is not None and (last.lost or last.inherited)):
                 raise UsageError("the lock is not held: acquire() it first")
         elif lease.lost:
             self._warn_of_loss()
+        # ``on_lost`` or another caller releases in the owner's place, so the owner's own release
+        # has to do nothing.
         if lease is not None and (handled or (lease.lost and lease.owner is not caller)):
             self._released_for.add(lease.owner)
         return lease
@@ -192,7 +199,7 @@ class Holder(Handle, abc.ABC):
             log.exception("on_lost of the lock %r raised an error", self._terms.name)
         finally:
             self._handlers.pop(caller, None)
-            lease.loss_handled()
+            lease.loss_handled()  # a candidate competes again only from now on
 
     def _release_seconds(self) -> float:
         """The longest wait for a release: for a renewal in flight, its repetition, and a delete."""
@@ -206,5 +213,6 @@ def timeout_of(blocking: bool | Duration | None, timeout: Duration | None) -> fl
             raise UsageError(
                 f"acquire({repr_of(blocking)}) takes no timeout: pass blocking or timeout"
             )
+        # False means no wait, and a duration in place of ``blocking`` is the timeout.
         timeout = blocking or 0
     return seconds_to_wait(timeout)

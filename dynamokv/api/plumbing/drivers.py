@@ -73,8 +73,10 @@ def pause(seconds: float) -> Call[None]:
 
 
 async def run_async(session: Access, call: Call[T], *, has_turn: bool = False) -> T:
-    """The result of a call, in this task. The session is opened first, with its own timeout,
-    unless the caller has passed its turnstile already (``has_turn``)."""
+    """The result of a call, in this task. The session is opened first, with its own timeout. Tasks
+    wait for that in its *turnstile*, a queue that keeps their order. ``has_turn``: the caller has a
+    place there, or has passed it already."""
+    # A turnstile is true while tasks wait in it, and this call must not overtake them.
     if not has_turn and (not session.opened or session.turnstile):
         await session.turnstile.wait(None if session.opened else session.connect)
     if guard := call_guard.get():
@@ -162,7 +164,8 @@ class Until(Wait):
 
 
 class InTurn(Wait):
-    """A wait for a call, after which the tasks of one lane go on in the order of their arrival."""
+    """A wait for a call, after which the tasks of one lane go on in the order of their arrival.
+    ``lane`` names a separate queue in the session's turnstile."""
 
     def __init__(self, session: Access, call: Call[None], lane: Hashable) -> None:
         self._session = session
@@ -195,6 +198,7 @@ def seconds_to_wait(timeout: Duration | None) -> float | None:
 def _sleep(scheduler: Scheduler, seconds: float) -> None:
     if seconds > 0:
         with ignoring(TimeoutError):
+            # Nothing sets this future, so the wait lasts until its timeout.
             scheduler.wait(ThreadFuture(), seconds)
 
 

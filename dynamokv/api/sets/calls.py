@@ -272,6 +272,7 @@ class Change:
         self._removed = None if removed is None else encode_items(removed, scope.serializer)
         self._deadline: float | None = None
         self._put: _Put | None = None
+        # ``_was_shared``: a write has included both this change and another caller's.
         self._was_shared = self._has_ended = False
         self._retries = 0
 
@@ -313,7 +314,7 @@ class Change:
                 others = waiting()
                 read = yield from self._read(is_optional=bool(self._added))
                 if read.has_owner and not read.record and not self._added:
-                    return
+                    return  # the key has no record, so there is nothing to remove
                 if put is not None and not read.record:
                     # The next write replaces no sibling either, so another caller's has to.
                     yield min(limits.QUEUE_SECONDS, self._seconds_left())
@@ -350,17 +351,21 @@ class Change:
         recent = found.state.recent
         if put.is_done or put.is_refused or not ids:
             return  # another caller has learnt more meanwhile
+        # ``ids[0]`` is the id of the put's own add. If the set knows it, the put was applied.
         if ids[0] in recent or ids[0] in found.state.adds:
             # It may be on one replica only, so the set is written as it is now.
             put.request = self._write(found, read.context, []).request
             put.recent = []
         elif self._options.sloppy:
             return  # the call has not returned, so its add may win over each discard so far
-        # So many adds have come since that its id may have dropped off the list.
+        # If the list is full, later adds may have pushed the id off it. That is ruled out if all
+        # but the last of the listed ids are those of adds from before the put.
         elif len(recent) == RECENT_ADDS_MAX and not {*recent[:-1]} <= {*ids}:
             raise errors.Indeterminate(1, 0, (), _IN_DOUBT)
 
     def _send(self, put: _Put) -> Call[None]:
+        """Send the put. If it is refused while another attempt may have applied it, wait for the
+        answers that other callers get. Raises ``Indeterminate`` if those do not settle it."""
         try:
             put.senders.add(self)
             yield from self._ask(put)
@@ -382,6 +387,8 @@ class Change:
         return has_attempts and not is_lasting and self._has_time()
 
     def _ask(self, put: _Put) -> Call[None]:
+        """Make one attempt, and note its outcome in ``put``. A refusal for too many siblings counts
+        only if no other attempt may have been applied."""
         request = put.request._replace(budget_ms=self._budget_ms())
         with _sharing:
             if put.is_done or put.is_refused:
@@ -444,6 +451,7 @@ class Change:
                         change._was_shared |= len(changes) > 1
 
     def _removes_only(self, items: set[Any]) -> bool:
+        """Whether this change is no delete, and discards nothing but some of these items."""
         return self._removed is not None and items.issuperset(self._removed)
 
     def _can_include(self, other: Change) -> bool:
@@ -525,6 +533,7 @@ class Change:
 
 def _set_of(scope: Scope, record: bytes) -> stored.StoredSet:
     found = stored.set_in(record, scope.clock.wall_ms())
+    # For the metrics, count the read if the record has several versions.
     scope.lookups.with_siblings += record[VERSION_COUNT] > ONE_VERSION
     if found.others:
         raise errors.SerializationError(

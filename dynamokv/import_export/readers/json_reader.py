@@ -8,7 +8,8 @@ An *entry* is one key with its value. These are the shapes of a document:
     an envelope   {"results": [{...}, {...}], "total": 2}, which is refused
 
 ``Text`` is a position in the file, and "here" means that position. Its ``buffer`` has what was read
-so far, from the offset ``at`` on. ``take`` moves on, and ``read_more`` extends the buffer.
+so far, from the offset ``at`` on. ``take`` moves on, and ``read_more`` extends the buffer. That
+raises ``TooLarge`` if an entry exceeds its maximum size, which counts from ``begin_entry``.
 
 The standard library decodes each entry. Only the brackets and commas between entries are read here.
 
@@ -98,6 +99,7 @@ def read_document(content: PeekableFile) -> Entries:
         is_map = text.skip_space() == "{" and _is_map(text)
         if is_map:
             _refuse_envelope(text)
+            # These are fields of the manifests in an export of DynamoDB.
             if _first_members(text)[0].keys() & {"dataFileS3Key", "manifestFilesS3Key"}:
                 raise ValueError("the file is a manifest: import its folder with --format dynamodb")
         yield from _map(text) if is_map else _sequence(text)
@@ -175,6 +177,8 @@ def _first_members(text: Text) -> tuple[dict[str, int], bool]:
 def _refuse_envelope(text: Text) -> None:
     """Raise ``ValueError`` if the object that begins here only wraps a list of records."""
     found, is_whole = _first_members(text)
+    # An envelope has one member apart from its metadata. In the answer to a scan of DynamoDB, that
+    # is ``Items``, whatever else it has.
     names = [name for name in found if not _METADATA.fullmatch(name) and name != "UnprocessedKeys"]
     if "Items" in found and found.keys() & _OF_A_SCAN:
         names = ["Items"]
@@ -186,7 +190,9 @@ def _refuse_envelope(text: Text) -> None:
     if name in ("Item", "Items") and (_TYPED_ITEMS.match(value) or is_empty_scan):
         raise ValueError("the file is DynamoDB's JSON: pass --format dynamodb and --key-column")
     is_list = _RECORDS.fullmatch(name) and _OBJECTS.match(value)
+    # DynamoDB's batches list their items under the name of a table, which may be any name.
     is_batch = "UnprocessedKeys" in found or _BATCH.match(value)
+    # A list that is known to be the only member is taken for the value of a key in a map.
     if is_batch or (is_list and (len(found) > 1 or not is_whole)):
         path = f".{name}" if name.isascii() and name.isalpha() else f".[{json.dumps(name)}]"
         raise NeedsOption(
@@ -199,6 +205,8 @@ def _refuse_envelope(text: Text) -> None:
 def _map(text: Text) -> Entries:
     for number in parts(text, "}"):
         where = f"line {text.line}, entry {number}"
+        # ``Foreign`` says that no export has written the value, so a dict in it is never a type
+        # tag.
         yield where, {"key": _name(text), "value": Foreign(next_value(text))}
     if text.skip_space():
         raise ValueError("more text follows the object of keys and values")
@@ -246,6 +254,7 @@ def next_value(text: Text, decoder: json.JSONDecoder = _DECODER) -> Any:
     try:
         value, size = _peek_value(text, decoder=decoder)
     except TooLarge:
+        # Indentation does not count towards the size, so try once more without it.
         if not text.drop_indentation():
             raise
         value, size = _peek_value(text, decoder=decoder)

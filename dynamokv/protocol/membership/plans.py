@@ -79,6 +79,7 @@ def plan_of(
         names[node_id] = f"newcomer {number + 1}"
         # A made-up member, whose address cannot be a real one.
         after = after.with_member(RingMember(node_id, f"\0{number}", zone, weight, region=region))
+    # A region begins to own data once it has ``n`` members, which the newcomers may bring about.
     for name in due_regions(after, names.keys()):
         after = after.with_region(name)
     changed = _outcome(after, rooms.known)
@@ -95,6 +96,8 @@ def plan_of(
         "lacking_bytes": {names[node_id]: count for node_id, count in lacks.items()},
         "assumes": {"n": after.n, "region": region, "zone": zone, "weight": weight, "up": down},
     }
+    # When nothing else moves, the ring may *regroup*: it gathers the partitions in few sets of
+    # owners. The plan lists those later moves separately.
     regrouped = _after_plans(changed, ROUNDS_MAX, regroup=True)
     if regrouped is not changed:
         later = _copies_moved(changed, regrouped, names)
@@ -133,8 +136,10 @@ def _outcome(record: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> RingReco
     everyone = frozenset(record.region_of)
     record = _moved(record, {})  # without the moves under way
     for _ in range(ROUNDS_MAX):
+        # The ledger has each member's free room. ``crowded`` members have none for a partition.
         ledger = RoomLedger(record, rooms_after(record, rooms))
         presence = Presence(everyone, crowded=ledger.crowded)
+        # The planner is a generator, which ``at_once`` runs to its end.
         planned = at_once(plan_in_room)(record, ledger, presence)
         # ``admit`` returns the planned moves that fit now. The leader adds extra copies to a share
         # of the partitions at a time; ``extra_share=1`` adds them all at once.

@@ -23,8 +23,8 @@ A fair share is proportional to weight, as far as rule 1 allows: no member owns 
 Rules:
     - The result depends on the set of members, the seed, n and the number of partitions. It never
       depends on the order of members, the epoch or an address.
-    - A member's virtual nodes depend on its place, not on its id. A replacement has taken over the
-      place, and so the partitions.
+    - A member's virtual nodes depend on its *place*: its own id, or for a replacement, the id of
+      the first member that had the place. So a replacement has the same partitions.
 
 Sources: Dynamo (DeCandia et al., SOSP 2007) sections 4.2 and 6.2, strategy 3; Mirrokni,
 Thorup, Zadimoghaddam, "Consistent Hashing with Bounded Loads" (arXiv 1608.01350).
@@ -60,7 +60,8 @@ def tokens_of(node_id: NodeId, seed: int, count: int) -> tuple[int, ...]:
 
 def nearest_first(ring: Sequence[int], starts: Sequence[int]) -> list[list[int]]:
     """For each partition all members, in the order in which a clockwise walk from its start meets
-    them."""
+    them. ``ring`` has the member's index for each virtual node, in clockwise order, and ``starts``
+    has the index in ``ring`` at which each partition begins."""
     # Walk the ring backwards, from its end to the start of each partition. Each member on the way
     # becomes the nearest. At the end of the ring, the order is that of a walk from its beginning.
     order = list(dict.fromkeys(ring))
@@ -106,6 +107,8 @@ def _choose(zones: Sequence[Zone], near: Sequence[Sequence[int]], replicas: int)
     # Each zone holds ``base`` copies of every partition, and one more of up to ``extra``
     # partitions. Its ``bounds`` map each of its members to the most partitions that it may own.
     extras = replicas - sum(zone.base for zone in zones)
+    # ``match(demands, choices, bounds)`` gives each partition as many distinct choices as it
+    # demands, preferring the first ones, and uses no choice more often than its bound.
     extra_zones = match(
         {p: extras for p in partitions if extras},
         lambda p: map(zone_of.__getitem__, near[p]),

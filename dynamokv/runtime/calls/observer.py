@@ -38,7 +38,8 @@ SLOW_CALLS_MAX: Final = 128
 """The latest slow calls that a process keeps."""
 
 APART_SECONDS: Final = 0.01
-"""While that many wait, further ones are sampled. To note all would slow an overloaded process."""
+"""While ``SLOW_CALLS_MAX`` calls are unreported, at most one more is noted in this time. To note
+all would slow an overloaded process."""
 
 SHARE_MIN: Final = 1 / 4
 """The share of a slow call's duration that something has to take, to be named as its cause."""
@@ -93,6 +94,7 @@ class CallObserver:
         self._taps.remove()
 
     def _take_slow(self) -> list[SlowCall]:
+        """For subclasses: remove the slow calls that are unreported, and return them."""
         return [self._unreported.popleft() for _ in range(len(self._unreported))]
 
     def _tap_local_reads(self, table: CopyReader | None) -> None:

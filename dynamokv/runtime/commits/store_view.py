@@ -110,7 +110,7 @@ class StoreView:
         """The head of the ``newest`` record."""
         if key in self.staged:
             return self.staged[key]
-        row = self._cache.get(key, True) if self._cache else self.visible_head(key)
+        row = self._cache.get(key, True) if self._cache else self.visible_head(key)  # True: a head
         self._stored[key] = head_of(row) if row and len(row) > KEPT_ROW_BYTES else row
         return row
 
@@ -160,10 +160,13 @@ class StoreView:
         return self._heads.scan(start, end, snapshot=False)
 
     def walk_heads(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
-        """The visible heads of a range, in either direction."""
+        """The visible heads of a range, in either direction. A deleted row may appear as None."""
+        # Where rows are being dropped or filled, or cannot be read, gaps are neither used nor
+        # noted.
         if any(start < high and low < end for low, high in (*self.changing, *self.quarantined())):
             return self._walk(start, end, reverse=reverse)
-        if self._gaps.known:  # the engine may show a staged row before its batch has ended
+        # The engine may show a staged row before its batch has ended, so no gap may cover its key.
+        if self._gaps.known:
             self._gaps.split([key for key in self.staged if start <= key < end])
         return self._gaps.walk(self._walk, start, end, reverse=reverse)
 

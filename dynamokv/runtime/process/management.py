@@ -290,6 +290,7 @@ def _plan_with(
     these."""
     state = caller.state
     ring = state.ring
+    # A client sends these options to a member, whose release may not know them.
     may_be_unknown = (zone is not None or n is not None) and not ring.is_member(state.node_id)
     if ring.topology is not None and ring.topology.level >= Feature.RELEASE_0_8:
         zone = _own_zone(state) if zone is None else zone
@@ -311,7 +312,8 @@ def _own_zone(state: ProcessState) -> str | None:
 
 
 def _ask_for_level(caller: Caller, level: int, until: float) -> Steps[None]:
-    """Ask once for this level of the ring, and give the voters a moment to agree on it."""
+    """Ask once to raise the ring's feature level, and give the voters a moment to agree on it. A
+    member answers a change of ``n`` with ``needs_level`` if that has to come first."""
     budget_ms = max(1, min(VIEW_MS, round((until - caller.time()) * 1000)))
     reply = yield from _reply(
         caller, RaiseLevel(id=0, version=0, budget_ms=budget_ms, level=level), [], until
@@ -423,6 +425,7 @@ class _LoopCaller:
     def send(self, request: m.Message) -> int:
         calls = self._runtime.calls
         reply = self._runtime.loop.create_future()
+        # The core's work outlives this call, so it must not inherit the caller's context variables.
         if type(request) is m.ManageRequest:
             ticket = Context().run(calls.manage, request, reply)
         else:

@@ -39,7 +39,9 @@ class DrainMark:
 
     def renew(self) -> None:
         """Make the mark, or let its time begin again."""
-        self._changes.make(self._write)  # if that fails, a takeover costs a copy
+        # ``make`` writes on a thread, waits only briefly, and ignores an ``OSError``. Without the
+        # mark, a worker that takes the member over joins the ring, and copies the data again.
+        self._changes.make(self._write)
 
     def _write(self) -> None:
         with os.fdopen(open_private(self._path, os.O_WRONLY | os.O_TRUNC), "wb") as file:

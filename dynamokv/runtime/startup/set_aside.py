@@ -9,9 +9,10 @@ Rules:
     - The files move to ``removed.tmp`` first. While that folder exists, the store is not opened:
       the next start finishes what a crash has interrupted.
     - Of the built-in engine, only its own files move. A custom engine owns its whole directory,
-      apart from the member's locks, sockets and key files. The engine mark stays, and is copied.
+      apart from the member's locks, sockets and key files. The *engine mark*, the file that names
+      the directory's engine, stays, and is copied.
     - The addresses of the ring are kept too. The new member waits for that ring, and asks there as
-      well as at its seeds. After the loss of a directory, so is the id of the member to replace.
+      well as at its seeds. After the loss of a directory, the id of the member to replace is kept.
     - These addresses are used only from the address of the first start. Elsewhere, the directory
       may be a copy.
 """
@@ -48,15 +49,18 @@ def set_aside(
     config: NodeConfig, addresses: Iterable[str] | None = None, *, keep: bool = False
 ) -> None:
     """Move the closed store away. Without the ring's ``addresses``, only finish an earlier move.
+    With ``keep``, the store gets the file ``KEEP``, and otherwise ``HANDED_OVER``.
 
     Raises:
         DataDirLocked: the store is open.
         StorageError: the files cannot be moved.
     """
     directory = config.data_dir
+    # ``owner_of`` returns None for a path that does not exist, or cannot be seen.
     if directory is None or (addresses is None and owner_of(directory / UNFINISHED) is None):
         return
     try:
+        # Without a label, no pid is written to the lock file, which may not be ours.
         lock = DirectoryLock(directory, labelled=False)
         try:
             with closing(RealFiles()) as files:
@@ -143,6 +147,7 @@ def _finish(files: RealFiles, directory: Path, config: NodeConfig) -> None:
 
 
 def _vacate(files: RealFiles, path: Path) -> None:
+    """Free this path: delete a store that was handed over, and rename any other."""
     # Earlier releases left out ``KEEP`` for stores with only copies, so its absence proves nothing.
     if (path / KEEP).exists() or (path.is_dir() and not (path / HANDED_OVER).exists()):
         names = (path.with_suffix(f".{number}") for number in count(1))
@@ -155,6 +160,7 @@ def _vacate(files: RealFiles, path: Path) -> None:
 
 
 def _is_of_store(path: Path, config: NodeConfig) -> bool:
+    """Whether this entry of the data directory belongs to the store, and so has to move."""
     name = path.name.removesuffix(DAMAGED)
     if config.engine in (None, LSM):
         return name in UNNUMBERED or is_ours(name)

@@ -154,7 +154,7 @@ class WaitingLine:
 
     Attributes:
         waiters: by their numbers, in ascending order.
-        disk: set if reads may miss.
+        disk: fetches cold rows. ``ColdReadGate`` sets it, in a member that can have any.
     """
 
     disk: ColdRows
@@ -181,6 +181,7 @@ class WaitingLine:
         self._candidates: list[int] = []  # a heap of those whose turn may have come
         self._timers: set[Callable[[], None]] = set()
         executor.line = self
+        # While ``held`` is not empty, the executor asks ``holds`` about every message.
         executor.held = self.waiters
         # These events reach the core through ``step``.
         executor.watched = {e.Request, e.Received, e.StandIn, e.Forget, e.Stop}
@@ -191,6 +192,7 @@ class WaitingLine:
     def holds(self, peer: bytes, ticket: int, message: Any, event: Again | None = None) -> bool:
         """Whether the core must not get this message now. If so, it is delivered or refused from
         here. ``ticket`` counts only for a request of this process."""
+        # ``ORDERED`` are the types of messages that may have to stay behind others.
         if self.waiters and type(message) in needs.ORDERED:
             if self._puts and not self._puts.keys().isdisjoint(needs.names_written(message)):
                 self._add(peer, ticket, message, event, is_cold=False)
@@ -198,6 +200,7 @@ class WaitingLine:
             if self._is_behind(peer, message):
                 self._add(peer, ticket, message, event, is_cold=True)
                 return True
+        # The steps of ``checked`` messages cannot be repeated, so their rows are read beforehand.
         if type(message) in self._executor.checked:
             try:
                 self.disk.require(message)
@@ -247,6 +250,8 @@ class WaitingLine:
             self.disk.on_tick()
 
     def _attempt(self, message: Any, step: Callable[..., Any], *arguments: Any) -> list[e.Effect]:
+        """Run the step for a message. If its type is ``retried``, the step can be repeated, so
+        ``may_retry`` lets a cold row raise ``WouldBlock``."""
         rows = self._executor.rows
         try:
             rows.may_retry = type(message) in self._executor.retried
@@ -267,6 +272,7 @@ class WaitingLine:
 
     def _follows_write(self, number: float, peer: bytes, barrier: Any) -> bool:
         """Whether an earlier write waits, which this barrier may not overtake."""
+        # ``ABOUT_WRITES``, such as lease grants, refer only to the writes of their own sender.
         of_anyone = type(barrier) not in needs.ABOUT_WRITES
         earlier = takewhile(lambda it: it.number < number, self.waiters.values())
         return any(it.writes and (of_anyone or (it.is_cold and it.peer == peer)) for it in earlier)
@@ -314,6 +320,7 @@ class WaitingLine:
             budget_ms=getattr(message, "budget_ms", 0) or inf,
         )
         bytes_max = FOR_DISK_BYTES_MAX if is_cold else self._state.settings.in_flight_bytes_max
+        # Calls of this process count against the limit only if they are cold (``charged_bytes``).
         if self._bytes_by_cold[is_cold] >= bytes_max and (is_cold or peer != e.LOCAL):
             self._refuse(waiter, _FOR_DISK if is_cold else _FOR_MEMORY)
             return None
@@ -445,6 +452,8 @@ class WaitingLine:
         # If it is a Paxos proposal, anti-entropy soon fetches what the other owners have decided.
         catch_up_soon(self._state, message)
         if waiter.peer == e.LOCAL:
+            # An earlier attempt of a repeated write may have been applied, and the code must say
+            # so.
             code = code_if_applied(message, code) if is_repeated_write(message) else code
             failed = m.Failed.because(waiter.ticket, code, text)
             self._executor.perform([e.Reply(waiter.ticket, failed)])

@@ -142,7 +142,10 @@ class Cluster:
         machine.address = settings.pop("address", machine.address)
         machine.settings.update(settings)
         given = {"partitions": PARTITIONS, **machine.settings, "address": machine.address}
+        # ``known`` is what the store remembers of the member, such as its identity and its
+        # topology.
         engine, known = machine.open()
+        # Workers may still read the previous member's read table, so that is closed, and replaced.
         machine.table.close()
         machine.table = DictTable(machine.clock)
         process = Process(self, machine, next(self._numbers), engine)
@@ -154,6 +157,7 @@ class Cluster:
                 else SimulatedVolume(engine, machine.bytes_max, lambda: machine.other_bytes or 0)
             )
         elif machine.bytes_max is not None:
+            # The machine has opened its engine with this bound, so the engine enforces it.
             process.bounded = cast("Bounded", engine)
         core = boot.member(
             known,
@@ -315,6 +319,8 @@ class Cluster:
         machine = process.machine
         committer = process.committer
         if committer is not None:
+            # The write in progress makes a random first part of its disk calls. Then the disk
+            # suffers the loss.
             machine.interrupt(committer.abandon())
             machine.lose(loss)
         return machine

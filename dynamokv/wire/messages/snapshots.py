@@ -45,7 +45,7 @@ class SnapshotStep(IntEnum):
     """Let the writes go on. It may be repeated, to keep the snapshot open."""
     END = 3
     FINGERPRINTS = 4
-    """The fingerprint of each partition of the ring; empty where the member has none."""
+    """For each partition of the ring, a hash of its contents; empty where the member has none."""
     HEADS = 5
     """The next atomic rows of the ``listed`` partitions, from the key ``start`` on, without their
     values. A page may be empty. The next begins at ``following``, which is empty after the last."""

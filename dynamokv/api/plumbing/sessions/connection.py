@@ -201,6 +201,8 @@ class RingConnection(Access):
         self.running()
 
     def scheduler(self, *, for_view: bool = False) -> Scheduler:
+        """What runs background work, such as the renewal of locks. Raises as ``running`` does, and
+        for an asyncio handle also outside its event loop, unless the caller is a view."""
         runtime = self._runtime
         if (
             runtime is None
@@ -215,6 +217,7 @@ class RingConnection(Access):
         return runtime.latencies if (runtime := self._runtime) else None
 
     def parts(self) -> dict[type[Any], Any]:
+        """What the process has one of, such as its watched keys, by class."""
         return {} if self._scheduler is None else self._scheduler.parts
 
     # --- opening and closing ----------------------------------------------------------------------
@@ -307,11 +310,13 @@ class RingConnection(Access):
         return self.running()
 
     async def connect(self) -> None:
+        """For a task: open a connection that opens at its first call; else raise as ``running``."""
         if self.joining is not None:
             await self.lifecycle.wait_if_attaching_async()
         _ = await self.open() if self.opens_at_first_call else self.running()
 
     def open_soon(self) -> ConnectionState:
+        """Begin to ``connect`` in the background, without waiting. Returns the attempt's state."""
         self.adopt_loop()
         return self.connect_on_its_loop()
 
@@ -325,13 +330,15 @@ class RingConnection(Access):
     async def _run(self, opener: Coroutine[Any, Any, Runtime]) -> None:
         """Take the runtime that this opens, unless the connection is closed meanwhile."""
         context = Context()
+        # The opening inherits only two variables, which ``lifecycle`` sets: whom to show the
+        # runtime before it can serve, and whether a failed attempt would be repeated.
         context.run(readiness.on_start.set, readiness.on_start.get())
         context.run(stopping.is_retried.set, stopping.is_retried.get())
         self._opening_task = asyncio.create_task(opener, context=context)
         try:
             runtime = await self._opening_task
         except SETUP_ERRORS as error:
-            error.__traceback__ = None
+            error.__traceback__ = None  # its message says what to change; frames would bury that
             raise
         except asyncio.CancelledError:
             opened = self._opening_task
@@ -390,7 +397,7 @@ class RingConnection(Access):
         if runtime is not None:
             if runtime.loop.is_closed():
                 switch_interval.restore(self)
-                uvicorn.release(self)
+                uvicorn.release(self)  # undoes ``at_exit``, which hooks into uvicorn's shutdown
                 await runtime.abandon()  # closes its sockets and threads without that loop
                 return
             self._closing_task = asyncio.create_task(self._close(runtime), context=Context())
@@ -418,9 +425,13 @@ class RingConnection(Access):
         return runtime is not None and runtime.state.reads_locally_at(level)
 
     def read_here(self, name: bytes) -> bytes | None:
+        """The record in this process's own replica, or ``b""`` if the key has none. None if this
+        process does not own the key, or cannot read it."""
         runtime = self._runtime
         if runtime is None or self._origin.is_parent:
             runtime = self.running()
+        # If a round of the event loop lasts long, calls handle the frames and timers that are due.
+        # ``serve_at`` is when they next have to check for that.
         if (began := monotonic()) > runtime.serve_at:
             runtime.serve_in_round()
         try:
@@ -433,6 +444,8 @@ class RingConnection(Access):
         return record
 
     def copy_of(self, name: bytes) -> bytes | None:
+        """The record of a key, if a read lease guarantees that it is current. None if the caller
+        has to make a request."""
         runtime = self._runtime
         if runtime is None or (table := runtime.table) is None or self._origin.is_parent:
             return None
@@ -478,6 +491,8 @@ class RingConnection(Access):
         self._streaks += count
 
     def on_yield(self) -> None:
+        """A task obeys ``must_yield``. The next one need not, if this round has streaks left and no
+        frames have arrived."""
         if self._streaks < QUIET_STREAKS_MAX and (runtime := self._runtime) is not None:
             self.must_yield = runtime.executor.frames_received != self._frames_seen
 
@@ -493,6 +508,7 @@ class RingConnection(Access):
             return None
         self._hits = hits = (self._hits + 1) % HITS_IN_A_ROW
         began = monotonic()
+        # The last read of each streak skips the table, so that its request lets others run.
         if (copy := table.get(name) if hits else None) is not None:
             runtime.latencies.reads.add(monotonic() - began)
         return copy
@@ -543,6 +559,7 @@ class RingConnection(Access):
     def await_on_loop(
         self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None
     ) -> T:
+        """Run a coroutine function on the application's loop, and block until it returns."""
         return self.admit_thread().run(function, seconds)
 
     def _known_loop(self) -> ApplicationLoop:

@@ -55,7 +55,9 @@ class Clearing(Mechanism):
         self.calls = ClearCalls(state, self._tell_leader)
         self._sweep = ClearSweep(state, pending, coordinate, self._tell_leader)
         self._proposals = ClearProposals(state.ring, changes.wake)
+        # The leader asks these functions for a next topology when no other change is due.
         changes.when_idle.append(self._proposals.next_record)
+        # ``gate.serve`` makes all checks of a request. ``gate.vote`` only waits for the topology.
         self.handlers = {
             ClearRequest: gate.serve(lambda _, peer, it: coordinate(Origin(peer, it.id), it)),
             AskVersion: gate.vote(_tell_version),
@@ -84,6 +86,8 @@ class Clearing(Mechanism):
         self._sweep.reschedule()
 
     def _tell_leader(self, message: Message) -> list[Effect]:
+        """Send a message to the leader, or handle it here if this member leads. It is dropped if
+        there is no leader, or that is not known to understand it."""
         state = self._state
         leader = state.leader()
         if leader == state.node_id:

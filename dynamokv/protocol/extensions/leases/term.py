@@ -57,9 +57,11 @@ class LeaseTerm:
 
     def __init__(self, state: ProcessState, reader: Reader) -> None:
         self.seconds = state.settings.read_lease
+        # ``_needed_until``: the row has to stay until then, because a long lease may be running.
         self.assumed_until = self._needed_until = -inf
         self._state = state
         self._reader = reader
+        # How long a grantor counts a lease that is not stretched; at least the default one.
         self._usual = max(self.seconds, limits.READ_LEASE_SECONDS) * MARGIN
         self._has_row = False
 
@@ -96,7 +98,7 @@ class LeaseTerm:
         if not (has_regions or state.ring.may_use(Feature.LONG_LEASES)):
             return []
         if LONG_LEASES_ROW in reader.staged:
-            return []
+            return []  # a write of the row is under way
         if self._has_row and self._stored() == LONG_LEASES:
             self.seconds = wanted
             return []

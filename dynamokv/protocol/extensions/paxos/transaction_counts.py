@@ -49,18 +49,20 @@ class TransactionCounts:
         try:
             # ``after`` is the new register; None if the step changes nothing.
             outcome, after = decision = decide(found, request, version, wall_ms, fence)
-        except KeyHeld:
+        except KeyHeld:  # the key has the intent of another attempt
             self._count_if_primary(CONFLICTS, request, request.content)
             raise
         if request.action == HOLD:
             if not outcome.applied:
                 self._count_if_primary(CONFLICTS, request, request.content)
-            elif after and not after.content.startswith(INTENT):  # it has committed too
+            # A transaction of one key commits in its hold, and leaves no intent.
+            elif after and not after.content.startswith(INTENT):
                 self._count(COMMITS, request.token)
         elif request.action == COMMIT:
             if outcome.applied and after:
                 self._count(COMMITS, request.content)
-        elif found and after and request.expected != Release.APPLY:  # an intent is undone
+        # The step is a release, whose ``expected`` says whether it applies the intent or undoes it.
+        elif found and after and request.expected != Release.APPLY:
             has_lost = request.expected == Release.UNDO_AFTER_CONFLICT
             self._count_if_primary(CONFLICTS if has_lost else ABORTS, request, found.content)
         return decision

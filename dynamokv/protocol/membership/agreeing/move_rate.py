@@ -61,11 +61,12 @@ class MoveRate:
             self._steps.append((now, self._steps[-1][1] + done))
 
     def waiting(self, up: Set[NodeId]) -> Moves:
-        """The moves that have yet to begin. A plan holds up requests, so it is kept for as long as
-        partitions move among the same members."""
+        """The moves that have yet to begin. Planning takes so long that it delays requests, so a
+        plan is reused for as long as partitions move among the same members."""
         record = self._ring.record
         if self._plan is None or self._plan.up != up or not _goes_on(self._plan.record, record):
             self._plan = _CachedPlan(record, frozenset(up), begun(record) | plan_moves(record, up))
+        # Leave out the moves that are under way, and those that have ended since the plan was made.
         old, _, moves = self._plan
         return {
             p: following

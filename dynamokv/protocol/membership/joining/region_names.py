@@ -69,6 +69,8 @@ def why_not_moved(record: RingRecord, known: RingMember, named: str) -> str:
     """Why a member cannot take this name; empty if it can."""
     if named == known.region or not record.may_own(known):
         return ""
+    # A region with a name cannot take that of any member's region. One without a name can, unless
+    # that region owns data.
     is_taken = named in (record.region_of.values() if known.region else record.regions)
     if renames(record, known) and not is_taken:
         return ""
@@ -90,6 +92,7 @@ def why_not_renamed(known: RingMember, named: str) -> str:
 
 def why_not_yet(ring: RingMap, features: PeerFeatures) -> str:
     """Why the record cannot have regions yet; empty if it can."""
+    # The feature level that each member has last named, even if it is down now.
     levels = features.last_levels
     others = [peer for peer in ring.member_ids if peer != ring.node_id]
     unknown = sorted(ring.address_of(it) for it in others if levels.get(it, 0) < Feature.REGIONS)

@@ -201,6 +201,7 @@ class ExchangeSession:
     def step(self, now: float) -> list[Effect]:
         """Perform the next step. None is due while an answer or the disk is awaited."""
         action = self._exchange.next
+        # ``turn`` says whether the background rate lets exchanges move data now.
         if type(action) in (Read, Repair) and not self._rate.turn(now, "exchanges"):
             self.due = now + self._rate.pause(now)
             return []
@@ -373,7 +374,7 @@ class ExchangeSession:
         try:
             rows, following = self._reader.piece(start, limits.TREE_STEP_ROWS)
         except StorageError:
-            self._state.health.on_failed_read([self.partition])
+            self._state.health.on_failed_read([self.partition])  # marks the partition for repair
             return self.give_up()
         # Rows that are only compared cost something too, because the peer reads as many.
         self._rate.spend(now, len(rows) * COMPARED_ROW_BYTES)
@@ -443,6 +444,7 @@ class ExchangeSession:
             return None
 
     def _grow_batch(self, now: float) -> list[Effect]:
+        """After a page has succeeded, double the batch up to its limit, and make a step due."""
         self._batch_keys = min(limits.EXCHANGE_KEYS, self._batch_keys * 2)
         self.due = now
         return []

@@ -122,6 +122,7 @@ INGESTED: Final = 0
 def format_for(job: Job, options: LSMOptions) -> Format:
     """The format of a job's output. Flushed tables are not compressed if they are compacted soon,
     because writers may be waiting for the flush."""
+    # With ``LazyOptions``, those of a store with little space, flushed tables may stay in level 0.
     is_short_lived = isinstance(job, Flush) and not isinstance(options, LazyOptions)
     compression = Compression.NONE if is_short_lived else options.compression
     return Format(options.block_bytes, compression, options.bloom_bits)

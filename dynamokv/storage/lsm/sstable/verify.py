@@ -60,12 +60,14 @@ def _findings(file: TableFile, meta: TableMeta) -> Iterator[tuple[Range, str]]:
         return
     if not _parts_agree(file, index):
         yield file.keys, "the parts of the SSTable's index do not match the whole index"
+    # If the Bloom filter cannot be read, the blocks are checked against one that accepts every key.
     words: Sequence[int] = bloom_filter.OPEN
     try:
         words = file.read_filter()
     except TableDamaged as damage:
         yield file.keys, damage.reason
     counts = _Counts()
+    # A table may keep separate copies of the first bytes of its large values, the *heads*.
     layout = read_head_layout(file)
     heads = HeadReader(file, layout, Cache(0)) if layout else None
     for block in range(len(index.last_keys)):
@@ -97,7 +99,8 @@ def _digest(file: TableFile) -> bytes:
 
 
 def _parts_agree(file: TableFile, index: BlockIndex) -> bool:
-    """Compare the two copies of the index. The checksum of the properties covers the parts."""
+    """Compare the index with its second copy, which a large table keeps in small *parts*. Damage to
+    the parts themselves is found by the checksum of the properties, which covers them."""
     at = 0
     for part in TableParts(file, Cache(0)).slices(b""):
         end = at + len(part.last_keys)
@@ -121,6 +124,7 @@ def _check_block(
     rows, tags = check_block(raw)
     keys = list(map(_key_of, rows))
     start, end = file.block_keys(index, block)
+    # ``end`` is exclusive: it is the block's last key in the index, followed by a zero byte.
     if keys[0] < start or keys[-1] + b"\0" != end:
         raise CorruptionError("the block's keys do not match the SSTable's index")
     if not all(map(lt, keys, islice(keys, 1, None))):
@@ -130,11 +134,13 @@ def _check_block(
         raise CorruptionError("the block's hash tags do not match its keys")
     masks = bloom_filter.masks()
     size = len(words)
+    # The filter is stored inverted: a bit of a key's mask that is set means that the key is absent.
     if any(words[hash % size] & masks[hash >> bloom_filter.MASK_SHIFT] for hash in hashes):
         raise CorruptionError("the Bloom filter reports a key of the block as absent")
     place = index.offsets[block : block + 2]
     if heads and heads.has_head(*place):
-        # A damaged head is ``None``. The checksum of the properties covers it.
+        # Only a block of one row may have a head. A damaged head is read as ``None``, and is not
+        # reported here, because the checksum of the properties covers it.
         head = (rows[0][1] or b"")[:ROW_HEAD_BYTES]
         if len(rows) > 1 or not head or heads.head(*place) not in (head, None):
             raise CorruptionError("the block does not match the SSTable's copy of its first bytes")
