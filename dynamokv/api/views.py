@@ -28,6 +28,9 @@ from dynamokv.wire.messages import Management
 
 
 class _View(BlockingManagement):
+    """What both views share. ``_target`` is the session of the asyncio handle, and runs coroutines
+    on its event loop. ``_session`` is the one through which threads make the inherited calls."""
+
     def __init__(self, handle: AsyncManagement) -> None:
         self._handle: Any = handle
         self._target = handle._session
@@ -50,8 +53,10 @@ class _View(BlockingManagement):
         return self._document("ring")
 
     def _document(self, name: str) -> dict[str, Any]:
+        """The result of the handle's method ``name``, which is called on its event loop."""
+
         async def ask() -> Any:
-            await self._handle._refresh()
+            await self._handle._refresh()  # brings ``status()`` and ``metrics()`` up to date
             found = getattr(self._handle, name)()  # a member knows it, a client has to ask
             return await found if inspect.isawaitable(found) else found
 
@@ -59,10 +64,12 @@ class _View(BlockingManagement):
         return document
 
     def _await(self, function: Any) -> Any:
+        """Run a coroutine function on the handle's event loop, and block until it returns."""
         try:
             return self._target.await_on_loop(function, self._scope.budget_ms / 1000 + VIEW_SECONDS)
         except TimeoutError as error:
-            raise_interrupt(error)
+            raise_interrupt(error)  # raises only if the error came from a signal handler
+            # A plain one says that the loop has not answered. A subclass is the call's own error.
             if type(error) is TimeoutError:
                 raise ReadFailed(1, 0, (), STUCK) from None
             raise

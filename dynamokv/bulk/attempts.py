@@ -58,6 +58,7 @@ def read_at_one_instant(
         required: raise ``NoSnapshot`` in place of the fallback.
     """
     present = RingRows(store, pace)
+    # How many snapshots each member has failed to serve. Later attempts prefer other members.
     losses = Counter[NodeId]()
     reason = ""
     backoff = Backoff(FIRST_WAIT_SECONDS, longest=inf)
@@ -67,7 +68,9 @@ def read_at_one_instant(
             text = "this %s has lost its snapshot (%s), and begins attempt %d of %d"
             say(text, task, reason, attempt + 1, len(PAUSES_MS))
             pace.wait(backoff.take())
-        present.confirmed()  # from the answers, an idle client learns the present owners
+        # This asks the owners of all partitions for a hash of their rows. The result is not needed:
+        # from the answers, an idle client learns the present owners.
+        present.confirmed()
         try:
             with closing(RingSnapshot(store, pace, losses)) as snapshot:
                 snapshot.take(pause_ms)

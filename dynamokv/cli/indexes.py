@@ -84,7 +84,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def add_bucket(parser: argparse.ArgumentParser, *, required: bool) -> None:
-    """The option that names a bucket. ``--atomic`` is implied, and taken out of habit."""
+    """The option that names a bucket. ``--atomic`` is implied, but is accepted and ignored."""
     parser.add_argument(
         "--bucket", required=required, metavar="NAME", help="the atomic bucket; '' has no name"
     )
@@ -198,6 +198,7 @@ def bucket_with_index(client: connection.Store, arguments: argparse.Namespace) -
             f"{_subject(arguments)} is not stored in the ring{others}. A command cannot use an "
             "index that is only declared: store it with the command `index RING create`"
         )
+    # An index by a function has no ``definition``, because the ring does not store the function.
     if stored[arguments.name].definition is None:
         raise UsageError(no_function(arguments.name))
     return bucket

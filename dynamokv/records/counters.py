@@ -61,6 +61,7 @@ CHANGES: Final = {INCREMENT: "incr", DELETE: "delete", ASSIGN: "reset"}
 
 def is_counter_row(key: bytes) -> bool:
     """Whether this is the row key of a counter."""
+    # Within its bucket, a counter's key begins with ``COUNTERS``. The first test only saves time.
     return COUNTERS in key and split_name(key[ROW_PREFIX_BYTES:])[1].startswith(COUNTERS)
 
 
@@ -156,6 +157,7 @@ class CounterParts:
 
     def merge_reset(self, value: bytes) -> bool:
         """Take in an encoded reset. Returns False if the value is none."""
+        # A reset is a header, which is shorter than an offset, and then any number of offsets.
         if value[:2] != RESET or len(value) % _OFFSET.size != _RESET.size:
             return False
         self.cut = max(self.cut, _RESET.unpack_from(value)[1])
@@ -219,6 +221,7 @@ def count_of(record: bytes, wall_ms: int) -> Count | None:
 def is_long(record: bytes) -> bool:
     """Whether a counter has so many parts or actors that a round of tombstone collection is worth
     its cost, because the record can be shortened afterwards."""
+    # These slices are the big-endian counts of its siblings, and of its context's entries.
     return max(record[records.VERSION_COUNT], record[records.ENTRY_COUNT]) > records.SHORT
 
 
@@ -239,6 +242,7 @@ def _outline(record: bytes) -> list[tuple[Actor, int, int]]:
 def with_raised_share(held: bytes, actor: Actor, time: int, amount: bytes, wall_ms: int) -> bytes:
     """The record after the usual increment, without decoding it: the actor's last write is an open
     share, whose expiry all shares and bases have. Empty in any other case."""
+    # ``at`` is where the values begin. They follow each other in the order of ``heads``.
     at, heads = records.version_heads(held)
     start = 0  # where the actor's share begins in the record
     last = 0  # the time of its dot
@@ -254,6 +258,8 @@ def with_raised_share(held: bytes, actor: Actor, time: int, amount: bytes, wall_
     if not start or len(expiries) > 1 or 0 < expiries.pop() <= wall_ms:
         return b""
     _, _, rest_ms, total = _SHARE.unpack_from(held, start)
+    # The record's head with the share's dot moved to ``time``; empty unless that share is the
+    # actor's last write.
     head = records.with_later_dot(held, actor, last, time)
     end = start + _SHARE.size
     is_closed = time >= last + (rest_ms << COUNTER_BITS)

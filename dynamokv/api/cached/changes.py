@@ -33,6 +33,7 @@ def await_change(
     or False if the watch fails. Any thread may call."""
 
     def join() -> None:
+        # ``parts`` has the objects of which a process has only one, by class.
         waits: dict[tuple[str, int], _Wait] = scheduler.parts.setdefault(_Wait, {})
         if (key, seen) not in waits:
             waits[key, seen] = _Wait(scheduler, scope, key, seen)
@@ -49,6 +50,7 @@ class _Wait:
         self._name = key, seen
         scope = scope._replace(budget_ms=min(scope.budget_ms, SILENCE_MS_MAX))
         self._watcher = AtomicWatcher(scheduler, scope, key)
+        # Wait, without a timeout, for a state other than one value (the claim) of this version.
         self._watcher.wait(StateMark(values=1, version=seen), None, self)
 
     def add(self, future: Future, seconds: float) -> None:
@@ -58,6 +60,7 @@ class _Wait:
             self._waiting[future] = self._watcher.scheduler.call_later(seconds, wake)
 
     def done(self) -> bool:
+        """Never true, so that the watcher always passes its result to ``set_result``."""
         return False
 
     def set_result(self, result: object, /) -> None:
@@ -68,7 +71,8 @@ class _Wait:
             self._wake(future, should_read=not isinstance(result, DynamoKVError))
 
     def _wake(self, future: Future, *, should_read: bool) -> None:
-        """Only once: the future of a thread does not look done while that thread wakes up."""
+        """Give a caller its result, and cancel its timer. No caller may be woken twice, because the
+        future of a thread does not look done while that thread wakes up."""
         if (timer := self._waiting.pop(future)) is not None:
             timer.cancel()
         settle(future, should_read)

@@ -50,6 +50,7 @@ class Internals:
     def __init__(self, handle: BaseStore) -> None:
         self._handle = handle
         self._session = handle._session
+        # The handle's cache of index definitions needs the session, to look at the ring's topology.
         handle._scope.catalogs.follow(self._session)
         self.scope = handle._scope
         self.clock = handle._scope.clock
@@ -74,7 +75,7 @@ class Internals:
     # --- for any handle; awaited for one of asyncio -----------------------------------------------
 
     def stored_indexes(self) -> Any:
-        """``index_listing.stored_indexes`` of the handle's ring."""
+        """The stored indexes of all buckets of the handle's ring."""
         from dynamokv.api.indexes.index_listing import stored_indexes  # few programs need it
 
         return self._handle._run(stored_indexes(self._session, self.scope))
@@ -146,9 +147,10 @@ class Internals:
     def read_records(
         self, names: list[bytes], level: int, *, sealed: bool = False, partly: bool = False
     ) -> Call[dict[bytes, tuple[bytes, bytes]]]:
-        """The undecoded record of each name with all its siblings, ``b""`` for none. If ``sealed``,
-        it comes with the checksum that a write needs to use its context. If ``partly``, names are
-        left out once the answers are full."""
+        """For each name, ``(record, seal)``. The record is undecoded, has all its siblings, and is
+        ``b""`` if there is none. The seal is the checksum that a write needs to use the record's
+        context; it is read only if ``sealed``. If ``partly``, names are left out once the answers
+        are full."""
         return record_reads.read_records(
             self._session, self.scope, names, level, sealed=sealed, partly=partly
         )
@@ -219,4 +221,5 @@ class HandleWithSession(BaseStore):
         self._scope = scope
 
     def _limit(self, limit: object, bucket: str | None, each_client: bool) -> None:
+        """Change the member's rate limit, for the public method of another base class."""
         self._session.limit_rate(limit, bucket, each_client)

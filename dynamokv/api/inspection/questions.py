@@ -51,7 +51,9 @@ class Inquiry:
         subject: bytes,
         span_ms: tuple[int, int] = (0, 0),
     ) -> Call[dict[bytes, Any]]:
-        """The documents of those members that answer."""
+        """Ask each member about ``subject``. Returns the decoded answers (*documents*) by member
+        id, and notes the other members in ``failures``. ``span_ms`` is the period that the topic
+        ``WAITS`` asks about."""
         since_ms, until_ms = span_ms
         requests = [
             Inspect(
@@ -81,11 +83,13 @@ class Inquiry:
         return documents
 
     def _replies(self, requests: list[Inspect]) -> Call[dict[Inspect, Any]]:
+        """The reply to each request. One that a rate limit has refused is sent again."""
         replies = dict[Inspect, Any]()
         deadline = self._now() + self._patience
         while requests:
             replies.update(zip(requests, (yield requests), strict=True))
             if requests := [it for it in requests if _is_rate_limited(replies[it])]:
+                # The ``detail`` of such a refusal is the number of seconds to wait.
                 wait = max(float(replies[it].detail) for it in requests)
                 if self._now() + wait > deadline:
                     raise RateLimited(wait)
@@ -145,4 +149,5 @@ def fields_in_bucket(name: bytes) -> dict[str, Any]:
 
 def index_stem(entry: bytes) -> bytes:
     """``sort_key(bucket, index)``, with which the partition key in an entry's name begins."""
+    # ``sort_key`` ends each of its parts with ``!``.
     return b"".join(part + b"!" for part in split_item(entry)[0].split(b"!")[:-1][:2])

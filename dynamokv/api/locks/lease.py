@@ -2,7 +2,10 @@
 
 A lease is an atomic key that expires. It is taken by a write that expects no value, and is renewed
 and deleted by writes that expect the holder's version. So no holder can free the lease of another.
-``waiters.py`` says when to try to take it.
+
+A ``Lease`` waits in two lines. Its ``queue`` has the callers of one lock object, and the first of
+them stays there until it releases. ``Waiters`` has all leases of this process that still wait for
+the same key. It says whose turn it is and when to try, by polling and by watching the key.
 
 One task on the scheduler runs the whole life of a ``Lease``::
 
@@ -96,7 +99,7 @@ def terms_of(scope: Scope, name: Key, ttl: Duration) -> Terms:
     ttl = milliseconds("ttl", ttl) / 1000
     timeout = min(scope.budget_ms / 1000, max(REPLY_SECONDS, ttl * REQUEST_TIMEOUT))
     scope = scope.atomic(LEASE_BUCKET, ttl, timeout)
-    scope.name(name)
+    scope.name(name)  # raises if the name is no valid key
     return Terms(scope, name, ttl)
 
 
@@ -181,6 +184,7 @@ class Lease:
         if timeout is not None and timeout < REPLY_SECONDS:
             self._out_of_turn = self._deadline
         self._acquiring = future
+        # ``on_close`` and ``on_ring_lost`` are dicts that serve as ordered sets of callbacks.
         self.scheduler.on_close[self._on_close] = None
         self.scheduler.post(self._start)
 
@@ -191,17 +195,18 @@ class Lease:
         self.scheduler.post_if_open(lambda: self._stop(future))
 
     def loss_handled(self) -> None:
-        """The application's ``on_lost`` has returned."""
+        """The application's ``on_lost`` has returned. Only a ``Candidacy`` waits for that."""
 
     # --- as one of the waiters --------------------------------------------------------------------
 
     @property
     def stands_aside(self) -> bool:
-        """``waiters.Waiter``. A lost lease keeps its lock object until it is released."""
+        """Whether later waiters go first, because this one could not take even a free lock: an
+        earlier caller of its lock object has lost the lease, and has not released it yet."""
         return self._queue[0] is not self and self._queue[0]._lost
 
     def wake(self) -> None:
-        """``waiters.Waiter``."""
+        """Its turn has come, or the time of its next attempt has changed."""
         self._task.wake()
 
     # --- the life of a lease ----------------------------------------------------------------------
@@ -263,6 +268,7 @@ class Lease:
                 waiters.attempt_ended(pauses.__next__)
                 if taken:
                     return True
+                # Without an error, another holder has the lock. Watch for its release.
                 if self._active and waiters.error is None and self._now() < self._deadline:
                     waiters.watch()
             elif self._now() < self._deadline:
@@ -274,7 +280,7 @@ class Lease:
 
     def _take(self) -> Call[bool]:
         """One attempt. Returns whether the lease is held now."""
-        write = self._new_write(0)
+        write = self._new_write(0)  # the version 0 expects a key without a value
         try:
             version = yield from self._send(write)
         except DynamoKVError as error:
@@ -309,6 +315,8 @@ class Lease:
     def _time_out(self) -> None:
         """The caller's timeout is over. Any reason but another holder is logged."""
         if self._active:
+            # ``asked`` is since when an attempt has been waiting for its answer; infinite if none
+            # is.
             silent = self._now() - self._waiters.asked >= REPLY_SECONDS / 2
             # If an earlier caller of this lock object has taken the lock, the ring is not to blame.
             error = None if self._queue[0].token else self._waiters.error
@@ -381,6 +389,7 @@ class Lease:
         self._answer(False)
         if future is not None:
             self._releasing.append(future)
+        # If there is a held lease to give back, ``_run`` does that first, and then leaves.
         if self._lost or not self._version or self.scheduler.closed or self._task.done():
             self._leave()
         self._task.wake()
@@ -458,6 +467,7 @@ class Lease:
 
     def _send(self, write: _Write, *, again: bool = False) -> Call[int]:
         """The version that a write made; 0 if it was refused."""
+        # The value, 1, is a placeholder: the owners store the lease's ``ttl`` in its place.
         call = atomic_calls.write(self._scope, self._name, 1, version=write.expected)
         done = yield from _with_token(call, write.token, again=again)
         return done.version if done.applied else 0

@@ -55,6 +55,7 @@ def set_in(record: bytes, wall_ms: int) -> StoredSet:
     live = [it for it in versions if is_set(it.value) and it.alive(wall_ms)]
     expired = [it for it in versions if is_set(it.value) and not it.alive(wall_ms)]
     others = [it for it in versions if not is_set(it.value) and it.alive(wall_ms)]
+    # An expired sibling adds no items, but its removals still count.
     state = merge([*map(decode, live)], [*map(decode, expired)], context)
     ends = [version.expires_ms for version in live]
     return StoredSet(state, max(ends) if state.adds and all(ends) else 0, others)
@@ -62,6 +63,7 @@ def set_in(record: bytes, wall_ms: int) -> StoredSet:
 
 def encode(state: SetState) -> bytes:
     """The value that stores a state. It may be larger than a value may be."""
+    # A new add has no dot yet. It is stored with the time 0, which ``decode`` replaces.
     adds = [[id, *(dot or (b"", 0)), items] for id, (dot, items) in state.adds.items()]
     seen = dict(state.seen)
     return SET_HEADER + cbor2.dumps([seen, state.recent, adds]) + SET_TRAILER
@@ -76,7 +78,7 @@ def decode(version: Version) -> SetState:
     try:
         seen, recent, adds = _checked(version.value)
     except (cbor2.CBORError, TypeError, ValueError) as error:
-        raise_interrupt(error)
+        raise_interrupt(error)  # raises only if the error came from a signal, such as Ctrl-C
         raise SerializationError(
             f"a stored set of {len(version.value):,} bytes is malformed: {error}; delete its key "
             "with kv.bucket(name).delete(key)"

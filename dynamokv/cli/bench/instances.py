@@ -141,7 +141,9 @@ class Benchmark:
                 await asyncio.gather(*ends, return_exceptions=True)
 
     def _lifetime(self) -> int:
+        """The ``ttl`` of the records, in seconds."""
         options = self._options
+        # Each workload has a warm-up, and a run for each rate, of which None is the unlimited one.
         runs = len(options.workloads) * (1 + len(options.rate or (None, *SHARES)))
         loading = options.records / self._batch * BATCH_SECONDS
         seconds: float = 2 * runs * options.duration + loading + SPARE_SECONDS
@@ -152,6 +154,7 @@ class Benchmark:
         size = self._options.size
         batch = self._batch
         workloads = self._options.workloads
+        # YCSB's workload E scans ranges, so its records are the items of an ordered bucket.
         jobs = {Instance.fill_ordered if it == "E" else Instance.fill for it in workloads}
         for first in range(0, records, batch):
             self._bar.show(first / records, f"loading {records:,} records")
@@ -175,6 +178,8 @@ class Benchmark:
             self.runs.append(report.figures(workload, rate, outcomes))
 
     async def _offer(self, rate: int | None, label: str) -> Outcomes:
+        """One run, in which all instances together make ``rate`` calls a second; None for no
+        limit."""
         share = rate / len(self._children) if rate else None
         await _all(it.run(Instance.start, self._options.callers, share) for it in self._children)
         end = time.monotonic() + self._options.duration

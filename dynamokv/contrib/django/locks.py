@@ -35,6 +35,7 @@ class LockNotOwnedError(LockError):
     """A lock of the cache has expired, and may have another holder."""
 
 
+# This lists the methods that tracing wraps. ``store=None``: no attribute holds the lock's bucket.
 @traced(reads="locked owned", others="acquire release do_release extend reacquire", store=None)
 class CacheLock:
     """A lock from ``DynamoCache.lock``, which describes the arguments. Not reentrant."""
@@ -79,6 +80,7 @@ class CacheLock:
         if self._take(data):
             return True
         if blocking and monotonic() + sleep <= deadline:
+            # ``Releases`` watches the key, and ends a ``sleep`` early if the key loses its value.
             with Releases(self._bucket(), self.name) as releases:
                 while monotonic() + sleep <= deadline:
                     releases.sleep(sleep)

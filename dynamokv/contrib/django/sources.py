@@ -130,6 +130,7 @@ class Lent(Source):
     """The application's own handle, or its dotted path. It may be opened after the settings."""
 
     def __init__(self, store: BlockingStore | str, live_in_tests: bool) -> None:
+        # A store that is no ``Node`` or ``Client`` is taken to be simulated, and tests keep it.
         is_simulated = isinstance(store, BlockingStore) and not isinstance(store, ThreadHandle)
         super().__init__(live_in_tests or is_simulated)
         self._lent = store
@@ -150,6 +151,7 @@ class Lent(Source):
         return import_string(self._lent) if isinstance(self._lent, str) else self._lent
 
     def _start(self) -> None:
+        # ``serve`` begins to open a lazy handle in the background, and ignores any other object.
         boot.serve(self._found())
 
     def _store(self, hurried: Callable[[], bool]) -> BlockingStore:
@@ -195,7 +197,7 @@ class Configured(Source):
         return self.handle
 
     def _start(self) -> None:
-        self._began.get()
+        self._began.get()  # the first call notes the time
         boot.serve(self.handle)
 
     def _is_open(self) -> bool:
@@ -209,8 +211,11 @@ class Configured(Source):
 
     def _store(self, hurried: Callable[[], bool]) -> BlockingStore:
         if not self._opening.opened:
+            # A server may use the cache before ``start`` is called, or without any such call.
             if process.may_run_member(getattr(self.handle.config, "server", None)):
                 self._start()
+            # A hurried caller waits only until the first attempt's time is over, not a whole
+            # timeout.
             since = self._began.get() if hurried() else monotonic()
             try:
                 self._wait_until(since + self._timeout + GRACE_SECONDS)

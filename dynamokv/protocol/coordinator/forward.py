@@ -183,6 +183,8 @@ class ForwardOp(PendingOperation[ProcessState]):
         if state.peers.connecting and (until := self._link_due(state, owners)) > now:
             # Otherwise a client's first call after a change of the ring would fail.
             return self._hold(until)
+        # A put may be rerouted if some owner lags or is far. Until ``rerouted_until``, an earlier
+        # put may still be at another owner than its key's first.
         earlier_routes = None
         may_reroute = state.load.answer_times.lags or state.round_trips.distances
         if type(request) is m.PutRequest and (
@@ -231,7 +233,8 @@ class ForwardOp(PendingOperation[ProcessState]):
 
     def _hold(self, until: float) -> list[Effect]:
         """Send nothing yet. The timer calls ``start`` again at ``until``."""
-        # The table restarts a request only if its epoch differs from the ring's, as 0 always does.
+        # The table of pending requests restarts a request only if its epoch differs from the
+        # ring's, as 0 always does.
         self.stage = HOLD
         self.turn = until
         self.epoch = 0
@@ -264,6 +267,7 @@ class ForwardOp(PendingOperation[ProcessState]):
         if kind not in CALL_ANSWERS:
             return self.on_failure(state, peer, "sent an unexpected reply", untouched=False)
         self.done = True
+        # This hook lets a holder of read leases cache the result of an atomic read.
         state.after_forward(self.began, self.request, message)
         return [answer(self.origin, message._replace(id=self.origin.id))]
 
@@ -289,6 +293,8 @@ class ForwardOp(PendingOperation[ProcessState]):
                 # Applied twice, a put could undo a write that was made in between.
                 self.failures.append((peer, reason))
                 if reason is NotAsked.STOPPED:
+                    # The owner has shut down cleanly. This cause is added to the failure, and makes
+                    # a worker find out whether its put was applied.
                     self.cause |= m.Cause.STOPPED
                     return self._end(state, FailedCode.INDETERMINATE, reason.value)
                 return self._end(state, FailedCode.INDETERMINATE, _LOST)
@@ -321,7 +327,8 @@ class ForwardOp(PendingOperation[ProcessState]):
         return self._end(state, code_without_answer(self.request), "")
 
     def on_withdrawn(self, state: ProcessState, member: NodeId) -> list[Effect]:
-        """Repeat a request for atomic keys elsewhere. A put is finished by its coordinator."""
+        """This member's disk hangs, and it is no longer asked. If it has a request for atomic keys,
+        have that repeated elsewhere. A put is left to the member to finish."""
         if type(self.request) not in ATOMIC or member not in self.asked:
             return []
         return self._end(state, FailedCode.REPEAT, NotAsked.STALLED.value)
@@ -331,7 +338,8 @@ class ForwardOp(PendingOperation[ProcessState]):
         return peer in self.asked
 
     def on_cancelled(self, state: ProcessState) -> None:
-        """Remember where a put has gone."""
+        """Remember which owner has a cancelled put. It may still be applied, so later puts of its
+        keys have to go the same way."""
         if type(self.request) is m.PutRequest and self.asked:
             state.requests.cancelled_puts.append((self.id, self.asked[0], self.request.names))
 

@@ -89,5 +89,7 @@ class Pacing:
         longest = min(WAIT_SECONDS_MAX, budget_ms / 1000 * UNCOUNTED_SHARE)
         seconds = min(PATIENCE * self._usual_seconds.get(route, 0.0), longest)
         last_sent_at = next(reversed(self._sent_at[options].values()))
+        # The wait ends once the batch, or the latest unanswered request, is ``seconds`` old. While
+        # a request of its own kind is unanswered, the batch may wait ``WAIT_SECONDS`` anyway.
         due = min(since, last_sent_at) + seconds
         return max(due, since + WAIT_SECONDS) if kind in self.counts else due

@@ -62,7 +62,7 @@ class MemberRuntime(Runtime):
     """
 
     core: MemberNode
-    peers_link_back = True
+    peers_link_back = True  # the start also waits until each peer has connected to this process
 
     def __init__(
         self,
@@ -114,11 +114,15 @@ class MemberRuntime(Runtime):
         self.loop.call_later(seconds, run)
 
     def _after_job(self) -> None:
+        """A job of the committer has ended. ``after_io`` sends what has followed from it. Under
+        load, it holds that back until the end of the loop's round, and sets ``_held_since``."""
         self.after_io()
         if self._held_since is not None:
             self.committer.commit()  # The Merkle trees must be current before the next event.
 
     def _poll(self) -> None:
+        """Handle the finished writes, reads and frames that the loop would report in its next
+        round."""
         self.committer.poll()
         self._read_pool.poll()
         super()._poll()
@@ -153,7 +157,8 @@ class MemberRuntime(Runtime):
     # --- joining, and losing its place ------------------------------------------------------------
 
     def progress(self) -> object:
-        """The rows that it has fetched, the partitions that it owns, and its transfers' steps."""
+        """The rows that it has fetched, the partitions that it owns, and its transfers' steps. Each
+        change of these restarts the timeout of the start."""
         owned = sum(self.node_id in owners for owners in self.state.ring.owners)
         fetched = self.state.counters["repaired_by_exchange_fetched"]
         return fetched, owned, self.core.life.transfers.steps
@@ -171,7 +176,8 @@ class MemberRuntime(Runtime):
         super().on_join_failed(reason, text)
 
     def ask_for_successor(self) -> None:
-        """Give this member up: it has lost its place or its directory, or has left by mistake."""
+        """Give this member up: it has lost its place or its directory, or has left the ring for a
+        stop of its host that did not come."""
         if not self.needs_successor.done():
             self.before_close = None  # it has nothing left to give to the others
             self.needs_successor.set_result(None)

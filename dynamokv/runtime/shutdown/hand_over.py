@@ -24,8 +24,8 @@ IsGuess: TypeAlias = Callable[[], bool]
 
 def is_needed(runtime: Runtime, *, for_good: bool) -> bool:
     """Whether ``hand_over`` may have something to do. ``for_good``: the member leaves, and will
-    not return with its disk. Even the last member of a ring may have to wait, for a host that has
-    left by mistake."""
+    not return with its disk. Even the last member of a ring may have to wait: another may have
+    left because it mistook the end of a worker for that of its host, and is about to return."""
     state = runtime.state
     record = state.ring.topology
     if record is None or not state.ring.is_member(runtime.node_id):
@@ -34,6 +34,7 @@ def is_needed(runtime: Runtime, *, for_good: bool) -> bool:
         # A ring that is still in its first epoch has never had another member.
         return len(state.ring.member_ids) > 1 or record.epoch > 1
     # It keeps its place, so it hands over only if the ring is too small for a majority without it.
+    # ``or_soon`` also counts the partitions that it is still copying.
     return depends_on(record, runtime.node_id, or_soon=True)
 
 

@@ -32,6 +32,7 @@ def has_log(config: NodeConfig) -> bool:
 def tell_alone(config: NodeConfig, notice: str) -> None:
     """Log that a member is a ring of its own. That is a warning for the shared member of an
     application, which may run on many hosts. A script without a log is not bothered."""
+    # ``FREE_PORT`` is any port on the loopback, at which no other host reaches the member.
     is_of_application = config.shared and config.address == FREE_PORT
     (log.warning if is_of_application and has_log(config) else log.info)(notice)
 
@@ -42,6 +43,7 @@ def warn_of_others(config: NodeConfig) -> None:
     if config.seeds or config.shared or config.data_dir is not None or _locks:
         return
     server = detect(config.server)
+    # The program ``dynamokv`` is the command ``member``, which has no workers.
     if server.role is not Role.SERVER or server.name == "dynamokv":
         return
     try:

@@ -28,7 +28,8 @@ and are repeated if they meet a cold row."""
 
 CHECKED: Final = _WITH_KEYS - RETRIED - {read_leases.Invalidate, blocks.ChangesFetched}
 """Messages whose handlers read in the middle of their work, as Paxos does. So their rows are read
-before they run."""
+before they run. ``Invalidate`` is left out because its handler needs no rows, and
+``ChangesFetched`` because its receiver asks for them itself."""
 
 ABOUT_KEYS: Final = frozenset({read_leases.WritesSettled, read_leases.DropCopies})
 """Messages that refer to earlier writes of their keys, and stay behind these."""

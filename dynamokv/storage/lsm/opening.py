@@ -3,7 +3,13 @@ store.
 
 The manifest lists the SSTables by level (the ``tree``), and ``CURRENT`` names the manifest. The
 write-ahead logs hold the rows that are in no table yet. The keys of a damaged or missing table are
-*lost*: they are put in quarantine, until the member has copied them from other owners.
+*lost*: they are put in quarantine, until the member has copied them from other owners. Only the
+keys that newer tables hold are spared (``without_known``).
+
+A *sequence* is the position of a write in the logs. The log's ``mark`` is a small file with the
+sequence up to which the logs were synced, which tells a lost end from an interrupted write. It is
+flagged as ``damaged`` from the finding of a fault until the member has handled that. The *reserve*
+is a file that keeps some disk space free for the manifest.
 
 Rules:
 
@@ -75,6 +81,9 @@ _logger = get_logger("dynamokv.storage")
 
 class Opening:
     """A single opening of a store.
+
+    Args:
+        salt: returns new random bytes, for a file's checksums or a job's temporary names.
 
     Attributes:
         forgot: acknowledged writes may be missing.
@@ -284,6 +293,7 @@ class Opening:
         if not logs.rows:
             return tree
         task = self._task(Flush(logs=()))
+        # These rows are newer than any lost ones, so their keys leave the quarantine.
         tree = tree.apply(heal_written(tree, Memtable(logs.rows)))
         outcome = write_memtable(
             task,

@@ -136,6 +136,9 @@ class TableStore:
             if error.errno in UNREADABLE:
                 return  # damage is no sign of another directory
             raise storage_error(f"cannot read {path}", error) from error
+        # Each manifest has a random salt, from which its writer's ``seed`` is made. So a shorter
+        # file is an earlier copy, and one with another salt is foreign. A damaged header proves
+        # nothing.
         if is_old_copy or not (header.fault or salt_seed(header.salt) == writer.seed):
             raise StorageError(f"{path} is not the manifest file of the open store")
 
@@ -215,6 +218,7 @@ class TableStore:
                 return
             added = self.folder.adopt(tag, built)
             dropped_since = tuple(self._drops_since_pick)
+            # A key that a newer table holds is not lost.
             lost = without_known(lost, self.view.tree, table.number, self.view.tables)
             edit = TreeEdit(
                 removed=(table.number,),
@@ -332,7 +336,7 @@ class TableStore:
             tables = self._tables_after(edit, view)
             self._divide_memory(tree, tables)
             for number in new:
-                tables[number].warm()
+                tables[number].warm()  # loads what is pinned, so that no reader waits for it
             self.manifest.append(edit)
         except (DiskFull, CorruptionError, OSError) as error:
             # ``DiskFull`` and ``CorruptionError`` are also ``StorageError``, so they come first.
@@ -493,6 +497,8 @@ class Folder:
             path = self.path(FileType.TABLE, number)
             # This reference keeps the last reader from releasing the file before it is held.
             file = self.in_use.get(number)
+            # ``hold`` keeps the file open for its readers, unless it is closed or too many are
+            # held.
             if file is None or self._open_files.hold(number):
                 self.remove([path])
                 continue

@@ -24,6 +24,7 @@ CLEARED_MS: Final = 1
 
 def _is_cache_prefix(prefix: bytes) -> bool:
     """Whether it has the whole name of one atomic bucket, which is not that of the locks."""
+    # A valid name has a key of at least one byte after its bucket, so any byte is appended.
     return is_atomic_name(prefix + b"-") and not is_lease_name(prefix)
 
 

@@ -30,7 +30,10 @@ class BaseFeed(Handle):
     """A watch or a subscription. Its work on the scheduler ends when it is garbage collected.
 
     It has no ``__del__``, where Python would drop the exception of a signal handler. So no code
-    runs when a closed one is collected."""
+    runs when a closed one is collected.
+
+    A subclass sets ``_NOUN``, its name in error messages, and ``_store``, the handle or bucket that
+    it was made from. It passes its ``Follower`` to ``_follow``."""
 
     _NOUN: str
     _store: BaseStore
@@ -65,10 +68,13 @@ class BaseFeed(Handle):
         if self._closed:
             self.close()  # another thread may have closed it while it was being started
             raise ClosedError(f"this {self._NOUN} was closed")
+        # ``tie`` raises if the store is closed, and otherwise has its close stop this feed.
         self._store._session.tie(self)
 
     def _wait(self, scheduler: Scheduler, begin: Callable[[Future], Action]) -> Call[Any]:
-        """The result of some work on the scheduler. ``begin`` returns what gives that work up."""
+        """Wait for some work on the scheduler, and return its result. ``begin`` starts the work,
+        which sets the given future, and returns a function that cancels it."""
+        # The items of an ordered bucket need a feature level, to which this raises the ring.
         if self._store._scope.kind is ITEM:
             yield from require_key_kinds(self._store._session, self._store._scope)
         give_up: Action | None = None
@@ -90,6 +96,7 @@ class BaseFeed(Handle):
 
 
 def _close_unless_inherited(follower: Follower) -> None:
+    """A forked child has a copy of its parent's scheduler, which does not run there."""
     if not follower.scheduler.is_inherited:
         follower.close()
 

@@ -31,6 +31,7 @@ class LazySession(Access):
 
     def __init__(self, policy: SharingPolicy) -> None:
         self.policy = policy
+        # The queue of the tasks that wait for the connection to open. No write may overtake them.
         self.turnstile = policy.turnstile
         self._feeds: WeakValueDictionary[int, Stoppable] = WeakValueDictionary()
 
@@ -60,6 +61,7 @@ class LazySession(Access):
             raise ClosedError(CLOSED)
 
     def peek(self) -> tuple[Life, Runtime | None]:
+        """The state of the connection, and its runtime if it has one. This opens nothing."""
         return self.policy.peek()
 
     # --- calls ------------------------------------------------------------------------------------
@@ -87,6 +89,7 @@ class LazySession(Access):
         return self.policy.choose().running()
 
     def scheduler(self, *, for_view: bool = False) -> Scheduler:
+        # ``for_view`` skips a check that only asyncio handles make, so it does not matter here.
         return self.policy.choose().scheduler()
 
     def own_latencies(self) -> Latencies | None:

@@ -1,6 +1,6 @@
 """Single-decree Paxos: the voters of one epoch choose one value, the record of the next epoch.
 
-An ``RingAcceptor`` is one voter's part, and a ``RingProposer`` is one attempt to have a value
+A ``RingAcceptor`` is one voter's part, and a ``RingProposer`` is one attempt to have a value
 chosen. They follow Lamport, "Paxos Made Simple" (2001). ``ballots.py`` stores their state and sends
 their messages::
 

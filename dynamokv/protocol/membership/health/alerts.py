@@ -152,6 +152,7 @@ def losses(before: RingRecord, after: RingRecord) -> list[str]:
     if not forced and after.epoch != before.epoch + 1:
         # Members that are missing after several records may have left in good order.
         return []
+    # A member is lost if the new record marks it so, or lacks it although it was not leaving.
     named = {m.node_id for m in after.members}
     staying = named - ids_in_state(after.members, MemberState.LOST)
     left = ids_in_state(before.members, MemberState.LEAVING) - named
@@ -167,6 +168,7 @@ def losses(before: RingRecord, after: RingRecord) -> list[str]:
             "if those members still run behind a network cut, there are two rings now, so stop "
             "them"
         )
+    # The partitions that have new owners, and had too few others left to be sure of every write.
     if reduced := [
         p for p in partitions_at_risk(before, without=lost) if before.owners[p] != after.owners[p]
     ]:

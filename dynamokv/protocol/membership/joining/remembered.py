@@ -99,7 +99,8 @@ class RememberedAddresses:
         return [address for address in addresses if address not in self.unconfirmed]
 
     def for_strangers(self, record: RingRecord) -> RingRecord:
-        """The record with placeholders for the unconfirmed addresses."""
+        """The record for a process that is no member, with placeholders for the unconfirmed
+        addresses."""
         if not self.unconfirmed:
             return record
         members = [
@@ -142,13 +143,15 @@ class RememberedAddresses:
         """No process with this member's id answers at its recorded address."""
         sighted = {it.member for it in self.sightings.values()}
         if self.stand_ins and self._state.node_id not in sighted:
-            # Containers swap addresses, so another member may have that one now.
+            # The recorded address is confirmed too if another member of the ring has answered
+            # there, as happens when containers swap addresses.
             self._met |= self.stand_ins
             self._keep(self.unconfirmed - self.stand_ins - ({address} & self.sightings.keys()))
 
     def on_answer(self, address: str, me: Introduction, it: Introduction) -> None:
         """A process at an unconfirmed address has introduced itself as ``it``; ``me`` is this
-        member. Equal epochs and lineages mean the same record. A former member names no cluster."""
+        member. A *lineage* is a hash of the members' ids and addresses in a record, so equal epochs
+        and lineages mean the same record. A former member names no cluster."""
         members = addresses_of(self._state.ring.topology)
         # The record has this member at its present address, or has a member that the seeds have led
         # to, or that has called.

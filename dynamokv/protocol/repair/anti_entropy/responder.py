@@ -135,16 +135,17 @@ class ExchangeResponder:
         left = limits.TREE_STEP_ROWS
         rate = self.state.load.background_rate
         while left > 0 and self._jobs and not rate.is_resting(now, _TASK):
-            left -= limits.TREE_BEGIN_ROWS
+            left -= limits.TREE_BEGIN_ROWS  # the fixed cost of turning to a partition
             (peer, id), job = next(iter(self._jobs.items()))
             reading = job.reading
             try:
+                # ``following`` is the key after these rows; empty at the end of the partition.
                 rows, following = reading.piece(job.listing.start, max(1, left))
                 found = job.listing.on_rows(rows, following)
             except WouldBlock:
                 break
             except StorageError as error:
-                self.state.health.on_failed_read([reading.partition])
+                self.state.health.on_failed_read([reading.partition])  # marks it for repair
                 del self._jobs[peer, id]
                 return effects + refuse(peer, id, RefusedReason.STORAGE, str(error))
             left -= reading.cost

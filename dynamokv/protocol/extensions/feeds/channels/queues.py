@@ -64,6 +64,7 @@ class QueuedSessions(FeedSessions[T]):
     def __init__(self, state: ProcessState) -> None:
         super().__init__(state.clock)
         self._counters = state.counters
+        # At most 1. It shrinks the limit of all queues in a process with little memory.
         self._scale = state.settings.queue_scale
         self._queues: dict[FeedSession[T], _SessionQueue] = {}
         self._bytes = 0

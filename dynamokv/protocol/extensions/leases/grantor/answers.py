@@ -223,6 +223,7 @@ class HeldAnswers:
         return [Send(peer, Recalling(id))]
 
     def on_recalling(self, holder: bytes, message: Recalling) -> list[Effect]:
+        """A holder says that a request waits for its borrowers. Excuse it for that request."""
         if lease := self._grants.leases.get(NodeId(holder)):
             # One lease time as a grantor counts it: longer by ``MARGIN``, because the holder's
             # clock may run slower.
