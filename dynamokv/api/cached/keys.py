@@ -12,6 +12,10 @@ different results if they differ in one of these:
     *details*   the cached properties of arguments; the values that a factory has bound in a class
                 or a decorator; defaults that a decorator may bring into effect
 
+A *factory* is a function that makes the class or the decorator. If ``tax(7)`` and ``tax(19)`` each
+return a class ``Tax`` that uses their argument, then 7 and 19 are its *bindings*. They keep the two
+apart, though both have one name.
+
 Rules:
     - A key is the same in all processes and releases.
     - If a key cannot hold all that tells two functions or two arguments apart, the call is refused,

@@ -233,8 +233,9 @@ class LoopThread:
         if threading.get_ident() == self._thread.ident:
             self.loop.stop()
             return
-        # The loop's own thread is in a disk job, and another thread runs the loop meanwhile. A
-        # stuck disk may never let ``_run`` clean up, so that is done here.
+        # To save a thread switch, the loop's thread may do a short write to the disk itself. If
+        # that takes long, another thread runs the loop meanwhile, which is the case here. A stuck
+        # disk may never let ``_run`` clean up, so that is done now.
         cancelled = self._cancel_tasks()
         cancelled.add_done_callback(lambda _: self.loop.stop())
         cancelled.add_done_callback(lambda _: self._release_end_waiters())

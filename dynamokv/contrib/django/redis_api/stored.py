@@ -106,6 +106,7 @@ class CollectionCache(DynamoCache):
 
     def _remove(self, kind: str, key: str, version: int | None, unwanted: list[Any]) -> int:
         """Remove these members, and return how many of them existed."""
+
         def remove(members: Members) -> int:
             count = len(members)
             for member in unwanted:
@@ -116,6 +117,7 @@ class CollectionCache(DynamoCache):
 
     def _put(self, kind: str, key: str, version: int | None, wanted: Members) -> int:
         """Add or replace these members, and return how many of them are new."""
+
         def put(members: Members) -> int:
             count = len(members)
             members.update(wanted)

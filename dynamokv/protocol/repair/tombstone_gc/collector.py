@@ -183,6 +183,7 @@ class TombstoneCollector(Mechanism):
         state = self.state
         sweeper = self.sweeper
         found = []
+        # Only a quick filter: it must pass what is dead at ``time``, or at a present horizon.
         latest = max([time, *state.horizons.collected.values()])
         for partition, owners in enumerate(state.ring.owners):
             if state.node_id not in owners or not sweeper.has_dead(partition, latest):

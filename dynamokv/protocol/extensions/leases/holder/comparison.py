@@ -117,7 +117,7 @@ class Comparisons:
         before the time ``overdue``."""
         state = self._state
         settled = self._settled
-        settled.prune()
+        settled.prune()  # It also drops the keys that are never read locally, and need no pass.
         lingering = {partition_of(key) for key, it in settled.unsettled.items() if it < overdue}
         # The holder may go ``without`` the leases of absent owners, and does not ask those.
         not_asked = {state.node_id, *self._copies.without}
@@ -181,6 +181,7 @@ class Comparisons:
                     highest = max(it.ballots[at] for it in summaries)
                     wanted.setdefault(first, {})[partition] = highest
             found[partition] = ComparedBranches(equal, decided=equal & decided)
+        # This also settles each key whose branch is proved, if its write came before the question.
         self._settled.on_compared(question.began, found)
         effects: list[Effect] = []
         for first, ballots in wanted.items():
