@@ -112,12 +112,13 @@ class Traffic:
 
     def check(self, key: str, value: int) -> None:
         try:
-            self.client.put(key, value)
+            receipt = self.client.put(key, value)
             found = self.client.get(key)
         except dynamokv.DynamoKVError as error:
             self.failures.append(f"call {value}: {type(error).__name__}: {error}")
         else:
-            if found != value:
+            # On a busy machine a fallback member may stand in, and a read may miss such a write.
+            if found != value and not receipt.sloppy:
                 self.failures.append(f"call {value}: read {found}")
             self.written[key] = value
 

@@ -15,8 +15,10 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_any_two_disks_have_each_write_after_a_power_cut(kind):
-    with Ring(3, partitions=8) as ring:
+@pytest.mark.parametrize("n", [3, 5])
+def test_any_majority_of_disks_has_each_write_after_a_power_cut(kind, n):
+    """With three copies, writes take the fast path. With five, they take the general one."""
+    with Ring(n, n=n, partitions=8) as ring:
         kind(ring[0]).create()
         for number, absent in enumerate(ring.nodes, 1):
             for change, expected in (("write", number), ("delete", None)):
@@ -25,29 +27,12 @@ def test_any_two_disks_have_each_write_after_a_power_cut(kind):
                     kind(absent).delete("key")
                 for member in ring:
                     ring.crash(member)
-                first, second = (it for it in ring if it is not absent)
-                first.session.start()
-                ring.restart(second)
-                assert kind(second).read("key") == expected
+                *others, reader = [it for it in ring if it is not absent][: n // 2 + 1]
+                for member in others:
+                    member.session.start()
+                ring.restart(reader)
+                assert kind(reader).read("key") == expected
                 ring.heal()
-
-
-@pytest.mark.parametrize("kind", KINDS)
-def test_any_three_of_five_disks_have_each_write_after_a_power_cut(kind):
-    """With five copies, no write takes the fast path. Without leases, it waits for its quorum
-    alone."""
-    with Ring(5, n=5, partitions=8, read_lease=0) as ring:
-        kind(ring[0]).create()
-        for number, writer in enumerate(ring.nodes, 1):
-            kind(writer).write("key", number)
-            for member in ring:
-                ring.crash(member)
-            first, second, third, _ = (it for it in ring if it is not writer)
-            first.session.start()
-            second.session.start()
-            ring.restart(third)
-            assert kind(third).read("key") == number
-            ring.heal()
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -97,7 +97,7 @@ def test_tracing_and_pickling_are_no_check(clone: Callable[[Any], Any], caplog: 
 EXITING = """
 import atexit, os
 atexit.register(lambda: failed("late").keys())
-from dynamokv.api.batches.failed_batches import BatchResult, watched
+from dynamokv.api.batches.failed_batches import BatchResult, with_failure_warning
 
 def failed(name):
     result = BatchResult()

@@ -184,7 +184,7 @@ def test_a_holder_of_a_lease_that_stands_still(ring):
 @pytest.mark.slow
 def test_a_write_that_waits_for_room(monkeypatch):
     monkeypatch.setattr(WaitingWrites, "_share_with", lambda *_: 1.0)
-    monkeypatch.setattr(WaitingWrites, "has_to_wait", lambda _, it: time.monotonic() < it.until)
+    monkeypatch.setattr(WaitingWrites, "keep_waiting", lambda _, it: time.monotonic() < it.until)
 
     async def main():
         async with dynamokv.AsyncNode("127.0.0.1:0", memory_bytes_max=1 << 24) as kv:

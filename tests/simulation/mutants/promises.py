@@ -19,7 +19,7 @@ PROMISES = (
     Mutant(
         "one disk is enough for a quorum",
         Edit(_PAXOS + "round:PaxosRound._enter", "Consistency.QUORUM,", "Consistency.ONE,"),
-        _DURABILITY + "any_three_of_five_disks_have_each_write_after_a_power_cut",
+        _DURABILITY + "any_majority_of_disks_has_each_write_after_a_power_cut",
     ),
     Mutant(
         "a put that was stored is called refused",
