@@ -148,6 +148,9 @@ class TouchOp(PendingOperation[NodeState]):
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
         return self._advance(state, self._part.on_timer(state, now))
 
+    def on_withdrawn(self, state: NodeState, member: NodeId) -> list[Effect]:
+        return self._advance(state, self._part.on_withdrawn(state, member))
+
     def waits_for(self, peer: bytes) -> bool:
         """Whether an answer of this peer is awaited."""
         return self._part.waits_for(peer)
@@ -174,18 +177,17 @@ class TouchOp(PendingOperation[NodeState]):
         return passed
 
     def _extend(self, state: NodeState, read: GetDone) -> list[Effect]:
-        """The get has replied. Write its record back, if the touch extends an expiry in it."""
+        """The get has replied. Write its record back, if it has a value that is yet to expire."""
         request = self.request
         wall_ms = state.clock.wall_ms()
         (found,) = read.records
-        # ``extended`` returns the same object if no live value expires before the new time.
-        touched = records.extended(found, wall_ms, wall_ms + request.ttl_ms)
-        if touched is found:
+        # A value that already lives long enough is written too: its expiry may be on one disk only.
+        if not found or records.last_expiry_ms(found) <= wall_ms:
             # Nothing to extend. An absent key stays absent, and an expired value stays expired.
             shown = [found and records.without_values(found)]
             return self._end(read._replace(records=shown, seals=[]))
         kind = SloppyTouchWrite if request.level in SLOPPY else TouchWrite
-        self._part = kind(state, self, touched)
+        self._part = kind(state, self, records.extended(found, wall_ms, wall_ms + request.ttl_ms))
         return self._advance(state, self._part.start(state))
 
     def _end(self, message: GetDone | Failed) -> list[Effect]:

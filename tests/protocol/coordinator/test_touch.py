@@ -82,8 +82,26 @@ def test_a_lone_member_does_it_alone() -> None:
     assert expiry(reply(lone.durable()).records[0]) == [LATER]
 
 
-def test_what_lives_long_enough_is_not_written() -> None:
-    for held in (expiring(LATER), expiring(0), b""):
+def test_an_expiry_that_is_late_enough_is_written_too() -> None:
+    """It came from a touch at ``ONE``, and was lost with that disk after a touch at ``QUORUM``."""
+    lone = SingleNode()
+    lone.hold(expiring(LATER))
+    effects = the_same(lone, touch(lone, 1000))
+    assert of(e.Reply, effects) == []
+    assert [it.records for it in sent(m.Replicate, effects).values()] == [[expiring(LATER)]] * 2
+
+
+def test_other_owners_do_for_the_own_disk_if_that_stalls() -> None:
+    """The touch waited for that disk until its timeout."""
+    lone = SingleNode()
+    lone.hold(expiring(SOON))
+    for peer, message in sent(m.Replicate, the_same(lone, touch(lone))).items():
+        assert of(e.Reply, lone.receive(peer, m.Replicated(message.id))) == []
+    assert set(reply(lone.node.pending.on_withdrawn(lone.me)).replicas) == set(lone.peers)
+
+
+def test_what_never_expires_is_not_written() -> None:
+    for held in (expiring(0), b""):
         lone = SingleNode()
         if held:
             lone.hold(held)
