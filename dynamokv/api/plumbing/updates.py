@@ -25,6 +25,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from inspect import iscoroutine
 from math import inf
 from random import Random
@@ -102,10 +103,9 @@ def _attempt(
 ) -> Call[Receipt | errors.DynamoKVError]:
     """One read and one write. A refusal that is worth another attempt is returned."""
     scope = options.scope._replace(level=options.level, budget_ms=options.budget_ms)
+    read = partial(calls.read_expiring, scope, key, default, consistency=None, timeout=None)
     try:
-        entry, expires_ms = yield from calls.read_expiring(
-            scope, key, default, consistency=None, timeout=None
-        )
+        entry, expires_ms = yield from read()
     except errors.Overloaded as error:
         if is_shed(error):
             return error
@@ -135,7 +135,10 @@ def _attempt(
     # Unless the write sets a new expiry, it keeps the old one, for which 0 means never.
     if entry.exists and not (options.ttl_ms if renew is None else renew):
         if 0 < expires_ms <= scope.clock.wall_ms():
-            return entry.receipt
+            # The value has expired meanwhile, unless an ``extend`` has kept this very version.
+            again, expires_ms = yield from read()
+            if not again.exists or again.context != entry.context:
+                return entry.receipt
         options = options._replace(ttl_ms=0, expires_ms=expires_ms)
     if discards:
         _warn_of_discard(scope, key)

@@ -102,3 +102,19 @@ def test_a_former_owner_does_not_take_its_old_writes_for_lost() -> None:
 def test_a_ttl_is_a_positive_number(kv: Face, ttl: Any) -> None:
     with pytest.raises(dynamokv.UsageError, match="ttl"):
         kv.touch("k", ttl)
+
+
+def test_an_update_is_written_if_only_an_extension_has_kept_its_key_alive() -> None:
+    """It returned a receipt and wrote nothing, because the expiry that it had read had passed."""
+    with Ring(3, partitions=8) as ring:
+        ring[0].put("cart", ["tea"], ttl=1)
+
+        def add_milk(cart):
+            assert ring[1].extend("cart", 3600)
+            ring.advance(2)
+            return [*cart, "milk"]
+
+        ring[0].update("cart", add_milk)
+        entry = ring[2].read("cart")
+        assert entry.values == [["tea", "milk"]]
+        assert 3590 < entry.ttl < 3600
