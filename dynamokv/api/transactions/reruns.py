@@ -45,6 +45,7 @@ from typing import Any, Final, cast
 
 from dynamokv.api.listings.iterators import AsyncPagedIterator, PagedIterator
 from dynamokv.errors import UsageError
+from dynamokv.util.logs import get_logger
 
 _GENERATORS: Final = (GeneratorType, AsyncGeneratorType, PagedIterator, AsyncPagedIterator)
 _METHODS: Final = (MethodType, BuiltinMethodType, MethodWrapperType, FunctionType, partial)
@@ -75,6 +76,17 @@ class Rerunnable:
         """Prepare the next attempt. Raises ``UsageError`` if a source is used up."""
         for source in self._sources.values():
             source._rewind()
+
+    def warn_of_dropped_items(self) -> None:
+        """Call this after an attempt. An iterator cannot take back the items that only an earlier
+        attempt has used. That is harmless in a search, so it does not end the transaction."""
+        for source in self._sources.values():
+            if count := sum(error is None for _, error in source._again):
+                get_logger("dynamokv.transactions").warning(
+                    "after a conflict, a transaction has used %d fewer items of an iterator than "
+                    "before, and they are gone from it: if you need them, pass a list",
+                    count,
+                )
 
     def _with_stand_ins(self, thing: Any) -> Any:
         """The function or an argument, with stand-ins for the sources that it is or holds. If there
@@ -198,6 +210,7 @@ class _Lender:
         self._origin = origin
         self._lent: dict[int, Any] = {}  # the stand-ins, by the id of their targets
         self._calls: dict[str, None] = {}
+        self._again: deque[tuple[Any, Exception | None]] = deque()  # what is yet to be replayed
 
     def lend(self, target: Any) -> Any:
         """The stand-in for it, or for another object by which it can be read."""
@@ -246,7 +259,6 @@ class _Replay(_Lender):
     def __init__(self, origin: Any) -> None:
         super().__init__(origin)
         self._outcomes: list[tuple[Any, Exception | None]] = []  # all items and errors so far
-        self._again: deque[tuple[Any, Exception | None]] = deque()  # those yet to be repeated
 
     def call(self, target: Any, name: str, /, *arguments: Any, **keywords: Any) -> Any:
         """``_Lender.call``. A generator stays open: the next attempt may need more of it."""
@@ -261,14 +273,22 @@ class _Replay(_Lender):
         for item in self._repeated():
             return item
         with self._remembering_errors():
-            self._outcomes.append((item := next(target), None))
-        return item
+            item = next(target)
+        return self._remember(item)
 
     async def _next_async(self, target: Any) -> Any:
         for item in self._repeated():
             return item
         with self._remembering_errors():
-            self._outcomes.append((item := await anext(target), None))
+            item = await anext(target)
+        return self._remember(item)
+
+    def _remember(self, item: Any) -> Any:
+        self._outcomes.append((item, None))
+        # An iterator within an item, as a group of ``groupby``, would be empty the next time. It is
+        # noted as a call that is not harmless, so that ``_rewind`` raises.
+        if any(isinstance(it, Iterator) for it in (item if type(item) is tuple else [item])):
+            self._calls["nested"] = None
         return item
 
     def _repeated(self) -> list[Any]:

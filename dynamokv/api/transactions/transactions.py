@@ -145,6 +145,7 @@ class _Function(Wait):
         if failure := self._session.unseen_failure(has_raised=error is not None):
             failure.__context__ = failure.__context__ or error
             return None, failure
+        self._call.warn_of_dropped_items()
         self._result = result
         return result, error
 

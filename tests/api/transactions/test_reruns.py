@@ -414,3 +414,19 @@ def test_tracing_does_not_hide_the_function(shop, tracing, caplog):
     assert shop.orders["order"] == ITEMS
     shop.kv.transact(lambda tx: shop.kv.transact(reserve))
     assert "reserve" in caplog.text
+
+
+def test_items_that_hold_iterators_cannot_begin_again(shop):
+    """The second attempt found the groups of ``groupby`` empty, and committed."""
+    take = shop.order(lambda groups: [[*group] for _, group in groups])
+    with pytest.raises(UsageError, match="groupby"):
+        shop.kv.transact(take, itertools.groupby(ITEMS))
+    assert "order" not in shop.orders
+
+
+@pytest.mark.parametrize(("counts", "warnings"), [([2, 1], 1), ([1, 2], 0), ([2, 2], 0)])
+def test_items_that_only_the_lost_attempt_has_used_are_warned_of(shop, caplog, counts, warnings):
+    left = [*counts]
+    shop.kv.transact(shop.order(lambda it: [*itertools.islice(it, left.pop(0))]), iter(ITEMS))
+    assert shop.orders["order"] == ITEMS[: counts[1]]
+    assert caplog.text.count("1 fewer items") == warnings
