@@ -70,7 +70,8 @@ class LargeBucket(AtomicBucket[Any]):
         *,
         is_lasting: bool = False,
     ) -> None:
-        super().__init__(bucket._run, bucket._scope, bucket._session)
+        # An adapter passes no ``ttl`` for "never", whichever handle the application has lent it.
+        super().__init__(bucket._run, bucket._scope._replace(ttl_ms=0), bucket._session)
         self._large = LargeEntries(self._session, self._scope)
         self._may_split = may_split if self._scope.serializer is CBOR else lambda: False
         self._is_lasting = is_lasting

@@ -131,6 +131,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         live_in_tests = _pop_flag(options, "LIVE_IN_TESTS")
         self._source = source_of(location, options, live_in_tests=live_in_tests)
         self._opened: tuple[BlockingStore, LargeBucket] | None = None
+        self._unread: dict[object, sessions.UnreadSession] = {}  # the last one, by its name
 
     @property
     def store(self) -> BlockingStore:
@@ -229,7 +230,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
             if sessions.is_session(key) and not sessions.is_copy(key):
                 # Django would take an error here for a missing session, and log the user out. This
                 # stand-in raises the error when it is used, or written back (``_dump``).
-                return sessions.UnreadSession(error)
+                self._unread = {name: sessions.UnreadSession(error)}
+                return self._unread[name]
             raise
         return default if data is _MISSING else self._encoding.load(data)
 
@@ -238,6 +240,12 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     ) -> None:
         """Write a value."""
         name = self._key(key, version)
+        # Before Django saves a session, it asks whether that still exists, and takes an
+        # ``UnreadSession`` for a yes. So ask again, or the write might undo a logout.
+        if name in self._unread:
+            unread = self._unread.pop(name)
+            if name not in self._bucket:
+                unread.fail()
         data = self._dump(value)
         ttl = self.get_backend_timeout(timeout)
         with self._ignoring(key):

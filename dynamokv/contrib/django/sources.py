@@ -24,9 +24,9 @@ from dynamokv.api import url
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.client import CONNECT_SECONDS, Client
 from dynamokv.api.for_adapters.host import member_of_host
-from dynamokv.api.for_adapters.internals import LazyOpening, lazy_opening
+from dynamokv.api.for_adapters.internals import Internals, LazyOpening, lazy_opening
 from dynamokv.api.node import Node
-from dynamokv.api.plumbing.handles import ThreadHandle
+from dynamokv.api.plumbing.calls import SYSTEM_CLOCK
 from dynamokv.config import ClientConfig, NodeConfig, client_of
 from dynamokv.config.url import is_url, load, timeout_of, with_one_timeout
 from dynamokv.contrib import boot
@@ -130,8 +130,8 @@ class Lent(Source):
     """The application's own handle, or its dotted path. It may be opened after the settings."""
 
     def __init__(self, store: BlockingStore | str, live_in_tests: bool) -> None:
-        # A store that is no ``Node`` or ``Client`` is taken to be simulated, and tests keep it.
-        is_simulated = isinstance(store, BlockingStore) and not isinstance(store, ThreadHandle)
+        # Tests keep a simulated store, which is one with a clock of its own.
+        is_simulated = isinstance(store, BlockingStore) and Internals(store).clock != SYSTEM_CLOCK
         super().__init__(live_in_tests or is_simulated)
         self._lent = store
         self._was_found = False
