@@ -454,3 +454,19 @@ def test_a_server_whose_processes_do_not_share_is_warned_once(tmp_path: Path) ->
         finally:
             server.terminate()
     assert log.read_text().count("pass shared=True") == 1
+
+
+@pytest.mark.slow
+@pytest.mark.asyncio
+async def test_a_worker_without_a_report_of_its_member_says_so(tmp_path):
+    """If its first status request had failed, ``status`` and the probes raised ``KeyError``."""
+    settings = {"data_dir": str(tmp_path), "partitions": 8}
+    with sharing(1, **settings):
+        async with await dynamokv.join_async(shared=True, durability="os", **settings) as kv:
+            runtime = session_of(kv).running()
+            runtime.document = {}
+            for report in kv.status, kv.metrics:
+                with pytest.raises(dynamokv.Unavailable, match="not reported"):
+                    report()
+            await runtime.refresh()
+            assert kv.status()["ready"]

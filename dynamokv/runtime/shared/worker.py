@@ -27,7 +27,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.config import NodeConfig
-from dynamokv.errors import ClosedError, DataDirLocked, JoinTimeout
+from dynamokv.errors import ClosedError, DataDirLocked, JoinTimeout, Unavailable
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.lost_write import is_lost_put
 from dynamokv.protocol.worker import MEMBER, LostRequest, WorkerNode
@@ -249,6 +249,8 @@ class WorkerRuntime(DirectRuntime):
         """The "status" or "metrics" in the member's last reply, for a handle that cannot wait.
         This also begins to fetch a newer one."""
         self._refresh_soon()
+        if not self.document:
+            raise Unavailable(1, 0, (), "this host's member has not reported its status yet")
         found: dict[str, Any] = self.document[part]
         return found
 
