@@ -8,6 +8,8 @@ Invariants:
   a sync, then syncs the write-ahead log with the GIL free. Meanwhile reads use a snapshot from
   before the batch (``BeforeBatch``).
 - After a failed write or sync, every later write is refused, and reads do not show that batch.
+- The file ``FORGOT`` is durable before a damaged log is cut, and stays until the node has handled
+  the loss. Otherwise a start that fails would destroy the only evidence.
 - No RocksDB object outlives ``close``: each would keep the directory locked.
 - A scan that damage cuts short raises an error. It never passes for a complete result.
 
@@ -46,6 +48,7 @@ from dynamokv.errors import ConfigError, CorruptionError, DataDirLocked, DiskFul
 from dynamokv.limits import KiB, MiB
 from dynamokv.ports import Row
 from dynamokv.storage.files import FULL, RealFiles
+from dynamokv.storage.lsm.atomic_files import write_file
 from dynamokv.storage.walks import newest_rows
 from dynamokv.util.backoff import Backoff
 from dynamokv.util.interrupts import raise_interrupt
@@ -89,6 +92,8 @@ PROPERTIES: Final = {
 HELD_BACK: Final = ("rocksdb.is-write-stopped", "rocksdb.actual-delayed-write-rate")
 """RocksDB properties that are not 0 during a write stall."""
 
+FORGOT: Final = "FORGOT"
+
 _logger = get_logger("dynamokv.storage")
 
 
@@ -105,7 +110,8 @@ class RocksDBEngine:
     Attributes:
         forgot: RocksDB's write-ahead log is damaged or ends within a record. Everything from there
             on is lost, and nothing shows whether it was synced. After a power cut it is an unsynced
-            tail; after damage on the disk, synced writes may be missing. So both cases count.
+            tail; after damage on the disk, synced writes may be missing. So both cases count,
+            at every opening until ``taken_in``.
 
             A log that ends between two records does not count. It holds every synced write, and a
             killed process loses nothing that it wrote. Two losses leave no trace here: unsynced
@@ -253,6 +259,11 @@ class RocksDBEngine:
         with self._refusing_after("a sync"):
             self._sync()
 
+    def taken_in(self) -> None:
+        """As for ``ports.ReportsLoss``. No sync is needed: a repeated report loses nothing."""
+        with self._refusing_after("acknowledging a loss"):
+            (self._directory / FORGOT).unlink(missing_ok=True)
+
     def checkpoint(self, directory: Path) -> None:
         """Write a copy of the store. It shares SSTables by hard links where the file system can.
 
@@ -391,6 +402,9 @@ def open_store(directory: Path, tune: Tune) -> tuple[rocksdict.Rdict, rocksdict.
         options.create_if_missing(fresh)
         options.set_wal_recovery_mode(mode)
         try:
+            if forgot:
+                with contextlib.closing(RealFiles()) as files:
+                    write_file(files, directory / FORGOT, [])
             store = rocksdict.Rdict(str(directory), options)
         except Exception as error:
             if forgot or _error_type(error) is not CorruptionError:
@@ -403,7 +417,7 @@ def open_store(directory: Path, tune: Tune) -> tuple[rocksdict.Rdict, rocksdict.
                     directory,
                     refused,
                 )
-            return store, options, forgot
+            return store, options, (directory / FORGOT).exists()
     raise AssertionError("the second attempt opens the store or raises")
 
 

@@ -62,15 +62,18 @@ def test_a_killed_process_loses_nothing(killed: Path) -> None:
 def test_a_log_that_is_not_whole_is_told(
     killed: Path, offset: int, left: list[bytes], torn: bool
 ) -> None:
+    """After a start that failed, the next one knew nothing of the loss, and served stale rows."""
     log = only(killed, "*.log")
     if torn:
         log.write_bytes(log.read_bytes()[:offset])
     else:
         flip(log, offset)
-    for forgot in (True, False):
+    for forgot, is_handled in [(True, False), (True, True), (False, False)]:
         engine = RocksDBEngine(killed)
         assert engine.forgot is forgot
         assert sorted(all_rows(engine)) == left
+        if is_handled:
+            engine.taken_in()
         engine.close()
 
 
