@@ -8,9 +8,10 @@ Rules:
       latest such store stays, so that a host which leaves at every shutdown does not fill its disk.
     - The files move to ``removed.tmp`` first. While that folder exists, the store is not opened:
       the next start finishes what a crash has interrupted.
-    - Of the built-in engine, only its own files move. A custom engine owns its whole directory,
-      apart from the member's locks, sockets and key files. The *engine mark*, the file that names
-      the directory's engine, stays, and is copied.
+    - Of a built-in engine, tuned or not, only its own files move. The files of a custom engine, or
+      of one that a function makes, are unknown. So all move, apart from the member's locks, sockets
+      and key files. The *engine mark*, which names the directory's engine, stays, and is copied.
+    - A folder with any unknown file is never deleted: that file may be the application's.
     - The addresses of the ring are kept too. The new member waits for that ring, and asks there as
       well as at its seeds. After the loss of a directory, the id of the member to replace is kept.
     - These addresses are used only from the address of the first start. Elsewhere, the directory
@@ -19,6 +20,8 @@ Rules:
 
 from __future__ import annotations
 
+import os
+import re
 from collections.abc import Iterable
 from contextlib import closing, suppress
 from itertools import count
@@ -26,7 +29,7 @@ from pathlib import Path
 from typing import Final
 
 from dynamokv.config import NodeConfig
-from dynamokv.config.engines import LSM
+from dynamokv.config.engines import LSM, ROCKSDB, name_of
 from dynamokv.errors import StorageError
 from dynamokv.runtime.engines.ownership import is_of_member
 from dynamokv.storage.engine_mark import read_mark, write_mark
@@ -43,6 +46,14 @@ HANDED_OVER: Final = "HANDED_OVER"
 HOME: Final = "HOME"
 KEEP: Final = "KEEP"
 REPLACES: Final = "REPLACES"
+
+_OF_FOLDER: Final = re.compile(r"(ADDRESSES|HANDED_OVER|HOME|ENGINE|LOCK)(\.tmp)?")
+"""What a folder that was handed over has beside its store."""
+
+_OF_ROCKSDB: Final = re.compile(
+    r"CURRENT|IDENTITY|FORGOT(\.tmp)?|LOG(\.old\.\d+)?|rocksdict-config\.json"
+    r"|(MANIFEST|OPTIONS)-\d{6,}(\.dbtmp)?|\d{6,}\.(sst|log|blob|dbtmp)"
+)
 
 
 def set_aside(
@@ -147,23 +158,35 @@ def _finish(files: RealFiles, directory: Path, config: NodeConfig) -> None:
 
 
 def _vacate(files: RealFiles, path: Path) -> None:
-    """Free this path: delete a store that was handed over, and rename any other."""
+    """Free this path: delete a store that was handed over, and rename anything else."""
     # Earlier releases left out ``KEEP`` for stores with only copies, so its absence proves nothing.
-    if (path / KEEP).exists() or (path.is_dir() and not (path / HANDED_OVER).exists()):
-        names = (path.with_suffix(f".{number}") for number in count(1))
-        files.replace(path, next(name for name in names if not name.exists()))
-    elif path.is_dir() and not path.is_symlink():
+    is_spare = (path / HANDED_OVER).exists() and not path.is_symlink()
+    if is_spare and all(map(_is_known, files.list_dir(path))):
         import shutil  # few members need it
 
         shutil.rmtree(path)
-    path.unlink(missing_ok=True)
+    elif os.path.lexists(path):
+        names = (path.with_suffix(f".{number}") for number in count(1))
+        files.replace(path, next(name for name in names if not name.exists()))
 
 
-def _is_of_store(path: Path, config: NodeConfig) -> bool:
-    """Whether this entry of the data directory belongs to the store, and so has to move."""
-    name = path.name.removesuffix(DAMAGED)
-    if config.engine in (None, LSM):
-        return name in UNNUMBERED or is_ours(name)
+def _is_known(name: str) -> object:
+    """Whether a file of this name may be deleted with its folder. ``KEEP`` may not."""
+    return _OF_FOLDER.fullmatch(name) or _is_of_lsm(name) or _OF_ROCKSDB.fullmatch(name)
+
+
+def _is_of_lsm(name: str) -> bool:
+    name = name.removesuffix(DAMAGED)
+    return name in UNNUMBERED or is_ours(name)
+
+
+def _is_of_store(path: Path, config: NodeConfig) -> object:
+    """Whether this entry of the data directory may belong to the store, and so has to move."""
+    engine_name = name_of(config.engine)
+    if engine_name == LSM:
+        return _is_of_lsm(path.name)
+    if engine_name == ROCKSDB:
+        return _OF_ROCKSDB.fullmatch(path.name)
     keys = (file.resolve() for file in (config.secret_file, config.authorized_keys) if file)
     holds_keys = any(file.is_relative_to(path.resolve()) for file in keys)
-    return not (is_of_member(name) or holds_keys)
+    return not (is_of_member(path.name) or holds_keys)

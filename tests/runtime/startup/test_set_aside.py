@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 
 import pytest
 
@@ -117,13 +118,37 @@ def test_the_next_start_finishes_an_interrupted_move(tmp_path, monkeypatch):
 def test_a_custom_engine_owns_all_but_the_files_of_the_member(tmp_path):
     for name in ("000003.sst", "MEMBER.lock", "secret"):
         (tmp_path / name).touch()
-    config = NodeConfig(data_dir=tmp_path, engine=LSMEngine, secret_file=tmp_path / "secret")
+    config = NodeConfig(data_dir=tmp_path, engine=lambda _: None, secret_file=tmp_path / "secret")
     set_aside(config, [])
     assert {path.name for path in (tmp_path / "removed").iterdir()} == {
         "000003.sst",
         "ADDRESSES",
         "HANDED_OVER",
     }
+
+
+@pytest.mark.parametrize("engine", [partial(LSMEngine), "rocksdb"])
+def test_a_built_in_engine_moves_and_deletes_only_its_own_files(tmp_path, engine):
+    """The application's files moved with the store, and the next restart deleted them."""
+    if engine == "rocksdb":
+        pytest.importorskip("rocksdict")
+    config = NodeConfig(data_dir=tmp_path, engine=engine)
+    (tmp_path / "contract.pdf").touch()
+    for _ in range(2):
+        for _ in range(2):
+            open_engine(config).close()
+        set_aside(config, ["a:1"])
+    assert {it.name for it in tmp_path.iterdir()} == {"ENGINE", "LOCK", "contract.pdf", "removed"}
+
+
+@pytest.mark.parametrize(
+    ("name", "kept"), [("contract.pdf", "removed.1/contract.pdf"), ("removed", "removed.1")]
+)
+def test_an_unknown_file_is_never_deleted(tmp_path, name, kept):
+    (tmp_path / name).write_text("only copy")
+    for _ in range(2):
+        set_aside(NodeConfig(data_dir=tmp_path, engine=lambda _: None), ["a:1"])
+    assert (tmp_path / kept).read_text() == "only copy"
 
 
 @pytest.fixture
