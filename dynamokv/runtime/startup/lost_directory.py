@@ -4,8 +4,10 @@ one, as its own replacement, and copies its share from its peers.
 Rules:
     - A member with the only copy of a partition stays, and refuses writes. An empty successor
       would answer that its keys do not exist, although the directory may only have moved.
-    - The successor has a new id, because the votes and promises of this member are lost. It names
-      the member that it replaces, whose port it may not get, and it never founds a ring.
+    - If the very same files are back by then, the member only restarts on them. Its peers may have
+      had the same outage, and if all set their stores aside, no ring would be left.
+    - Otherwise the successor has a new id, because this member's votes and promises are lost. It
+      names the member that it replaces, whose port it may not get, and it never founds a ring.
     - That is on the disk before this member closes, for whichever process opens the directory next.
       Any store that is there by then is set aside: it may be an old copy, or a part of this one.
     - A shared member in memory just starts again, as after a reboot.
@@ -76,19 +78,20 @@ class DirectoryWatch:
         ):
             return
         if not runtime.state.settings.durable or self._prepare():
-            log.warning("this member has lost its data directory, and starts again as a new one")
+            log.warning("this member has lost its data directory, and starts again")
             # This completes ``needs_successor``, for which whoever opened the member waits.
             runtime.ask_for_successor()
 
     def _prepare(self) -> bool:
-        """Note in the directory that its next member replaces this one. Returns whether it
-        could."""
+        """Note in the directory that its next member replaces this one, unless the store is back.
+        Returns whether that member may start."""
         if (replacement := replacement_of(self._runtime.core)) is None:
             return False
         try:
             if resolved(self._data_dir) != self._guard.directory:
                 raise StorageError(f"{self._data_dir} now leads elsewhere: restart the application")
-            prepare_replacement(self._guard.directory, *replacement)
+            if not self._guard.is_back():
+                prepare_replacement(self._guard.directory, *replacement)
         except (OSError, StorageError) as error:
             if self._error != str(error):
                 self._error = str(error)

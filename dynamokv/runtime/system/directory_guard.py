@@ -87,6 +87,15 @@ class DirectoryGuard:
             with suppress(OSError):
                 (self.directory / _NO_SUCH_NAME).rmdir()
 
+    def is_back(self) -> bool:
+        """Whether the very files of a lost store are at their paths again. A single known path is
+        no proof: it is a directory, whose inode a new one may get."""
+        with suppress(OSError):
+            return len(self._known) > 1 and all(
+                self._identify(path) == known for path, known in self._known.items()
+            )
+        return False
+
     def _paths(self) -> list[Path]:
         return [*self._known] if self._built_in is None else self._built_in.written_paths()
 

@@ -2,6 +2,8 @@
 
 import asyncio
 import shutil
+import subprocess
+import sys
 from contextlib import ExitStack, suppress
 
 import pytest
@@ -12,6 +14,7 @@ from dynamokv.runtime.startup import lost_directory
 from dynamokv.runtime.startup.set_aside import prepare_replacement
 from dynamokv.runtime.system import directory_guard
 from dynamokv.storage.memory import MemoryEngine
+from tests.advice.following import command_in, refusal, said
 from tests.support import needs
 from tests.support.ports import free_addresses
 from tests.waiting import until
@@ -127,6 +130,26 @@ def test_a_member_heals_from_its_peers_under_the_same_handles(tmp_path, shared, 
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("shared", [False, True])
+def test_members_restart_on_directories_that_are_put_back(tmp_path, monkeypatch, shared):
+    """All set their intact stores aside, and waited for each other for ever."""
+    is_back, prepare = [], lost_directory.DirectoryWatch._prepare
+    monkeypatch.setattr(
+        lost_directory.DirectoryWatch, "_prepare", lambda it: is_back and prepare(it)
+    )
+    root = tmp_path / "root"
+    with join(root / "a", shared=shared) as a, join(root / "b", seeds=[a.address]) as b:
+        a.put("key", 1)
+        ids = {*b.status()["members"]}
+        away = moved(root)
+        until(lambda: all(kv.status()["disk_error"] for kv in (a, b)), "both notice")
+        is_back.append(away.rename(root))
+        until(lambda: all(is_healed(kv, "", 2) for kv in (a, b)), "both are back", 20)
+        assert (a.get("key"), {*a.status()["members"]}) == (1, ids)
+    assert not [*root.glob("*/removed*")]
+
+
+@pytest.mark.slow
 def test_a_shared_member_in_memory_starts_again():
     with dynamokv.join(*free_addresses(1), shared=True, partitions=4) as kv:
         before = kv.status()
@@ -141,6 +164,19 @@ def test_a_successor_just_joins_if_its_former_self_was_removed(tmp_path):
         prepare_replacement(tmp_path / "new", [peer.address], "ab" * 16)
         with join(tmp_path / "new") as kv:
             assert len(kv.status()["members"]) == 2
+
+
+@pytest.mark.slow
+def test_a_successor_without_a_ring_names_the_rescue_of_its_store(tmp_path):
+    """It advised only to found an empty ring, although its folder had all keys."""
+    with join(ring := tmp_path / "ring") as kv:
+        kv.put("key", 1)
+        address, old = kv.address, kv.node_id
+    prepare_replacement(ring, [address], old)
+    message = refusal(join, ring, timeout=1.5)
+    command = [*command_in(message), ring / said(message, r"folders '(\w+)'"), tmp_path / "saved"]
+    output = subprocess.check_output([sys.executable, "-m", "dynamokv", *command], text=True)
+    assert "1 keys" in output
 
 
 def test_no_lock_file_is_made_under_the_command_that_deletes_the_directory(tmp_path, monkeypatch):

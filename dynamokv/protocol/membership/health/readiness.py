@@ -90,7 +90,8 @@ def _to_do(state: NodeState, seeker: Seeker) -> str:
             "This host was in a ring before, and waits for it: start its other hosts, last seen at "
             f"{', '.join(state.settings.former_ring)}, and name one in seeds; if they are gone "
             "with their disks, move the data directories of the hosts that wait aside, keep them, "
-            "and restart these hosts to found an empty ring"
+            "and restart these hosts to found an empty ring. `python -m dynamokv rescue` backs up "
+            "the keys in their folders 'removed'"
         )
     if seeker.knows_ring:
         return (
