@@ -170,9 +170,9 @@ def _vacate(files: RealFiles, path: Path) -> None:
         files.replace(path, next(name for name in names if not name.exists()))
 
 
-def _is_known(name: str) -> object:
+def _is_known(name: str) -> bool:
     """Whether a file of this name may be deleted with its folder. ``KEEP`` may not."""
-    return _OF_FOLDER.fullmatch(name) or _is_of_lsm(name) or _OF_ROCKSDB.fullmatch(name)
+    return _is_of_lsm(name) or bool(_OF_FOLDER.fullmatch(name) or _OF_ROCKSDB.fullmatch(name))
 
 
 def _is_of_lsm(name: str) -> bool:
@@ -180,13 +180,13 @@ def _is_of_lsm(name: str) -> bool:
     return name in UNNUMBERED or is_ours(name)
 
 
-def _is_of_store(path: Path, config: NodeConfig) -> object:
+def _is_of_store(path: Path, config: NodeConfig) -> bool:
     """Whether this entry of the data directory may belong to the store, and so has to move."""
     engine_name = name_of(config.engine)
     if engine_name == LSM:
         return _is_of_lsm(path.name)
     if engine_name == ROCKSDB:
-        return _OF_ROCKSDB.fullmatch(path.name)
+        return bool(_OF_ROCKSDB.fullmatch(path.name))
     keys = (file.resolve() for file in (config.secret_file, config.authorized_keys) if file)
     holds_keys = any(file.is_relative_to(path.resolve()) for file in keys)
     return not (is_of_member(path.name) or holds_keys)
