@@ -14,6 +14,8 @@ from typing import Any
 import pytest
 
 from dynamokv import BackupError, UsageError, backup
+from dynamokv.bulk.ring_writes import RingWrites
+from dynamokv.import_export.redis import redis_moves
 from dynamokv.import_export.redis import redis_server as connection
 from tests.support import needs
 from tests.support.redis_server import PASSWORD, RedisServer, redis_server
@@ -55,6 +57,33 @@ def test_strings_are_copied_with_their_expiry(kv: Any, server: RedisServer) -> N
         "session": b"ada",
     }
     assert server.client.dbsize() == 6
+
+
+def test_a_pause_of_the_ring_prolongs_no_expiry(kv: Any, server: RedisServer, monkeypatch) -> None:
+    """The rest of a page got the ttls that Redis had reported before the pause."""
+    for key in "abc":
+        server.client.set(key, 1, ex=1000)
+    pauses = [0]
+    monkeypatch.setattr(connection, "monotonic", lambda: sum(pauses), raising=False)
+    add = RingWrites.add
+    monkeypatch.setattr(RingWrites, "add", lambda *row: add(*row) or pauses.append(300))
+    backup.import_redis(kv, server.url)
+    assert sorted(kv.read(key).ttl for key in "abc") == pytest.approx([400, 700, 1000], abs=60)
+
+
+def test_a_pause_prolongs_no_expiry_on_the_way_back(ring, kv, server, monkeypatch) -> None:
+    """A key's ttl was computed before the later ones of its pipeline were read."""
+    kv.atomic("django").put(":1:visits", 1, ttl=1000)
+    pipelines = redis_moves._pipelines
+
+    def paused(strings):
+        for pipeline in pipelines(strings):
+            ring.advance(100)
+            yield pipeline
+
+    monkeypatch.setattr(redis_moves, "_pipelines", paused)
+    backup.export_for(kv, server.url, "django", share=1)
+    assert server.client.ttl(":1:visits") == pytest.approx(900, abs=50)
 
 
 @pytest.mark.slow

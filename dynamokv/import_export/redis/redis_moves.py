@@ -55,8 +55,8 @@ ADAPTERS: Final = tuple(sorted(LAYOUTS))
 
 NO_ADAPTER: Final = "of no adapter"
 
-_String: TypeAlias = tuple[bytes, bytes, int | None]
-"""A key of Redis, its value, and the milliseconds that it has to live."""
+_String: TypeAlias = tuple[bytes, bytes, int]
+"""A key of Redis, its value, and its ``expires_ms``: 0 for never."""
 
 _log = get_logger("dynamokv.backup")
 
@@ -217,7 +217,7 @@ def export_for(
                 for start in range(0, len(page), READ_AT_ONCE):
                     found = rows.records(page[start : start + READ_AT_ONCE])
                     for strings in _pipelines(_strings(store, server, layout, found)):
-                        taken = server.write(strings, overwrite=overwrite)
+                        taken = server.write(strings, scope.clock.wall_ms(), overwrite)
                         written += taken
                         kept += len(strings) - taken
                     used.add(layout)
@@ -359,8 +359,7 @@ def _strings(
     for row_key, record in found.items():
         key = split_name(row_key[ROW_PREFIX_BYTES:])[1]
         version = records.newest_first(record)[0]
-        ttl_ms = version.expires_ms - scope.clock.wall_ms() if version.expires_ms else None
-        if ttl_ms is not None and ttl_ms <= 0:
+        if 0 < version.expires_ms <= scope.clock.wall_ms():
             server.gone += 1
             continue
         try:
@@ -369,7 +368,7 @@ def _strings(
             elif (value := LargeBucket(_bucket(store, layout)).get(key)) is None:
                 server.gone += 1
                 continue
-            yield *layout.to_redis(key, value), ttl_ms
+            yield *layout.to_redis(key, value), version.expires_ms
         except SerializationError:
             server.leave_out(key, UNKNOWN_VALUE)
         except LeftOut as reason:

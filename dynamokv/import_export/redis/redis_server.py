@@ -4,6 +4,8 @@ Rules:
     - Each command takes the server a short time.
     - Sizes are read before values, so that a batch has bounded memory, and a string that no ring
       takes is never fetched.
+    - Redis counts expiries from now. So each is converted when it is handed over, because a wait
+      for the ring would otherwise prolong it.
     - No message has the URL, and no error has a cause, because either may hold the password.
 """
 
@@ -23,6 +25,7 @@ from dynamokv.bulk.progress import Progress, Report
 from dynamokv.errors import BackupError, UsageError
 from dynamokv.import_export.entries import NO_TTL
 from dynamokv.util.logs import get_logger
+from dynamokv.util.real_time import monotonic
 
 SCAN_KEYS: Final = 500
 """Keys of one ``SCAN``, and of one pipeline: a millisecond of the server's time."""
@@ -96,11 +99,12 @@ class Server:
             # A SCAN visits about as many keys as it is asked for, however few of them match.
             progress(Progress(min(1.0, number * SCAN_KEYS / size) if size else 0.0, count, 0))
 
-    def write(self, strings: list[tuple[bytes, bytes, int | None]], *, overwrite: bool) -> int:
-        """Set keys to values, each for some milliseconds or for ever. Returns how many were set."""
+    def write(self, strings: list[tuple[bytes, bytes, int]], wall_ms: int, overwrite: bool) -> int:
+        """Set keys to values that expire by the clock of ``wall_ms``. Returns how many were set."""
         with self._explained():
             pipeline = self._client.pipeline(transaction=False)
-            for key, value, ttl_ms in strings:
+            for key, value, expires_ms in strings:
+                ttl_ms = max(1, expires_ms - wall_ms) if expires_ms else None
                 pipeline.set(key, value, px=ttl_ms, nx=not overwrite)
             return sum(_checked(it) is True for it in pipeline.execute(raise_on_error=False))
 
@@ -157,13 +161,15 @@ class Server:
         yield from self._read(batch)
 
     def _read(self, keys: list[bytes]) -> Iterator[tuple[bytes, bytes, float]]:
+        asked = monotonic()
         for key, value, ttl_ms in self._ask(keys, "GET", "PTTL"):
+            ttl = ttl_ms / 1000 + asked - monotonic()
             if value is _WRONG_TYPE:
                 self.leave_out(key, "type changed meanwhile")
-            elif value is None or (ttl_ms <= 0 and ttl_ms != NO_TTL):
+            elif value is None or (ttl <= 0 and ttl_ms != NO_TTL):
                 self.gone += 1
             else:
-                yield key, value, NO_TTL if ttl_ms == NO_TTL else ttl_ms / 1000
+                yield key, value, NO_TTL if ttl_ms == NO_TTL else ttl
 
     def _ask(self, keys: list[bytes], first: str, second: str) -> Iterator[tuple[bytes, Any, Any]]:
         """Each key with the answers to two commands, all in one round trip."""
