@@ -144,6 +144,24 @@ def test_django_caches_are_told_from_each_other_and_from_other_keys(
     assert back(node, server, "django", key_prefix="site").written == 2
 
 
+@pytest.mark.parametrize("prefix", ["site:1", "site:1:eu"])
+def test_a_prefix_that_the_keys_cannot_tell_is_asked_for(
+    node, server, django_caches, caplog, prefix
+):
+    """The keys went into the bucket of ``site`` without a warning."""
+    theirs, ours = django_caches(KEY_PREFIX=prefix)
+    theirs.set("token", "ada")
+    backup.import_for(node, server.url, "django")
+    assert "['django:site']" in caplog.text
+    assert "--key-prefix" in caplog.text
+    caplog.clear()
+    backup.import_for(node, server.url, "django", key_prefix=prefix)
+    assert ours.get("token") == "ada"
+    theirs.set("django.contrib.sessions.cache" + "a" * 32, {})  # a session does tell
+    backup.import_for(node, server.url, "django")
+    assert "--key-prefix" not in caplog.text
+
+
 def test_django_reads_what_django_redis_has_wrapped(node, server, django_caches, caplog):
     _, ours = django_caches(KEY_PREFIX="shop")
     server.client.mset(

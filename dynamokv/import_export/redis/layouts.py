@@ -46,6 +46,7 @@ class Layout(ABC):
     Args:
         prefix: the key prefix in the library's settings; None for the library's default.
         bucket: the adapter's bucket; empty for the one that it has by default.
+        is_guessed: the prefix was not given. A key that fits no longer one ends the doubt.
     """
 
     DEFAULT_PREFIX: ClassVar[bytes] = b""
@@ -58,7 +59,10 @@ class Layout(ABC):
     IS_LASTING: ClassVar[bool] = False
     """Whether large entries without an expiry stay even if they are not read."""
 
-    def __init__(self, prefix: bytes | None = None, bucket: bytes = b"") -> None:
+    def __init__(
+        self, prefix: bytes | None = None, bucket: bytes = b"", is_guessed: bool = False
+    ) -> None:
+        self.is_guessed = is_guessed
         self.prefix = self.DEFAULT_PREFIX if prefix is None else prefix
         self.bucket = bucket or self.default_bucket()
         self.is_bucket_given = bool(bucket)
@@ -141,6 +145,8 @@ class Django(Layout):
         has_prefix = key.startswith(self.prefix) and self._VERSION.match(key, len(self.prefix))
         if not (has_prefix or (self.is_bucket_given and self._is_unclaimed(key, data))):
             return None
+        if not self._VERSION.search(key, len(self.prefix) + 1):
+            self.is_guessed = False
         # django-redis may compress a value, and its ``HerdClient`` wraps it in a tuple. Undo both.
         if (plain := without_herd(decompressed(data))) is None:
             raise LeftOut(UNKNOWN_VALUE)

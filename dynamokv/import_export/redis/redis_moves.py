@@ -10,7 +10,8 @@ Rules:
     - An imported value may be evicted if the adapter's ``set`` would have allowed that.
     - A key that is not copied is counted by its reason, and logged.
     - Django's caches often share a database, each with a ``KEY_PREFIX``. If the caller names none,
-      a first pass over the source finds them.
+      a first pass over the source finds them. ``site:1:1:page`` fits both ``site`` and ``site:1``.
+      The shorter one is taken, with a warning if all of its keys also fit a longer one.
 """
 
 from __future__ import annotations
@@ -163,8 +164,8 @@ def import_for(
                 unpacked += layout.unpacks(data)
     writes.finish()
     _warn_of_serializer(unpacked, as_json)
-    written = writes.written + large[True]
-    kept = writes.kept + large[False]
+    _warn_of_prefixes(used)
+    written, kept = writes.written + large[True], writes.kept + large[False]
     return Moved(written, kept, writes.expired + server.gone, server.report("Redis"), _names(used))
 
 
@@ -173,6 +174,15 @@ def _django_caches_in(url: str, match: Key, bytes_max: int) -> list[Layout]:
     with Server(url) as server:
         strings = server.strings(match, bytes_max=bytes_max)
         return _caches(Django.prefix_in_redis(key, data) for key, data, _ in strings)
+
+
+def _warn_of_prefixes(used: set[Layout]) -> None:
+    if names := _names({it for it in used if it.is_guessed}):
+        _log.warning(
+            "the keys copied into %s also fit a longer KEY_PREFIX, whose cache would not find "
+            "them: if yours has a number after a colon, import again with --key-prefix",
+            names,
+        )
 
 
 def _warn_of_serializer(unpacked: int, as_json: int) -> None:
@@ -258,7 +268,8 @@ def _bytes(argument: str, name: Key) -> bytes:
 
 def _caches(prefixes: Iterable[bytes | None]) -> list[Layout]:
     """Django's caches with these prefixes. Of two that fit a key, the longer one comes first."""
-    return [Django(it) for it in sorted({it for it in prefixes if it is not None}, reverse=True)]
+    found = sorted({it for it in prefixes if it is not None}, reverse=True)
+    return [Django(it, is_guessed=True) for it in found]
 
 
 def _scope(store: BlockingStore, layout: Layout) -> Scope:
