@@ -13,7 +13,7 @@ on its kind, and each method below has the rules of its own kind:
 
 Rules for all kinds:
     - A key that the ring has stays as it is, unless the caller wants it replaced. So an interrupted
-      restore is simply repeated. Only a key with a part of its siblings is written again.
+      restore is simply repeated. ``_is_free`` has the rule for a key that it left unfinished.
     - Of a key that is added twice, the last record counts. It replaces the first one even if the
       caller wants no replacements, because the ring did not have that key before.
     - An expiry stays at its moment, and what has expired meanwhile is left out.
@@ -374,7 +374,9 @@ class RingWrites:
         contexts = {
             name: token_of(record, seal)
             for name, (record, seal) in found.items()
-            if not record or name in replaced or not _has_own_value(record, rows[name], wall_ms)
+            if not record
+            or name in replaced
+            or _is_free(name, record, rows[name], wall_ms, begun=name in written)
         }
         written.update(contexts)
         taken = yield from self._put_in_turns(new, rows, contexts)
@@ -382,25 +384,22 @@ class RingWrites:
             _log.warning("%s is left out: it has too many siblings for this ring", described(name))
             self._refused.add(name)
             if count:
-                yield from self._take_back(name, found[name][0], rows[name][:count], rows[name])
+                yield from self._take_back(name, found[name][0], rows[name][:count])
 
-    def _take_back(
-        self, name: bytes, held: bytes, taken: list[Version], wanted: list[Version]
-    ) -> Call[None]:
+    def _take_back(self, name: bytes, held: bytes, taken: list[Version]) -> Call[None]:
         """Undo the write of a key whose later siblings the ring has refused, as its ``sibling_cap``
         may demand: a key is written with all of its siblings, or not at all. The other keys are
         still written, because a backup cannot be corrected, and ``finish`` raises the error.
 
-        The siblings that the ring has ``taken``, of all the ``wanted`` ones, are replaced with the
-        record that it ``held`` before. A write of the application that came in between is kept.
+        The siblings that the ring has ``taken`` are replaced with the record that it ``held``
+        before. A write of the application that came in between is kept.
         """
         found = yield from self._store.read_records([name], Consistency.QUORUM, sealed=True)
         (record, seal) = found[name]
         wall_ms = self._scope.clock.wall_ms()
         present = _versions_to_write(record, wall_ms) if record else []
         ours = {sets.content_of(it.value) for it in taken}
-        had_own_value = _has_own_value(held, wanted, wall_ms)
-        versions = _versions_over(record, held, wall_ms) if had_own_value else []
+        versions = _versions_over(record, held, wall_ms) if _has_value(held, wall_ms) else []
         versions += [it for it in present if sets.content_of(it.value) not in ours]
         # The ring is known to have room for as many siblings as it has taken.
         newest = versions[-len(taken) :]
@@ -638,14 +637,28 @@ def _versions_to_write(record: bytes, wall_ms: int) -> list[Version]:
     ]
 
 
-def _has_own_value(record: bytes, versions: Sequence[Version], wall_ms: int) -> bool:
-    """Whether the ring's ``record`` counts as a key that the ring has. It does not if it has no
-    value, or only some of these siblings and nothing else, as after an interrupted restore."""
+def _is_free(name: bytes, record: bytes, saved: list[Version], wall_ms: int, begun: bool) -> bool:
+    """Whether the ring's ``record`` has no value, or is certainly an unfinished write of ``saved``.
+
+    The oldest siblings alone prove nothing, because the application may have chosen one of them.
+    They are completed only if this restore has ``begun`` the key, or if they are the first parts of
+    a large set, which no add can write, and a discard would have left the id of a removed add.
+    """
     if not _has_value(record, wall_ms):
+        return True
+    count = len(records.dots_of(record))
+    live = {*map(sets.content_of, records.live_values(record, wall_ms))}
+    if count >= len(saved) or live - {sets.content_of(it.value) for it in saved[:count]}:
         return False
-    live = records.live_values(record, wall_ms)
-    is_part = {*map(sets.content_of, live)} <= {sets.content_of(it.value) for it in versions}
-    return not is_part or len(records.dots_of(record)) >= len(versions)
+    found = is_set(saved[-1].value) and sets.set_of(record, wall_ms)
+    if begun or (found and len(found.state.recent) == count):
+        return True
+    _log.warning(
+        "%s is kept, but lacks its newest saved sibling: if an earlier run was interrupted, "
+        "repeat with --overwrite",
+        described(name),
+    )
+    return False
 
 
 def _check(reply: m.Message) -> None:

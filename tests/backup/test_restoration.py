@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import pytest
 
-from dynamokv import BackupError, Overloaded, backup
+from dynamokv import BackupError, Indeterminate, Overloaded, backup
 from dynamokv.bulk import ring_rows, ring_writes, snapshot_rows
 from dynamokv.bulk.pace import Pacer
 from dynamokv.bulk.ring_writes import RingWrites
@@ -134,14 +134,30 @@ def test_a_restore_can_be_repeated(place: Path, other: Ring) -> None:
 
 
 @pytest.mark.slow
-def test_a_key_with_a_part_of_its_siblings_is_completed(place: Path, other: Ring) -> None:
-    """A restore that was interrupted between the two would have lost one."""
+def test_a_key_with_a_part_of_its_siblings_is_kept_and_named(place, other, caplog) -> None:
+    """The application's choice of a sibling was taken for an interrupted restore, and replaced."""
     kv = other.client()
     kv.put("twins", "old")
     kv.put("hidden", "older")
-    assert backup.restore(kv, place)[1:] == (26, 0, 0)
+    assert backup.restore(kv, place)[1:] == (24, 2, 0)
+    assert (kv.get("twins"), kv.get("hidden")) == ("old", "older")
+    assert all(it in caplog.text for it in ("'twins'", "'hidden'", "--overwrite"))
+    backup.restore(kv, place, overwrite=True)
     assert kv.read("twins").values == ["new", "old"]
     assert not kv.read("hidden").exists
+
+
+@pytest.mark.slow
+def test_a_retry_completes_the_siblings_that_it_has_begun(place, other, monkeypatch) -> None:
+    check = ring_writes._check
+
+    def fail_once(reply):
+        monkeypatch.setattr(ring_writes, "_check", check)
+        raise Indeterminate(2, 1, {}, "no answer")
+
+    monkeypatch.setattr(ring_writes, "_check", fail_once)
+    backup.restore(kv := other.client(), place)
+    assert kv.read("twins").values == ["new", "old"]
 
 
 @pytest.mark.slow

@@ -133,7 +133,7 @@ def test_batches_grow_only_while_the_ring_is_quick(ring, kv, monkeypatch, second
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     ("before", "between", "left"),
-    [(None, None, []), ("old", None, ["old"]), (None, "new", ["new"])],
+    [(None, None, []), ("old", None, ["old"]), (1, None, [1]), (None, "new", ["new"])],
 )
 def test_a_restore_writes_all_siblings_of_a_key_or_none(
     kv, tmp_path, monkeypatch, before, between, left

@@ -148,6 +148,16 @@ def test_a_set_beyond_the_sibling_cap_is_left_out_whole(monkeypatch, before):
         assert (carts.get("ada"), carts.get("bob")) == (before, {"pen"})
 
 
+def test_a_discarded_part_of_a_large_set_is_not_imported_again(kv, monkeypatch):
+    """What the discard had left was taken for an interrupted import."""
+    monkeypatch.setattr(sets, "SET_BYTES_MAX", 110)
+    items = [letter * 100 for letter in "abc"]
+    backup.import_from(kv, lines_of(set_entry(items)))
+    kv.sets("carts").discard("ada", items[2])
+    assert backup.import_from(kv, lines_of(set_entry(items))).kept == 1
+    assert kv.sets("carts").get("ada") == set(items[:2])
+
+
 def test_a_set_is_split_alike_in_whichever_order_python_has_its_items(kv):
     orders = [cbor2.loads(cbor2.dumps(cbor2.CBORTag(258, it))) for it in ([0, 8], [8, 0])]
     assert list(orders[0]) != list(orders[1])
