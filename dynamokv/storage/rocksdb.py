@@ -49,6 +49,7 @@ from dynamokv.limits import KiB, MiB
 from dynamokv.ports import Row
 from dynamokv.storage.files import FULL, RealFiles
 from dynamokv.storage.lsm.atomic_files import write_file
+from dynamokv.storage.pinned_path import pin, unpin
 from dynamokv.storage.walks import newest_rows
 from dynamokv.util.backoff import Backoff
 from dynamokv.util.interrupts import raise_interrupt
@@ -146,6 +147,7 @@ class RocksDBEngine:
         self._stalls = 0
         options = tuned(cache_bytes, memtable_bytes, bloom_bits, tune)
         self._db, self._options, self.forgot = open_store(directory, options)
+        self._path = Path(self._db.path())
 
     @property
     def congested(self) -> bool:
@@ -304,6 +306,8 @@ class RocksDBEngine:
             # After an earlier failure, RocksDB only repeats that error.
             if failure is None:
                 raise our_error(f"cannot flush {self._directory}", error) from error
+        finally:
+            unpin(self._path)
 
     def _write(self, batch: Sequence[Row]) -> None:
         """Write a batch, and retry while RocksDB stalls writes. RocksDB would wait with the GIL
@@ -393,6 +397,7 @@ def open_store(directory: Path, tune: Tune) -> tuple[rocksdict.Rdict, rocksdict.
         ) from _missing
     fresh = _is_fresh(directory)
     refused = ""
+    path = directory
     for forgot, mode in (
         (False, rocksdict.DBRecoveryMode.absolute_consistency()),
         (True, rocksdict.DBRecoveryMode.point_in_time()),
@@ -405,8 +410,10 @@ def open_store(directory: Path, tune: Tune) -> tuple[rocksdict.Rdict, rocksdict.
             if forgot:
                 with contextlib.closing(RealFiles()) as files:
                     write_file(files, directory / FORGOT, [])
-            store = rocksdict.Rdict(str(directory), options)
+            store = rocksdict.Rdict(str(path := pin(directory)), options)
         except Exception as error:
+            if _error_type(error) is not DataDirLocked:  # or else another store uses the path
+                unpin(path)
             if forgot or _error_type(error) is not CorruptionError:
                 raise our_error(f"cannot open {directory}", error) from error
             refused = str(error)

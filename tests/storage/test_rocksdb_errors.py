@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -15,6 +16,7 @@ from dynamokv.ports import Row
 from dynamokv.storage.rocksdb import RocksDBEngine
 from dynamokv.testing.conformance import END, all_rows
 from tests.documents import run_python
+from tests.support import needs
 
 pytest.importorskip("rocksdict")
 
@@ -244,3 +246,19 @@ def test_without_rocksdict_the_error_says_what_to_install(tmp_path: Path) -> Non
     run = run_python("-c", code, cwd=tmp_path)
     assert "pip install dynamokv[rocksdb]" in run.stdout, run.stderr
     assert list(tmp_path.iterdir()) == []
+
+
+@needs.proc
+def test_a_store_stays_with_its_directory_when_that_is_moved(tmp_path):
+    """It flushed by path, into the store that had taken its place. Both were then ruined."""
+    home, away = tmp_path / "home", tmp_path / "away"
+    moved = RocksDBEngine(home)
+    moved.apply([(b"key", b"moved")], sync=True)
+    home.rename(away)
+    successor = RocksDBEngine(home)
+    successor.apply([(b"key", b"successor")], sync=True)
+    moved.close()
+    successor.close()
+    for directory, value in (away, b"moved"), (home, b"successor"):
+        with closing(RocksDBEngine(directory)) as engine:
+            assert engine.get(b"key") == value

@@ -337,6 +337,8 @@ def _start_disk_jobs(runtime: MemberRuntime, committer: Committer, config: NodeC
         directory = config.data_dir.resolve()
         clock = runtime.state.clock.monotonic
         runtime.snapshots.directory = directory
+        if not (has_files(config) or config.shared):
+            return  # It has neither a store nor sockets there, so it loses nothing with it.
         committer.guard = DirectoryGuard(committer.engine, directory, clock)
         if isinstance(room := runtime.core.state.store.room, VolumeRoom):
             committer.guard.on_check = room.measure

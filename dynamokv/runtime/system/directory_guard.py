@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from dynamokv.ports import StorageEngine
+from dynamokv.storage.engine_mark import ENGINE_MARK
 from dynamokv.storage.files import LOCK_NAME
 from dynamokv.storage.lsm.engine import LSMEngine
 
@@ -62,8 +63,8 @@ class DirectoryGuard:
         self._known: dict[Path, object] = {}
         self._trusted_until = -inf
         if self._built_in is None:
-            # The files of a custom engine come and go, but most have a lock of this name.
-            for path in (directory, directory / LOCK_NAME):
+            # The files of a custom engine come and go, but the mark stays, as do most locks.
+            for path in (directory, directory / LOCK_NAME, directory / ENGINE_MARK):
                 with suppress(OSError):
                     self._known[path] = identify(path)
         self.check()

@@ -14,8 +14,10 @@ from dynamokv.runtime.startup import lost_directory
 from dynamokv.runtime.startup.set_aside import prepare_replacement
 from dynamokv.runtime.system import directory_guard
 from dynamokv.storage.memory import MemoryEngine
+from dynamokv.storage.rocksdb import RocksDBEngine
 from tests.advice.following import command_in, refusal, said
 from tests.support import needs
+from tests.support.handles import runtime_of
 from tests.support.ports import free_addresses
 from tests.waiting import until
 
@@ -82,6 +84,21 @@ def test_a_custom_engine_is_fenced_too(tmp_path):
         moved(ring)
         with pytest.raises(dynamokv.QuorumError, match="mounted over"):
             kv.put("key", 1)
+
+
+@pytest.mark.slow
+def test_an_engine_without_a_lock_at_the_top_is_fenced_too(tmp_path):
+    """Its member went on acknowledging writes in a directory that had been emptied."""
+    with join(tmp_path, engine=lambda path: RocksDBEngine(path / "db")) as kv:
+        for file in tmp_path.iterdir():
+            shutil.rmtree(file) if file.is_dir() else file.unlink()
+        until(lambda: kv.status()["disk_error"], "it notices")
+
+
+def test_a_member_in_memory_needs_no_directory(tmp_path):
+    """It started again when its unused directory was moved, and so dropped all keys."""
+    with join(tmp_path / "a", engine="memory") as kv:
+        assert runtime_of(kv).committer.guard is None
 
 
 def test_new_logs_and_a_deleted_lock_are_no_loss(tmp_path):
