@@ -5,6 +5,7 @@ Rules:
       sign of load. A caller that knows that no other requests suffer leaves the pause out.
     - A request that fails for lack of a quorum, or times out, is retried with exponential backoff.
       A backup that takes hours must survive the restart of a member.
+    - A request that a rate limit refuses is sent again alone, for as long as that takes.
     - A request that keeps failing is logged with its reason, which an operator may be able to cure
       while it is retried.
 """
@@ -16,6 +17,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Final, TypeVar
 
+from dynamokv.api.atomic.pacing import within_rate
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.plumbing.calls import Call
@@ -81,7 +83,7 @@ class Pacer:
         while True:
             began = clock.monotonic()
             try:
-                result = self._store.run(call())
+                result = self._store.run(within_rate(call(), lambda seconds, _: [seconds]))
             except (QuorumError, Overloaded) as error:
                 now = clock.monotonic()
                 pause = backoff.take()

@@ -160,3 +160,16 @@ def test_a_restore_writes_all_siblings_of_a_key_or_none(
             backup.restore(small[0], tmp_path, overwrite=True)
         assert list(small[0].read("busy").values) == left
         assert [small[0].get(f"k{number}") for number in range(9)] == list(range(9))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["bucket", "atomic"])
+def test_a_restore_ends_under_a_rate_limit(tmp_path, kv, kind):
+    """Each attempt began with its reads again, which spent the allowance of its writes."""
+    items = {f"k{number}": number for number in range(300)}
+    getattr(kv, kind)("u").batch_put(items).raise_for_errors()
+    backup.create(kv, tmp_path)
+    with Ring(3, partitions=8, bucket_rate_limits="u=100/s") as limited:
+        assert backup.restore(limited[0], tmp_path).written == len(items)
+        limited.advance(10)
+        assert getattr(limited[0], kind)("u")["k299"] == 299

@@ -9,7 +9,7 @@ function that makes a new one.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from math import inf
 from typing import Any, Final, TypeVar
@@ -49,6 +49,31 @@ def paced(scope: Scope, start: Callable[[], Call[T]], until: float = inf) -> Cal
             if allowed_at >= until:
                 raise
             yield error.retry_after
+
+
+def within_rate(call: Call[T], wait: Callable[[float, str], Iterable[float]]) -> Call[T]:
+    """Run a call, and send each request again that a rate limit refuses. If the whole call began
+    again, as a compare-and-set does with its read, its first requests would take the whole
+    allowance. ``wait`` gets the seconds and the reason, and yields the pause."""
+
+    def answered(request: Any, reply: Any) -> Call[Any]:
+        while type(reply) is Failed and type(error := error_of(reply)) is RateLimited:
+            yield from wait(error.retry_after, str(error))
+            reply = yield request
+        return reply
+
+    with closing(call):
+        reply = None
+        while True:
+            try:
+                step = call.send(reply)
+            except StopIteration as done:
+                result: T = done.value
+                return result
+            reply = yield from answered(step, (yield step))
+            if type(step) is list:
+                for at, request in enumerate(step):
+                    reply[at] = yield from answered(request, reply[at])
 
 
 def each_of(
@@ -99,7 +124,7 @@ class Persistence:
         warn_at = self._now() + WARNING_SECONDS
         while True:
             try:
-                return (yield from self._within_rate(start()))
+                return (yield from within_rate(start(), self.wait))
             except RateLimited as error:
                 yield from self.wait(error.retry_after, str(error))
             except (QuorumError, Overloaded) as error:
@@ -111,23 +136,6 @@ class Persistence:
                     warn_at = self._now() + WARNING_SECONDS
                     get_logger("dynamokv.indexes").warning("%s: %s", self._unfinished, error)
                 yield from self.wait(backoff.take(), str(error))
-
-    def _within_rate(self, call: Call[T]) -> Call[T]:
-        """Run a call, and send each request again that a rate limit refuses. If the whole call
-        began again, as a compare-and-set does with its read, its first request would take the whole
-        allowance."""
-        with closing(call):
-            reply = None
-            while True:
-                try:
-                    step = call.send(reply)
-                except StopIteration as done:
-                    result: T = done.value
-                    return result
-                while type(reply := (yield step)) is Failed:
-                    if type(error := error_of(reply)) is not RateLimited:
-                        break
-                    yield from self.wait(error.retry_after, str(error))
 
     def wait(self, seconds: float, reason: str) -> Call[None]:
         """Pause. Raises ``IndexNotReady``, with this reason, if the timeout passes."""
