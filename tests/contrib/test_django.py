@@ -398,3 +398,20 @@ def test_the_calls_of_the_cache_count_in_the_latencies(opened: Open) -> None:
     found = cache.store.metrics()
     assert found["write_latency_p99"] == max(own.writes.samples) > 0
     assert found["read_latency_p99"] == max(own.reads.samples) > 0
+
+
+def test_get_or_set_goes_through_the_add_of_a_subclass(node):
+    """It read under the subclass's key and wrote under the plain one, which all tenants shared."""
+
+    class OfTenant(DynamoCache):
+        tenant = ""
+
+        def get(self, key, *arguments, **options):
+            return super().get(self.tenant + key, *arguments, **options)
+
+        def add(self, key, *arguments, **options):
+            return super().add(self.tenant + key, *arguments, **options)
+
+    cache = OfTenant("", {"KEY_PREFIX": "tenants", "OPTIONS": {"store": node}})
+    for cache.tenant in "ada", "bob":
+        assert cache.get_or_set("name", cache.tenant) == cache.get("name") == cache.tenant

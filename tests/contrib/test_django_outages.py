@@ -4,19 +4,20 @@ import pytest
 from django.contrib.sessions.backends.cache import KEY_PREFIX
 
 import dynamokv
-from dynamokv.contrib.django import DynamoCache
+from dynamokv.contrib.django import DjangoRedisCache, DynamoCache
 from dynamokv.contrib.django.sources import Lent
 from dynamokv.testing import Ring
 
 SESSION = KEY_PREFIX + "abc"
 
 
+@pytest.mark.parametrize("kind", [DynamoCache, DjangoRedisCache])
 @pytest.mark.parametrize("logs_out", [True, False])
-def test_a_session_whose_existence_was_unknown_is_saved_only_if_it_exists(logs_out):
+def test_a_session_whose_existence_was_unknown_is_saved_only_if_it_exists(kind, logs_out):
     """Django asks whether ``get`` is None before it saves. An outage passed for a yes, so a request
     that saved as the network returned undid a logout."""
     with Ring(3, partitions=8, request_timeout=1) as ring:
-        slow, other = (DynamoCache("", {"OPTIONS": {"store": it}}) for it in ring.nodes[:2])
+        slow, other = (kind("", {"OPTIONS": {"store": it}}) for it in ring.nodes[:2])
         slow.add(SESSION, {"user": "ada"})
         ring.partition([ring[0]])
         ring.advance(2)

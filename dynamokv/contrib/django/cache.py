@@ -240,6 +240,12 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     ) -> None:
         """Write a value."""
         name = self._key(key, version)
+        ttl = self.get_backend_timeout(timeout)
+        with self._ignoring(key):
+            self._set(key, name, value, ttl)
+
+    def _set(self, key: str, name: Key, value: Any, ttl: float | None) -> bool:
+        """Write a value, and return whether it was cached. A ``ttl`` of 0 deletes the key."""
         # Before Django saves a session, it asks whether that still exists, and takes an
         # ``UnreadSession`` for a yes. So ask again, or the write might undo a logout.
         if name in self._unread:
@@ -247,16 +253,16 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
             if name not in self._bucket:
                 unread.fail()
         data = self._dump(value)
-        ttl = self.get_backend_timeout(timeout)
-        with self._ignoring(key):
-            bucket = self._bucket_for(key, value)
-            try:
-                bucket.delete(name) if ttl == 0 else bucket.put(name, data, ttl=ttl)
-            except DynamoKVError as error:
-                # ``may_skip``: the value is too large, or may be evicted and has found no room.
-                if not bucket.may_skip(error):
-                    raise
-                self._skip(key, name, error)
+        bucket = self._bucket_for(key, value)
+        try:
+            bucket.delete(name) if ttl == 0 else bucket.put(name, data, ttl=ttl)
+        except DynamoKVError as error:
+            # ``may_skip``: the value is too large, or may be evicted and has found no room.
+            if not bucket.may_skip(error):
+                raise
+            self._skip(key, name, error)
+            return False
+        return True
 
     def get_or_set(
         self, key: str, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
@@ -269,6 +275,8 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
 
     def _fill(self, key: str, value: Any, timeout: Any, version: int | None) -> Any:
         """``add``, for a value that may be evicted. Returns what the key holds then."""
+        if not self.add.__module__.startswith("dynamokv."):  # a subclass's may change the key
+            return super().get_or_set(key, lambda: value, timeout, version)
         name = self._key(key, version)
         data = self._dump(value)
         ttl = self.get_backend_timeout(timeout)

@@ -196,21 +196,6 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
             return change_entry(self._bucket, name, replace, ttl=ttl, keeps_expiry=False)
         return None
 
-    def _set(self, key: str, name: Key, value: Any, ttl: float | None) -> bool:
-        """Write a value, and return whether it was cached. ``_bucket_for`` decides whether it may
-        be evicted."""
-        bucket = self._bucket_for(key, value)
-        try:
-            bucket.put(name, self._dump(value), ttl=ttl)
-        except DynamoKVError as error:
-            # A cache does without a value that is too large, or is evictable and finds no room.
-            # ``_skip`` then deletes the older value; for a session, it raises.
-            if not bucket.may_skip(error):
-                raise
-            self._skip(key, name, error)
-            return False
-        return True
-
     @command
     def add(
         self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
