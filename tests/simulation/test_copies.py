@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from itertools import product
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from dynamokv.protocol.base.effects import Send
 from dynamokv.types import Consistency
 from dynamokv.wire.messages import Fetched, Replicate
+from dynamokv.wire.messages.features import Feature
 from tests.simulation.__main__ import SEEDS_FOR_PAIRS
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.outcome import Outcome
@@ -110,6 +112,8 @@ def test_n_changes_only_after_the_last_member_is_upgraded(monkeypatch):
     assert outcome.happened["n raised"]
     monkeypatch.setattr("dynamokv.ring.record.CHANGE_OF_N_LEVEL", 0)
     monkeypatch.setattr("dynamokv.protocol.membership.change_of_n._LEVEL", 0)
+    in_all_releases = SimpleNamespace(CHANGE_OF_N=min(Feature))
+    monkeypatch.setattr("dynamokv.protocol.membership.change_of_n.Feature", in_all_releases)
     assert any("n has become 5" in it.text for it in played(raise_to_five, **layout).findings)
 
 

@@ -24,7 +24,7 @@ def test_an_unchanged_key_is_listed_once(families: tuple[tuple[str, float], ...]
         newcomers=2,
         partitions=16,
         applications={"listings": 2},
-        seconds=6.0,
+        seconds=9.0,
         operations_per_second=30,
         families=families,
     )

@@ -44,7 +44,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 from math import ceil, inf
-from operator import sub
+from operator import attrgetter, sub
 from typing import Any, Final
 
 from dynamokv import limits
@@ -410,8 +410,8 @@ class LeaseHolder:
         seconds = self._lease_seconds if self._copies.partitions else 0
         wall_ms = self._state.clock.wall_ms()
         self._copies.until = until = LeaseEnd(
-            min([now + seconds, *(it.until for it in granted)]),
-            min([wall_ms + round(seconds * 1000), *(it.until_ms for it in granted)]),
+            min([now + seconds, *map(attrgetter("until"), granted)]),
+            min([wall_ms + round(seconds * 1000), *map(attrgetter("until_ms"), granted)]),
         )
         self._gate.set(self._state.node_id, until if self._copies.partitions else None)
 
