@@ -10,8 +10,6 @@ from typing import Any, Final
 from benchmarks.harness import stores
 from benchmarks.harness.cluster import Cluster
 from dynamokv.storage.lsm.compaction import picker
-from dynamokv.storage.lsm.options import LSMOptions
-from dynamokv.storage.lsm.tree import LEVELS
 
 JOBS: Final = {"flushes": "flushes", "merges": "compactions"}
 """The counters of finished jobs, with their labels."""
@@ -37,21 +35,9 @@ async def wait_until_done(ring: Cluster) -> None:
 
 
 def _is_done(member: Any) -> bool:
-    """A job, so that each revision is judged by its own sizes of levels."""
-    counters, options = stores.counters(member), LSMOptions()
-    level_scores = getattr(picker, "level_scores", _fixed_scores)
-    sizes = [counters[f"level_{level}_bytes"] for level in range(1, LEVELS)]
-    return (
-        counters["memtables"] == 1
-        and counters["level_0_tables"] < options.merge_tables
-        and max(level_scores(sizes, options)) < 1
-    )
-
-
-def _fixed_scores(sizes: list[int], options: LSMOptions) -> list[float]:
-    """The scores of levels up to release 0.6."""
-    first, ratio = options.level_bytes, options.level_ratio
-    return [size / (first * ratio**depth) for depth, size in enumerate(sizes[:-1])]
+    """A job, so that each revision's own picker says whether a compaction is due."""
+    store = member.handle._session.running().committer.engine.store
+    return not (store.view.frozen or picker.pick(store.view.tree, store.options, frozenset()))
 
 
 async def _counters(ring: Cluster) -> list[dict[str, Any]]:

@@ -127,7 +127,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("collecting", (".wrong", ".read", ".cpu")),
         ("bulk", (".wrong", "cpu")),
         ("storage", (".working",)),
-        ("overload", (".quick", ".recovery", ".failed", ".growth")),
+        ("overload", (".quick", ".started", ".served", ".recovery", ".failed", ".growth")),
         ("healing", (".failed",)),
         ("joining", (".missing", ".failed", ".wrong")),
         ("changes", (".failed", "deploy.moved", "lower.moved", ".cpu", ".cpu_per_mb")),

@@ -93,6 +93,7 @@ FIGURES: Final = {
     for times in MULTIPLES
     for case, words in CASES.items()
     for name, row in (_ROWS | _RATIOS).items()
+    if not (case.startswith("redis") and name == "memory.growth")
 }
 TARGETS: Final = {
     "spike.2.quick": Target("new calls go first while a queue stands", at_least=0.7),
