@@ -22,7 +22,7 @@ CALLS = """
 import io, json, sys
 import dynamokv
 from dynamokv import backup
-from dynamokv.bulk import pace
+from dynamokv.backup import pace
 
 pace.RETRY_SECONDS = 0
 function, options, place, calls = json.loads(sys.argv[1])
