@@ -40,7 +40,7 @@ def test_n_changes_only_without_old_members_and_then_keeps_them_out(old_release,
             ring.start(1, old_release)
         # The earlier store is that of a member which has missed the change.
         for folder, n in ((earlier, 3), (tmp_path / "newcomer", 2)):
-            with pytest.raises(AssertionError, match=f"need dynamokv {dynamokv.__version__}"):
+            with pytest.raises(AssertionError, match=r"need dynamokv 0\.8\.0"):
                 old_release.join(address, seeds=seeds, data_dir=str(folder), n=n, **SMALL)
         ring.start(1)
         ring.check()
