@@ -320,8 +320,8 @@ def _send(requests: list[SnapshotRequest]) -> Call[dict[NodeId, Any]]:
 def _send_rest(
     requests: list[SnapshotRequest], replies: dict[NodeId, Any]
 ) -> Call[dict[NodeId, Any]]:
-    """``_send`` for a ``Pacer``, which repeats it after a refusal for load or by a rate limit. The
-    other ``replies`` are kept, because a low limit may never admit all requests at once."""
+    """``_send`` for a ``Pacer``, which repeats it after a refusal for load. The other
+    ``replies`` are kept, because the members may never have time all at once."""
     refusal = None
     unanswered = [it for it in requests if it.member not in replies]
     for member, reply in (yield from _send(unanswered)).items():

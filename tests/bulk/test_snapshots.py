@@ -9,6 +9,7 @@ from collections import Counter
 import pytest
 
 from dynamokv import Index, NoSnapshot, QuorumError, backup
+from dynamokv.api.atomic.pacing import within_rate
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.bulk import attempts, snapshot
 from dynamokv.bulk.pace import Pacer
@@ -376,20 +377,26 @@ def test_a_busy_member_slows_the_reader(kv, bank, steps):
 @pytest.mark.parametrize("limit", ["1/s", "1KiB/s"])
 @pytest.mark.parametrize("is_client", [False, True])
 def test_a_rate_limit_slows_a_backup_and_costs_no_snapshot(
-    ring, kv, bank, tmp_path, steps, limit, is_client
+    ring, kv, bank, tmp_path, steps, monkeypatch, limit, is_client
 ):
-    refused = set()
+    """Pages wait for the limit. The other steps are never refused, so they prolong no pause."""
+    refused, waits = set(), []
 
     def note(request, reply):
         if type(reply) is m.Failed:
             refused.add(request.step)
         return reply
 
+    def counted(call, wait):
+        return within_rate(call, lambda *refusal: waits.append(refusal) or wait(*refusal))
+
     steps.change = note
+    monkeypatch.setattr("dynamokv.bulk.pace.within_rate", counted)
     for member in ring:
         member.limit_rate(limit)
     assert backup.create(kv if is_client else ring[0], tmp_path).consistent
-    assert set() < refused <= {SnapshotStep.HEADS, SnapshotStep.RECORDS}
+    assert waits
+    assert not refused
     assert (steps.count(SnapshotStep.PAUSE), restored(tmp_path)) == (3, ACCOUNTS)
 
 
