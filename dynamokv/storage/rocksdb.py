@@ -106,7 +106,9 @@ class RocksDBEngine:
         cache_bytes: size of the block cache, which also holds indexes and Bloom filters.
         memtable_bytes: size at which a memtable is flushed. Up to two memtables exist.
         bloom_bits: Bloom filter bits per key; 0: no filter.
-        tune: changes RocksDB's options, after this engine has set its own.
+        tune: changes RocksDB's options, after this engine has set its own. It must not move files
+            out of the directory, as ``set_wal_dir`` does: when a member sets its store aside, the
+            new store would replay the old one's log.
 
     Attributes:
         forgot: RocksDB's write-ahead log is damaged or ends within a record. Everything from there
