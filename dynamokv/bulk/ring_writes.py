@@ -298,7 +298,9 @@ class RingWrites:
         )
         replaced = set(rows) if self._overwrite else repeated
         # If the last record of a repeated key has no value, the earlier one has to be deleted.
-        wanted = dict.fromkeys(sorted(repeated), DELETED) | living
+        # A key that the ring had is deleted only by ``DELETED`` itself, not by an expired record.
+        emptied = repeated | {name for name in replaced if rows[name] == DELETED}
+        wanted = dict.fromkeys(sorted(emptied), DELETED) | living
         atomic = {
             name: records.decode(record).versions[0]
             for name, record in wanted.items()
@@ -328,9 +330,10 @@ class RingWrites:
         self._batch_keys = min(WRITE_AT_ONCE, max(FEWEST_AT_ONCE, fitting))
         if self._written_before is not None:
             self._written_before.update(batch.written)
-        self.written += len(batch.written - batch.repeated)
+        first_written = batch.written - batch.repeated
+        self.written += len(first_written)
         self.kept += len(batch.living - batch.written)
-        self.expired += len(batch.names - batch.living)
+        self.expired += len(batch.names - batch.living - first_written)
 
     # --- ordinary keys, ordered items and sets ----------------------------------------------------
 

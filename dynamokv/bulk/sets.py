@@ -23,6 +23,9 @@ from dynamokv.errors import SerializationError
 from dynamokv.ports import Serializer
 from dynamokv.records import record as records
 
+EMPTY: Final[tuple[object, ...]] = ([], set(), {"$set": []})
+"""The plain forms of a set without items."""
+
 _ITEM_HEAD_BYTES: Final = 5
 """At most this much precedes an item in CBOR."""
 

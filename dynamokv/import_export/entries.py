@@ -240,6 +240,8 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
         if value is not None or "sibling" not in found:
             raise ValueError("the field 'deleted' is only for a sibling whose value is null")
         return name, DELETED
+    if is_set and value in sets.EMPTY:
+        return name, DELETED
     is_foreign = type(value) is Foreign
     if is_foreign:
         value = value.value

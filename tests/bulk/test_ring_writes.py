@@ -40,6 +40,18 @@ def test_of_a_repeated_key_the_last_line_counts(ring, kv, monkeypatch, at_once, 
     assert done.written <= 2 + overwrite
 
 
+@pytest.mark.parametrize("empty", [[], {"$set": []}])
+def test_an_empty_set_overwrites_the_items_that_the_ring_has(kv, empty):
+    """It was counted as expired, and the items stayed."""
+    rights = kv.sets("rights")
+    rights.add("ada", "admin")
+    line = {"bucket": "rights", "key": "ada", "value": empty, "set": True}
+    assert imported(kv, line).written == 0
+    assert rights.get("ada") == {"admin"}
+    done = imported(kv, line, overwrite=True)
+    assert (rights.get("ada"), done.written, done.expired) == (set(), 1, 0)
+
+
 @pytest.mark.parametrize(
     ("fields", "said"),
     [
