@@ -6,14 +6,13 @@ entry with the definitions alone, which an import turns into such a row::
     {"bucket": "users", "value": [{"name": "email", "field": "email"}], "indexes": true}
 
 Rules:
-    - Only definitions count. Their states and versions mean nothing in another ring, or later.
-    - An index that is being dropped is left out. So is a catalog without other indexes, so that
-      release 0.7.0 can read the file.
+    - Only definitions count, and the names of dropped indexes. Other states and the versions mean
+      nothing in another ring, or later.
+    - An export has no form for a drop, so it leaves those names out.
 """
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Any, Final
 
 from dynamokv.api.atomic import calls as atomic_calls
@@ -47,14 +46,6 @@ def definitions_in(name: bytes, record: bytes) -> tuple[Key, IndexCatalog]:
         case [str() | bytes() as bucket] if not str(bucket).startswith("dynamokv."):
             return bucket, catalog
     raise UsageError("the key of a catalog of indexes must name a bucket that is not reserved")
-
-
-def is_empty_catalog(name: bytes, record: bytes) -> bool:
-    """Whether a row is a catalog with neither definitions nor an unfinished drop, whose entries a
-    restore has to leave out. One that cannot be read is not."""
-    with suppress(UsageError):
-        return name.startswith(CATALOGS) and not definitions_in(name, record)[1].stored
-    return False
 
 
 def exported(index: StoredIndex) -> dict[str, Any]:

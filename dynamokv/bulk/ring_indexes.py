@@ -188,9 +188,10 @@ class RingIndexes:
         wanted = [it for it in known.values() if it.state != "dropping"]
 
         def step(catalog: IndexCatalog) -> IndexCatalog:
-            if not catalog.version:
+            if known and not catalog.version:
+                catalog = IndexCatalog(new_version(scope))
                 for it in wanted:
-                    catalog = catalog.with_index(it, new_version(scope))
+                    catalog = catalog.with_index(it)
             # Record the file's other indexes as dropped. Their entries were not copied, so an index
             # that is declared under such a name must answer no query.
             for name in known:

@@ -40,7 +40,7 @@ from dynamokv.api.plumbing.calls import Call, Scope, is_shown
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.api.serializers.key_names import shown
 from dynamokv.api.siblings.resolvers import keep_all
-from dynamokv.bulk.definitions import CATALOGS, is_empty_catalog
+from dynamokv.bulk.definitions import CATALOGS
 from dynamokv.bulk.pace import Pacer
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.records import record as records
@@ -258,9 +258,7 @@ class RingRows:
         return {
             names[name]: record
             for name, record in found.items()
-            if record
-            and records.live_values(record, wall_ms)
-            and not is_empty_catalog(name, record)
+            if record and records.live_values(record, wall_ms)
         }
 
     def _plain(self, listed: dict[bytes, bytes]) -> dict[bytes, bytes]:

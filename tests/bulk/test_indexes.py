@@ -331,7 +331,7 @@ def test_only_files_with_definitions_have_version_5(tmp_path):
                 backup.import_from(old, io.BytesIO(GOLDEN))
             assert exported(old) == b""
         users.drop_index("email")
-        assert (new_version(ring[0], tmp_path), exported(ring[0])) == (2, b"")
+        assert (new_version(ring[0], tmp_path), exported(ring[0])) == (5, b"")  # keeps the drop
 
 
 @slow
@@ -396,9 +396,11 @@ def test_a_declaration_of_an_index_that_was_left_out_answers_no_query(kv, other,
 
 
 @slow
-def test_a_dropped_name_stays_dropped_in_a_new_ring(kv, other, tmp_path):
+@pytest.mark.parametrize("stored", [Index("city", field="city"), BY_FUNCTION])
+def test_a_dropped_name_stays_dropped_in_a_new_ring(kv, other, tmp_path, stored):
+    """After the drop of a bucket's only index, its declaration answered that nothing matches."""
     users = fill(kv, BY_FUNCTION, ada="a")
-    users.create_index(Index("city", field="city"))
+    users.create_index(stored)
     users.drop_index("email")
     backup.create(kv, tmp_path, share=1)
     backup.restore(other, tmp_path)
