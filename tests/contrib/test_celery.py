@@ -9,6 +9,7 @@ import celery
 import pytest
 from celery import states
 from celery.exceptions import BackendStoreError
+from celery.schedules import crontab
 from kombu.exceptions import EncodeError
 
 import dynamokv
@@ -228,3 +229,20 @@ def test_a_leader_that_paused_after_its_read_repeats_no_run(beats, monkeypatch):
     monkeypatch.setattr(dynamokv.AtomicBucket, "read", lambda *_, **__: stale)
     leader.tick()
     assert sent == [other]
+
+
+def test_a_read_that_ends_in_the_next_minute_repeats_no_run(beats, monkeypatch):
+    """The time before the read was stored, so the run of the new minute was due again."""
+    leader, _, sent = beats
+    entry, read = leader.schedule["daily"], dynamokv.AtomicBucket.read
+    times = [leader.app.now().replace(second=59)]
+    entry.schedule = crontab(nowfun=lambda: times[-1], app=leader.app)
+
+    def slow_read(*arguments, **options):
+        times.append(times[-1] + timedelta(seconds=2))
+        return read(*arguments, **options)
+
+    monkeypatch.setattr(dynamokv.AtomicBucket, "read", slow_read)
+    leader.send_if_due(entry)
+    leader.send_if_due(entry)
+    assert sent == [leader]
