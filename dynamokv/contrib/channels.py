@@ -112,7 +112,7 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
             capacity=self.get_capacity,
             expiry=self.expiry,
             group_expiry=self.group_expiry,
-            stored_groups=lambda channel: self._groups().get(self._key(channel)),
+            stored_groups=lambda channel: self._groups().read(self._key(channel)),
         )
 
     def _store(self) -> Any:

@@ -13,6 +13,8 @@ Rules:
       end of the task that made the channel. Neither is certain, so the channel stays for a while.
     - Waiting messages are bounded in bytes for all channels together. The fullest ones lose theirs,
       so a stuck consumer takes nothing from the others.
+    - After a gap, a named channel takes its stored groups. It keeps a missing one that may have
+      expired there, or a worker that outlives ``group_expiry`` would lose its groups at any gap.
 """
 
 from __future__ import annotations
@@ -54,6 +56,7 @@ class Channel:
     """A channel on which this process receives.
 
     Attributes:
+        groups: each with the monotonic time at which its stored copy, if any, may expire.
         maker: the task that has called the layer's ``new_channel``, which sets this. A consumer
             runs in that task.
         is_received: ``receive`` has been called.
@@ -64,7 +67,7 @@ class Channel:
     def __init__(self, name: str, capacity: int) -> None:
         self.name = name
         self.mailbox = Mailbox(capacity)
-        self.groups: set[str] = set()
+        self.groups: dict[str, float] = {}
         self.maker: weakref.ref[asyncio.Task[Any]] | None = None
         self.is_received = self.is_cancelled = False
         self.used = monotonic()
@@ -102,7 +105,7 @@ class LocalChannels:
         capacity: returns that of a channel.
         expiry: seconds for which an unused channel stays if it is abandoned.
         group_expiry: the same for any other channel.
-        stored_groups: reads the groups of a named channel from the ring.
+        stored_groups: reads the set of a named channel's groups from the ring, with its ``ttl``.
     """
 
     def __init__(
@@ -112,7 +115,7 @@ class LocalChannels:
         capacity: Callable[[str], int],
         expiry: float,
         group_expiry: float,
-        stored_groups: Callable[[str], set[str]],
+        stored_groups: Callable[[str], Any],
     ) -> None:
         self.channels: dict[str, Channel] = {}
         self.listener = Receiver(store, ring_channel, self._deliver, self._on_idle)
@@ -142,11 +145,12 @@ class LocalChannels:
             channel.is_cancelled = False
             return channel
 
-    def add(self, group: str, name: str) -> None:
-        """Add a channel to a group at once, if it is one of this process."""
+    def add(self, group: str, name: str, ttl: float | None = None) -> None:
+        """Add a channel to a group at once, if it is one of this process. ``ttl`` is that of the
+        stored groups, unless they have just been written."""
         with self._lock:
             if channel := self.channels.get(name):
-                channel.groups.add(group)
+                channel.groups[group] = monotonic() + (ttl or self._group_expiry)
                 self._groups.setdefault(group, {})[name] = channel
 
     def discard(self, group: str, name: str) -> None:
@@ -154,12 +158,12 @@ class LocalChannels:
         with self._lock:
             members = self._groups.get(group, {})
             if channel := members.pop(name, None):
-                channel.groups.remove(group)
+                del channel.groups[group]
                 if not members:
                     del self._groups[group]
 
     def add_to_stored_groups(self, name: str) -> None:
-        """Let the listener read the groups of a named channel, and add it to them."""
+        """Let the listener read the groups of a named channel, and make them its own."""
         with self._lock:
             self._unread[name] = None
 
@@ -231,12 +235,20 @@ class LocalChannels:
             with self._lock:
                 name, _ = self._unread.popitem()
             try:
-                for group in self._stored_groups(name):
-                    self.add(group, name)
+                self._take_groups(name, self._stored_groups(name))
             except DynamoKVError as error:
                 log.warning("cannot read the groups of the channel %s yet: %s", name, error)
                 self.add_to_stored_groups(name)
                 self._next_read = monotonic() + IDLE_SECONDS
+
+    def _take_groups(self, name: str, stored: Any) -> None:
+        with self._lock:
+            if channel := self.channels.get(name):
+                for group, expires in channel.groups.copy().items():
+                    if monotonic() < expires:
+                        self.discard(group, name)
+            for group in stored.value:
+                self.add(group, name, stored.ttl)
 
     def _make_room(self) -> None:
         """Count the bytes that wait. While they are too many, halve the fullest channels."""

@@ -535,3 +535,28 @@ async def test_without_a_ring_calls_raise(make):
 def test_a_wrong_setting_is_named(make, config, text):
     with pytest.raises(dynamokv.ConfigError, match=text):
         make(**config)
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("has_expired", [False, True])
+async def test_a_gap_ends_a_workers_discarded_groups_but_not_expired_ones(
+    make, monkeypatch, has_expired
+):
+    """A worker that had missed a ``group_discard`` stayed in the group for ever."""
+    worker, web = make(), make()
+    first = asyncio.create_task(receive(worker, "mailer"))
+    await is_awaited(worker, "mailer")
+    await web.group_add("old", "mailer")
+    await settle(worker, web)
+    if has_expired:
+        now = local_channels.monotonic
+        monkeypatch.setattr(local_channels, "monotonic", lambda: now() + worker.group_expiry)
+        web._delete_groups("mailer")
+    with lagging(worker, lost=lambda payload: payload.endswith(b" mailer")):
+        if not has_expired:
+            await web.group_discard("old", "mailer")
+        await web.group_add("new", "mailer")
+    for number, group in enumerate(("new", "old")):
+        await web.group_send(group, *numbered(number))
+    assert [await first] == numbered(0)
+    assert await drain(worker, web, "mailer") == (numbered(1) if has_expired else [])
