@@ -235,7 +235,9 @@ class Receiver:
                     self._deliver_all(message.value)
 
     def _report_gap(self) -> None:
-        log.warning("messages on %r may have been missed", self._channel)
+        log.warning(
+            "messages on %r may have been missed, and changes of groups or rooms too", self._channel
+        )
         self._deliver(MISSED)
 
     def _deliver_all(self, payloads: Any) -> None:

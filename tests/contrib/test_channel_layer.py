@@ -560,3 +560,9 @@ async def test_a_gap_ends_a_workers_discarded_groups_but_not_expired_ones(
         await web.group_send(group, *numbered(number))
     assert [await first] == numbered(0)
     assert await drain(worker, web, "mailer") == (numbered(1) if has_expired else [])
+
+
+def test_a_gap_warns_of_missed_changes_of_groups(make, caplog):
+    """The warning named only messages, though another process's ``group_add`` is lost too."""
+    make()._local.get().listener._report_gap()
+    assert "changes of groups" in caplog.text
