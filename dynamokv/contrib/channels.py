@@ -21,7 +21,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from dynamokv import limits
 from dynamokv.api.plumbing.tracing import traced
 from dynamokv.api.serializers.values import CBOR, decode_value, encode_value
 from dynamokv.contrib.broadcast import MISSED, Publisher
@@ -227,8 +226,8 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
                 local.apply_now(marker)
 
     def _groups(self) -> Any:
-        is_limited = self.group_expiry * 1000 < limits.DURATION_MS_MAX
-        return self._store().sets(GROUPS_BUCKET, ttl=self.group_expiry if is_limited else None)
+        # Even an infinite ttl is passed, because None would mean that of a lent handle.
+        return self._store().sets(GROUPS_BUCKET, ttl=self.group_expiry)
 
     def _key(self, channel: str) -> str:
         return f"{self._prefix} {channel}"

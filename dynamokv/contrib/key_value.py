@@ -17,10 +17,12 @@ import json
 from collections.abc import Sequence
 from datetime import datetime
 from functools import partial
+from math import inf
 from typing import Any, Final
 from urllib.parse import quote
 
 import dynamokv
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.large.bucket import check_json, clear_prefix
 from dynamokv.api.plumbing.tracing import traced
 from dynamokv.contrib.boot import start, store_of
@@ -71,7 +73,8 @@ class DynamoKVStore(
     Args:
         url: a URL for ``dynamokv.from_url``. A member starts in the background. Otherwise, and in a
             forked child or after ``close()``, the next call connects. Any event loop may use it.
-        client: a member or client of yours, blocking or asyncio. The store does not close it.
+        client: a member or client of yours, blocking or asyncio. The store does not close it,
+            and ignores its ``ttl``.
         bucket: the name of the atomic bucket that holds all collections.
         default_collection: the collection of calls that name none.
         settings: further settings for ``dynamokv.from_url``.
@@ -121,7 +124,9 @@ class DynamoKVStore(
 
     def _use(self, kv: dynamokv.BlockingStore | dynamokv.AsyncStore) -> None:
         awaitable = kv if isinstance(kv, dynamokv.AsyncStore) else kv.asyncio
-        self._bucket = awaitable.atomic(self._bucket_name)
+        # An entry without a ttl would take that of a lent handle, so the longest one overrides it.
+        ttl = inf if Internals(kv).scope.ttl_ms else None
+        self._bucket = awaitable.atomic(self._bucket_name, ttl=ttl)
         _OPENED.add(self, kv, self._bucket_name)
 
     async def _get_managed_entry(self, *, collection: str, key: str) -> ManagedEntry | None:

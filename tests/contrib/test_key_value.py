@@ -204,3 +204,14 @@ def test_it_needs_exactly_one_ring(node):
             DynamoKVStore(**wrong)
     with pytest.raises(dynamokv.ConfigError, match="db"):
         DynamoKVStore(url=url, db=1)
+
+
+@pytest.mark.asyncio
+async def test_the_ttl_of_a_lent_handle_does_not_count(simulated):
+    """An entry without a ttl expired with that of the handle."""
+    store = DynamoKVStore(client=simulated.client().bucket("app", ttl=1))
+    await store.put("one", {})
+    await store.put_many(["many"], [{}])
+    await store.put("brief", {}, ttl=2)
+    simulated.advance(3)
+    assert sorted(await store.keys()) == ["many", "one"]
