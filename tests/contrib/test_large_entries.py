@@ -146,3 +146,11 @@ def test_a_large_result_of_celery_stays_until_it_is_forgotten(node, url):
         assert [parts.read(key).ttl for key in set(parts) - earlier] == [None, None]
         apps[1].backend.forget("large")
     assert set(parts) <= earlier
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("role", ["member", "client"])
+def test_django_splits_through_a_lent_bucket(role):
+    """A bucket could not confirm the upgrade, so a healthy ring skipped large entries."""
+    with Ring(3) as ring:
+        assert is_cached((ring[0] if role == "member" else ring.client()).bucket("app"))

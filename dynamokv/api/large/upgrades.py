@@ -19,6 +19,7 @@ from typing import Any, Final
 from dynamokv.api.large.heads import PARTS_BUCKET
 from dynamokv.api.plumbing.drivers import pause
 from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.ring_level import has_key_kinds
 from dynamokv.errors import Overloaded, QuorumError, UpgradeRequired
 from dynamokv.wire.messages.features import Feature
 
@@ -50,8 +51,8 @@ def is_upgraded(store: BaseStore) -> bool:
 
 def _ask(store: Any) -> bool | None:
     """None if it is unknown. Each answer to a client may be of another member, so they add up."""
-    if not hasattr(store, "status"):  # a bucket
-        return None
+    if not hasattr(store, "status"):  # a bucket, which knows only the level of its ring
+        return has_key_kinds(store._session) or None  # a later feature than large entries
     now = store._scope.clock.monotonic
     levels = dict[str, int]()
     deadline = now() + PATIENCE_SECONDS
