@@ -56,13 +56,39 @@ _STORAGES: Final = Adapters("reset()", "key_prefix")
 """The storages of this process, so that ``reset`` can warn if it deletes another one's limits."""
 
 
+class _Storage:
+    """What the blocking storage and the one for asyncio share."""
+
+    _bucket: Any
+
+    def __init__(
+        self, uri: str, wrap_exceptions: bool = False, key_prefix: str = BUCKET, **options: Any
+    ) -> None:
+        base: Any = super()
+        base.__init__(uri, wrap_exceptions=wrap_exceptions)
+        try:
+            self._kv = store_of(uri.removeprefix("async+"), **options)
+            bucket = self._kv.atomic(key_prefix)
+        except dynamokv.UsageError as error:
+            raise ConfigurationError(str(error)) from error
+        self._bucket = bucket.asyncio if isinstance(self, aio.storage.Storage) else bucket
+        _STORAGES.add(self, self._kv, key_prefix)
+        timeout = self._kv.config.request_timeout
+        self._update = partial(self._bucket.update, renew=True, timeout=timeout)
+
+    @property
+    def base_exceptions(self) -> type[Exception]:
+        """The errors that ``wrap_exceptions`` wraps."""
+        return dynamokv.DynamoKVError
+
+
 @traced(
     reads="get get_expiry get_moving_window get_sliding_window check",
     others="incr acquire_entry acquire_sliding_window_entry clear clear_sliding_window reset",
     store="_bucket",
 )
 class DynamoKVStorage(
-    storage.Storage, storage.MovingWindowSupport, storage.SlidingWindowCounterSupport
+    _Storage, storage.Storage, storage.MovingWindowSupport, storage.SlidingWindowCounterSupport
 ):
     """The blocking storage, for all three strategies. A member starts in the background, and a
     client connects at its first call. Both connect again in a forked child.
@@ -83,20 +109,7 @@ class DynamoKVStorage(
     """
 
     STORAGE_SCHEME = ["dynamokv"]  # noqa: RUF012 (the base class declares it so)
-
-    def __init__(
-        self, uri: str, wrap_exceptions: bool = False, key_prefix: str = BUCKET, **options: Any
-    ) -> None:
-        super().__init__(uri, wrap_exceptions=wrap_exceptions)
-        self._kv, self._bucket = _open(uri, key_prefix, options)
-        _STORAGES.add(self, self._kv, key_prefix)
-        timeout = self._kv.config.request_timeout
-        self._update = partial(self._bucket.update, renew=True, timeout=timeout)
-
-    @property
-    def base_exceptions(self) -> type[Exception]:
-        """The errors that ``wrap_exceptions`` wraps."""
-        return dynamokv.DynamoKVError
+    _bucket: dynamokv.AtomicBucket[Any]
 
     def incr(self, key: str, expiry: int, amount: int = 1, elastic_expiry: bool = False) -> int:
         """Add to a fixed window, which begins with its first hit, and return its count."""
@@ -172,27 +185,16 @@ class DynamoKVStorage(
     store="_bucket",
 )
 class AsyncDynamoKVStorage(
-    aio.storage.Storage, aio.storage.MovingWindowSupport, aio.storage.SlidingWindowCounterSupport
+    _Storage,
+    aio.storage.Storage,
+    aio.storage.MovingWindowSupport,
+    aio.storage.SlidingWindowCounterSupport,
 ):
     """The asyncio storage, for any event loop. Its arguments, and the limits that it sees, are
     those of ``DynamoKVStorage``."""
 
     STORAGE_SCHEME = ["async+dynamokv"]  # noqa: RUF012 (the base class declares it so)
-
-    def __init__(
-        self, uri: str, wrap_exceptions: bool = False, key_prefix: str = BUCKET, **options: Any
-    ) -> None:
-        super().__init__(uri, wrap_exceptions=wrap_exceptions)
-        self._kv, bucket = _open(uri.removeprefix("async+"), key_prefix, options)
-        self._bucket = bucket.asyncio
-        _STORAGES.add(self, self._kv, key_prefix)
-        timeout = self._kv.config.request_timeout
-        self._update = partial(self._bucket.update, renew=True, timeout=timeout)
-
-    @property
-    def base_exceptions(self) -> type[Exception]:
-        """The errors that ``wrap_exceptions`` wraps."""
-        return dynamokv.DynamoKVError
+    _bucket: dynamokv.AsyncAtomicBucket[Any]
 
     async def incr(
         self, key: str, expiry: int, amount: int = 1, elastic_expiry: bool = False
@@ -263,16 +265,6 @@ class AsyncDynamoKVStorage(
     async def close(self) -> None:
         """Release the connection. Otherwise it is closed when the process exits."""
         await asyncio.to_thread(self._kv.close)
-
-
-def _open(
-    url: str, bucket: str, settings: dict[str, Any]
-) -> tuple[dynamokv.Client | dynamokv.Node, dynamokv.AtomicBucket]:
-    try:
-        kv = store_of(url, **settings)
-        return kv, kv.atomic(bucket)
-    except dynamokv.UsageError as error:
-        raise ConfigurationError(str(error)) from error
 
 
 def _name(strategy: bytes, key: str) -> bytes:
