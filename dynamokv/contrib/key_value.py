@@ -17,15 +17,13 @@ import json
 from collections.abc import Sequence
 from datetime import datetime
 from functools import partial
-from math import inf
 from typing import Any, Final
 from urllib.parse import quote
 
 import dynamokv
-from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.large.bucket import check_json, clear_prefix
 from dynamokv.api.plumbing.tracing import traced
-from dynamokv.contrib.boot import start, store_of
+from dynamokv.contrib.boot import no_expiry, start, store_of
 from dynamokv.contrib.extras import extra
 from dynamokv.contrib.sharing import Adapters
 
@@ -124,9 +122,7 @@ class DynamoKVStore(
 
     def _use(self, kv: dynamokv.BlockingStore | dynamokv.AsyncStore) -> None:
         awaitable = kv if isinstance(kv, dynamokv.AsyncStore) else kv.asyncio
-        # An entry without a ttl would take that of a lent handle, so the longest one overrides it.
-        ttl = inf if Internals(kv).scope.ttl_ms else None
-        self._bucket = awaitable.atomic(self._bucket_name, ttl=ttl)
+        self._bucket = awaitable.atomic(self._bucket_name, ttl=no_expiry(kv))
         _OPENED.add(self, kv, self._bucket_name)
 
     async def _get_managed_entry(self, *, collection: str, key: str) -> ManagedEntry | None:
@@ -166,7 +162,9 @@ class DynamoKVStore(
         return await self._bucket.delete(_name(collection, key))
 
     async def _delete_managed_entries(self, *, keys: Sequence[str], collection: str) -> int:
-        return await self._delete([_name(collection, key) for key in keys])
+        deleted = await self._bucket.batch_delete([_name(collection, key) for key in keys])
+        deleted.raise_for_errors()
+        return sum(deleted.values())
 
     async def _get_collection_keys(self, *, collection: str, limit: int | None = None) -> list[str]:
         prefix = _prefix(collection)
@@ -191,11 +189,6 @@ class DynamoKVStore(
         _OPENED.warn_if_shared(self)
         await clear_prefix(self._bucket, "")
         return True
-
-    async def _delete(self, names: Sequence[str | bytes]) -> int:
-        deleted = await self._bucket.batch_delete(names)
-        deleted.raise_for_errors()
-        return sum(deleted.values())
 
     def _dump(self, collection: str, key: str, entry: ManagedEntry) -> str:
         check_json(self._bucket, entry.value)  # raises ``ValueTooLarge`` before the text is made
