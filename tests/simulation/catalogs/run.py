@@ -9,6 +9,7 @@ Rules:
       any other. Duplicates that a build names are deleted.
     - If a restore or import is refused, the operator cures the bucket, drops its indexes by a
       function, and repeats it.
+    - After each drop comes a restore drill, while the function is still deployed.
     - A run ends at its first finding, since later ones would only follow from it.
 """
 
@@ -17,7 +18,8 @@ from __future__ import annotations
 import io
 from collections import Counter
 from collections.abc import Callable, Iterable
-from itertools import count
+from contextlib import suppress
+from itertools import count, product
 from operator import itemgetter
 from random import Random
 from tempfile import TemporaryDirectory
@@ -58,6 +60,7 @@ RARE_STATES: Final = (
     *("functions deployed", "functions removed", "creations", "drops", "operators that died"),
     *("losses within a step", "loads repeated", "builds with duplicates", "duplicates refused"),
     *("writes", "writes refused before the cure", "queries answered", "queries refused"),
+    "drills",
 )
 
 
@@ -228,6 +231,7 @@ class CatalogRun:
             self._wanted.remove(name)
             self._drop(name)
             self._cure_if_needed()
+            self._drill()
             if name in FUNCTIONS:
                 self._traffic()
                 self._deploy(self._workers[0].functions - {name})
@@ -238,6 +242,23 @@ class CatalogRun:
         backup.export_to(self._operator, file := io.BytesIO(), share=1.0)
         self._export = file.getvalue()
         self._note("backups")
+
+    def _drill(self) -> None:
+        """A new ring that is restored from a backup knows of the drops too."""
+        dropped = self._promises.dropped
+        with TemporaryDirectory() as folder, Ring(1, partitions=2) as ring:
+            backup.create(self._witness, folder, share=1.0)
+            ring.advance(self._ring.seconds)
+            backup.restore(ring[0], folder)
+            self._note("drills", sorted(dropped))
+            users = _users(ring[0], dropped)
+            items, queries = dict(users.items()), []
+            for name, item in product(sorted(dropped), [*items.values()][:1]):
+                with suppress(IndexNotReady, UsageError):
+                    found = [(it.key, it.value) for it in users.query(name, item[name])]
+                    queries.append(Query(name, item[name], found))
+            states = {it.name: it.state for it in users.indexes()}
+        self._judge(Promises({*dropped}, dropped=dropped).of_view(View(items, states, queries)))
 
     def _lose(self) -> None:
         self._strike(self._site.recover, self._site.abandon, self._site.found_again)

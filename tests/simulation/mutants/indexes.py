@@ -82,4 +82,13 @@ INDEXES = (
         Edit("dynamokv.ring.record:next_era", "fence - fence % ERA + ERA", "fence"),
         "catalogs",
     ),
+    Mutant(
+        "a restore forgets the drop of a bucket's last index",
+        Edit(
+            "dynamokv.bulk.ring_indexes:RingIndexes._store_definitions",
+            "if known and not",
+            "if wanted and not",
+        ),
+        "catalogs",
+    ),
 )
