@@ -100,7 +100,7 @@ def test_blocking_faces_after_close() -> None:
     before = ours()
     node = dynamokv.join("127.0.0.1:0")
     client = dynamokv.connect([node.address])
-    assert ours() > before
+    assert ours() - before
     for kv in (client, node):
         calls = blocking_calls(kv)
         kv.close()
@@ -113,8 +113,8 @@ def test_blocking_faces_after_close() -> None:
     waiting.until(lambda: ours() <= before, "no thread left")
 
 
-def ours() -> set[int | None]:
-    return {each.ident for each in threading.enumerate() if each.name.startswith("dynamokv")}
+def ours() -> set[threading.Thread]:
+    return {each for each in threading.enumerate() if each.name.startswith("dynamokv")}
 
 
 @pytest.mark.asyncio
