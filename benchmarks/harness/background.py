@@ -35,8 +35,12 @@ async def wait_until_done(ring: Cluster) -> None:
 
 
 def _is_done(member: Any) -> bool:
-    """A job, so that each revision's own picker says whether a compaction is due."""
-    store = member.handle._session.running().committer.engine.store
+    """A job, so that each revision's own picker says whether a compaction is due. A worker of a
+    shared member has no store to ask, and sees only the flushes."""
+    runtime = member.handle._session.running()
+    if not hasattr(runtime, "committer"):
+        return bool(stores.counters(member)["memtables"] == 1)
+    store = runtime.committer.engine.store
     return not (store.view.frozen or picker.pick(store.view.tree, store.options, frozenset()))
 
 
