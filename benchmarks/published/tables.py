@@ -280,12 +280,20 @@ TABLES: Final = {
     ),
     "overload": Table(
         "figure",
-        "spike.2.{row}",
+        "spike.2.{column}{row}",
         {
-            "quick": "calls that are answered within 250 ms, as a part of the peak rate",
+            "quick": "calls answered within 250 ms / peak rate",
+            "started": "calls that the caller's core started in time, %",
             "longest": "the slowest call, s",
             "recovery": "until new calls are quick again, s",
-            "failed": "failed calls, %",
+            "failed": "failed or refused calls, %",
+        },
+        {
+            "": "plain",
+            "timeout.": "timeout",
+            "bound.": "bound",
+            "redis.": "Redis",
+            "redis-bound.": "Redis, bound",
         },
         cut_off_at={"until new calls are quick again, s": 10},
     ),
