@@ -13,6 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import count, cycle, product
 from pathlib import Path
 
+from dynamokv import Indeterminate
+
 KINDS = ("ordinary", "atomic", "counter", "set")
 HOT, SELDOM = "hot", "seldom"
 TURNS_PER_SELDOM_WRITE = 8
@@ -37,7 +39,8 @@ def _instances(name):
 
 
 class RisingNumbers:
-    """The writer and the reader of one handle, each in a thread. No call may fail."""
+    """The writer and the reader of one handle, each in a thread. No call may fail, except that a
+    write through a frozen member may have an unknown outcome. The next turn repeats that one."""
 
     def __init__(self, kv):
         self._kv, self._stopped = kv, threading.Event()
@@ -81,7 +84,11 @@ class RisingNumbers:
             due = None if left else KINDS[seldom_writes % len(KINDS)]
             for at, (kind, pace, writer) in enumerate(self._keys):
                 if writer == name and (pace == HOT or kind == due):
-                    self._write(kind, f"{pace} {writer}", self._ledger[at] + 1)
+                    try:
+                        self._write(kind, f"{pace} {writer}", self._ledger[at] + 1)
+                    except Indeterminate:
+                        self._counts["unknown outcomes"] += 1
+                        continue
                     self._ledger[at] += 1
                     self._counts["writes"] += 1
                     self._counts["seldom writes"] += pace == SELDOM
