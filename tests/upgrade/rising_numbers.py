@@ -40,7 +40,7 @@ def _instances(name):
 
 class RisingNumbers:
     """The writer and the reader of one handle, each in a thread. No call may fail, except that a
-    write through a frozen member may have an unknown outcome. The next turn repeats that one."""
+    write through a frozen member may raise ``Indeterminate``, and is then retried."""
 
     def __init__(self, kv):
         self._kv, self._stopped = kv, threading.Event()
