@@ -25,6 +25,7 @@ from dynamokv.transport.monitor import ATTEMPT_EVENTS, LINK_EVENTS, LinkChange, 
 from dynamokv.transport.nonblocking import Watched
 from dynamokv.transport.reserve import Reserve
 from dynamokv.transport.sockets import encrypt
+from dynamokv.util.addresses import join_address
 from dynamokv.util.backoff import Backoff
 from dynamokv.util.logs import get_logger
 from dynamokv.util.resources import NO_DESCRIPTOR
@@ -110,7 +111,7 @@ def endpoint(ip: str, port: int) -> str:
     """An IP address and a port, or the path of a local socket, in libzmq's notation."""
     if ip.startswith("/"):
         return f"ipc://{ip}"
-    return f"tcp://[{ip}]:{port}" if ":" in ip else f"tcp://{ip}:{port}"
+    return f"tcp://{join_address(ip, port)}"
 
 
 def open_monitored(

@@ -81,6 +81,11 @@ def _spelled_host(host: str, text: str) -> str:
     return f"[{number}]" if mapped is None else str(mapped)
 
 
+def join_address(host: str, port: int) -> str:
+    """``host:port``, with an IPv6 address in brackets."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
 def split_address(address: str) -> tuple[str, int]:
     """Host and port of an address, an IPv6 host without its brackets."""
     host, _, port = address.rpartition(":")

@@ -430,10 +430,7 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
             raise UsageError(calls.NO_ATOMIC_COPIES)
         scope = self._scope.atomic(name, ttl, timeout)
         warn_if_shared(self._scope, "atomic", name)
-        if evict is not False:
-            scope = scope.evicting(evict)
-        if type is not None:
-            scope = scope.typed(type)
+        scope = scope.for_values(evict, type)
         if indexes:
             from dynamokv.api.indexes.index_upkeep import with_indexes
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, Never, cast, overload
 
 from dynamokv.api.atomic import batches, calls, updates
 from dynamokv.api.atomic.blocking import AtomicBucket, OrderedAtomicBucket
@@ -13,19 +13,17 @@ from dynamokv.api.atomic.ranges import AtomicRangePages
 from dynamokv.api.atomic.watcher import AtomicWatcher
 from dynamokv.api.generics import V
 from dynamokv.api.listings import listing
-from dynamokv.api.listings.iterators import AsyncPagedIterator
-from dynamokv.api.listings.listing import Paged, Pages, PartitionKeys
+from dynamokv.api.listings.iterators import paged_async
+from dynamokv.api.listings.listing import Pages, PartitionKeys
 from dynamokv.api.plumbing import drivers
-from dynamokv.api.plumbing.calls import ITEM, Call, Items, Key, Scope, T
+from dynamokv.api.plumbing.calls import ITEM, Items, Key, Scope, T
 from dynamokv.api.plumbing.handles import BaseStore
 from dynamokv.api.plumbing.ring_level import gated_run
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.plumbing.sessions.view import for_threads
 from dynamokv.api.plumbing.tracing import traced
 from dynamokv.api.receipts import BatchResult
-from dynamokv.api.serializers.key_names import shown
 from dynamokv.api.watches.watch import AsyncWatch
-from dynamokv.records.key_kinds import split_item
 from dynamokv.util.durations import Duration
 
 if TYPE_CHECKING:
@@ -36,8 +34,6 @@ if TYPE_CHECKING:
     from dynamokv.api.indexes.index_definitions import Index
     from dynamokv.api.indexes.index_queries import IndexMatch
     from dynamokv.api.ordered.sort_keys import SortKeyPart
-
-P = TypeVar("P", bound=Paged)
 
 
 @traced(
@@ -527,12 +523,7 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
     def __aiter__(self) -> AsyncIterator[str]:
         return self.keys()
 
-    def _paged(self, found: P, page: Callable[[P, Access], Call[list[T]]]) -> AsyncIterator[T]:
-        async def pages() -> AsyncGenerator[list[T], None]:
-            while not found.over:
-                yield await self._run(page(found, self._session))
-
-        return AsyncPagedIterator(pages())
+    _paged = paged_async
 
 
 @traced(others="clear estimated_count", listings="keys items")
@@ -644,6 +635,3 @@ class AsyncOrderedAtomicBucket(AsyncAtomicBucket[V]):
         """Delete the keys that start with ``prefix``, by default all, and return their number. Keys
         that are written during the call may remain. After an error, call ``clear`` again."""
         return await self._run(AtomicRangePages(self._scope, prefix).clear(self._session))
-
-    def _describe(self) -> str:
-        return f"{shown(split_item(self._scope.prefix)[0])!r} in {super()._describe()}"

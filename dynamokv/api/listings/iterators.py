@@ -14,11 +14,41 @@ Rules:
 from __future__ import annotations
 
 import warnings
-from collections.abc import AsyncGenerator, Generator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Iterator
 from types import AsyncGeneratorType, GeneratorType
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
+
+if TYPE_CHECKING:
+    from dynamokv.api.listings.listing import Paged
+    from dynamokv.api.plumbing.calls import Call
+    from dynamokv.api.plumbing.handles import BaseStore
+    from dynamokv.api.plumbing.sessions.access import Access
 
 T = TypeVar("T")
+P = TypeVar("P", bound="Paged")
+
+
+def paged(store: BaseStore, found: P, page: Callable[[P, Access], Call[list[T]]]) -> Iterator[T]:
+    """An iterator over a listing of a blocking store. ``found`` keeps the position of the listing,
+    and ``page`` makes the call that fetches its next page."""
+
+    def pages() -> Generator[list[T], None, None]:
+        while not found.over:
+            yield store._run(page(found, store._session))
+
+    return PagedIterator(pages())
+
+
+def paged_async(
+    store: BaseStore, found: P, page: Callable[[P, Access], Call[list[T]]]
+) -> AsyncIterator[T]:
+    """``paged`` for a store of the asyncio API."""
+
+    async def pages() -> AsyncGenerator[list[T], None]:
+        while not found.over:
+            yield await store._run(page(found, store._session))
+
+    return AsyncPagedIterator(pages())
 
 
 class PagedIterator(Generator[T, None, None]):

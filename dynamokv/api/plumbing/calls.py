@@ -332,6 +332,11 @@ class Scope(NamedTuple):
         """These settings, for keys as they are stored."""
         return self._replace(kind=None)
 
+    def for_values(self, evict: bool, annotation: object) -> Scope:
+        """These settings, with a bucket's options ``evict`` and ``type``."""
+        scope = self if evict is False else self.evicting(evict)
+        return scope if annotation is None else scope.typed(annotation)
+
     def evicting(self, evict: bool) -> Scope:
         """These settings, with this ``evict``. Raises ``UsageError`` if it is no bool."""
         if type(evict) is not bool:
@@ -635,6 +640,12 @@ def deleting(options: Writing, *, has_context: bool) -> Writing:
 def shows_siblings(scope: Scope) -> bool:
     """Whether a bucket's reads show older siblings of a tombstone."""
     return scope.resolver is not latest
+
+
+def shown_resolver(scope: Scope) -> str:
+    """The end of a bucket's ``repr``: its resolver, unless that is ``latest``."""
+    name = getattr(scope.resolver, "__name__", type(scope.resolver).__name__)
+    return f", resolver={name}" if shows_siblings(scope) else ""
 
 
 def write(scope: Scope, names: list[bytes], request: Any) -> Call[Any]:

@@ -6,11 +6,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any, NoReturn, Self, SupportsIndex
 
-from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.calls import ITEM, Call, Scope
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.plumbing.sessions.connection import RingConnection
 from dynamokv.api.plumbing.sessions.lazy import LazySession
+from dynamokv.api.serializers.key_names import shown
 from dynamokv.errors import UsageError
+from dynamokv.records.key_kinds import split_item
 from dynamokv.runtime.threads.thread import LoopThread
 
 
@@ -47,7 +49,11 @@ class BaseStore(Handle):
     _run: Callable[[Call[Any]], Any]
 
     def _describe(self) -> str:
-        return repr(self._scope.bucket)
+        """The name of the bucket, after the partition key of an ordered one."""
+        scope = self._scope
+        if scope.kind is ITEM:
+            return f"{shown(split_item(scope.prefix)[0])!r} in {scope.bucket!r}"
+        return repr(scope.bucket)
 
     async def _open(self) -> None:
         """Called by the first awaited call of a store that is not open."""

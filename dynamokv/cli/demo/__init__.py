@@ -259,10 +259,7 @@ def _restart(story: Story, ring: DemoRing, written: Writer) -> None:
     story.step("Start c again, on its data directory")
     node_id = ring.c.node_id
     address = ring.c.address
-    began = time.perf_counter()
-    ring.c.spawn(seeds=(ring.a.address,))
-    ring.c.ready()
-    story.say(f"process {ring.c.pid}, ready after {time.perf_counter() - began:.2f} s")
+    _spawn(story, ring.c, ring.a.address)
     story.check(
         (ring.c.node_id, ring.c.address) == (node_id, address),
         f"it is the same member, {node_id[:8]} at {address}",
@@ -283,6 +280,13 @@ def _restart(story: Story, ring: DemoRing, written: Writer) -> None:
         [0, 0],
         "a and b keep no hint for c any more: each went when c had it on its disk",
     )
+
+
+def _spawn(story: Story, member: MemberProcess, *seeds: str) -> None:
+    began = time.perf_counter()
+    member.spawn(seeds=seeds)
+    member.ready()
+    story.say(f"process {member.pid}, ready after {time.perf_counter() - began:.2f} s")
 
 
 def _own_copies(member: MemberProcess, keys: list[str]) -> list[Any]:
@@ -342,10 +346,7 @@ def _wipe(story: Story, ring: DemoRing, written: Writer) -> None:
     address = ring.c.address
     ring.c.kill()
     shutil.rmtree(ring.c.data_dir)
-    began = time.perf_counter()
-    ring.c.spawn(seeds=(ring.a.address, ring.b.address))
-    ring.c.ready()
-    story.say(f"process {ring.c.pid}, ready after {time.perf_counter() - began:.2f} s")
+    _spawn(story, ring.c, ring.a.address, ring.b.address)
     story.check(
         ring.c.address == address and ring.c.node_id != node_id,
         f"a new member, {ring.c.node_id[:8]}, has taken the place of {node_id[:8]}",

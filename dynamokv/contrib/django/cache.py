@@ -117,6 +117,9 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         ConfigError: a setting is wrong; the message names it.
     """
 
+    _collection_type: type | None = None
+    """The type of the stored values that ``get_many`` leaves out."""
+
     def __init__(self, location: str | Iterable[str], params: dict[str, Any]) -> None:
         super().__init__(params)
         mistakes.check(location, params)
@@ -365,7 +368,9 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         values: dict[str, Any] = {}
         with self._ignoring():
             found = self._bucket.look_up_all(names)
-            values = {names[name]: self._encoding.load(it) for name, it in found.items()}
+            load = self._encoding.load
+            skipped = self._collection_type
+            values = {names[key]: load(it) for key, it in found.items() if type(it) is not skipped}
             found.raise_for_errors()
         return values
 

@@ -27,7 +27,14 @@ from dynamokv.errors import ConfigError, JoinTimeout
 from dynamokv.runtime.process import seeds
 from dynamokv.transport.host_names import HostNames, literal
 from dynamokv.util import real_time
-from dynamokv.util.addresses import DEFAULT_PORT, FREE_PORT, is_auto, is_loopback, split_address
+from dynamokv.util.addresses import (
+    DEFAULT_PORT,
+    FREE_PORT,
+    is_auto,
+    is_loopback,
+    join_address,
+    split_address,
+)
 from dynamokv.util.classes import NamedTuple
 
 LOOK_UP_SECONDS: Final = 1.0
@@ -165,7 +172,7 @@ def _sources(targets: Iterable[str], port: int) -> set[str]:
                 source = probe.getsockname()[0]
         except OSError:
             continue
-        found.add(f"[{source}]:{port}" if ":" in source else f"{source}:{port}")
+        found.add(join_address(source, port))
     return found
 
 

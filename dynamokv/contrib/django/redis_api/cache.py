@@ -23,7 +23,6 @@ from django.core.cache.backends.base import DEFAULT_TIMEOUT, default_key_func, g
 from dynamokv import limits
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.large.updates import NO_VALUE, UNCHANGED, change_entry
-from dynamokv.api.plumbing.calls import Key
 from dynamokv.api.plumbing.tracing import traced
 from dynamokv.config.parsing import cache_timeout
 from dynamokv.contrib.django import cache as plain
@@ -89,6 +88,8 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         ConfigError: a setting is wrong; the message names it.
     """
 
+    _collection_type = list  # a set, a hash or a sorted set is stored as one
+
     def __init__(self, location: str | Iterable[str], params: dict[str, Any]) -> None:
         translated = options.translated(params.get("OPTIONS") or {})
         super().__init__(location, {**params, "OPTIONS": translated})
@@ -139,15 +140,7 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
     @command
     def get_many(self, keys: Iterable[str], version: int | None = None) -> dict[str, Any]:
         """A dict with the values of those keys that exist, and hold no collection."""
-        names: dict[Key, str] = {self._key(key, version): key for key in keys}
-        values: dict[str, Any] = {}
-        with self._ignoring():
-            found = self._bucket.look_up_all(names)
-            load = self._encoding.load
-            # A set, a hash or a sorted set is stored as a list.
-            values = {names[name]: load(it) for name, it in found.items() if type(it) is not list}
-            found.raise_for_errors()
-        return values
+        return super().get_many(keys, version)
 
     @command
     def _fill(self, key: str, value: Any, timeout: Any, version: int | None) -> Any:
