@@ -286,6 +286,25 @@ def test_a_region_that_was_lost_a_moment_ago_is_given_up_too(name, caller):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_lost", [True, False])
+def test_a_region_whose_members_are_noticed_one_by_one_is_given_up_only_if_all_are_lost(is_lost):
+    """The drop was refused while the last member of a lost region still counted as up."""
+    site = Site("eu", "us", n=3)
+    caller, request = site.members[0], drop_request("us", accept_loss=True)
+    for member in site.members[3:5]:
+        site.cluster.kill(member)
+    site.cluster.run(1)
+    if is_lost:
+        site.cut(site.members[5], seconds=0)
+    assert site.manage(caller, request).code == m.FailedCode.INDETERMINATE
+    assert "most members" in site.drop(caller, "us")
+    site.cluster.run(NOTICE_SECONDS)
+    answer = site.manage(caller, request)
+    assert type(answer) is m.StatusReply if is_lost else answer.code == m.FailedCode.USAGE
+    assert ("us" in caller.state.ring.topology.regions) != is_lost
+
+
+@pytest.mark.slow
 def test_a_cut_long_after_the_call_gives_no_region_up():
     site = Site("eu", "us")
     caller, request = site.members[0], drop_request("us", accept_loss=True)

@@ -17,6 +17,8 @@ Rules:
     - A region that was lost just before such a call still counts as up, and an orderly drop would
       wait for it forever. So the call looks once more, after ``NOTICE_SECONDS``. A cut that begins
       later is not the loss that the caller has accepted.
+    - The members of a lost region are noticed one by one. So if most of them have just gone down,
+      such a call is repeated, and is refused only once the others have outlasted that time.
     - A call ends when the record has no member of the region. Until they are leaving, the request
       is repeated to whichever member leads.
 """
@@ -72,6 +74,7 @@ class RegionDrops:
         """Begin to drop the region that is named in ``request.members``, or refuse."""
         state = self._state
         record = state.ring.record
+        now = state.clock.monotonic()
         name = request.members[0] if request.members else ""
         members = [it for it in record.members if it.region == name]
         if not (members and record.regions):
@@ -89,11 +92,14 @@ class RegionDrops:
             lost = [member.node_id.hex() for member in members]
             return self._recover(origin, request._replace(action=Management.RECOVER, members=lost))
         if is_cut_off(record, name, up):  # at most half of its members are up
-            return refused(origin, _mostly_down(state.contact, name, down))
+            last_loss = max(state.peers.changed_at.get(it.node_id, -math.inf) for it in down)
+            may_be_lost = request.accept_loss and now < last_loss + NOTICE_SECONDS
+            reply = undecided if may_be_lost else refused
+            return reply(origin, _mostly_down(state.contact, name, down))
         self.forget(origin)
         # This only registers the request. ``tick`` sends it to whichever member leads.
         self._waiting.send(origin, ANY_LEADER, DropRegion(state.new_id(), name))
-        self.due = now = state.clock.monotonic()
+        self.due = now
         if request.accept_loss:
             self._rechecks[origin] = now + NOTICE_SECONDS
         return self.tick(now)
