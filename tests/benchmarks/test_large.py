@@ -72,7 +72,9 @@ def test_a_quick_run_reports_every_step_and_leaves_no_files(tmp_path):
     found = {row["name"].removeprefix("storage.large.50000."): row["median"] for row in rows}
     for step in large.STEPS:
         assert found[f"{step}.wrong"] == 0 < found[f"{step}.memory"]
-    assert all(found[f"{step}.ratio"] > 0 for step in large.RATIOS)
+    ratios = {step: found[f"{step}.ratio"] for step in large.RATIOS}
+    # The others are the bytes read less those of compactions, which may leave none at this size.
+    assert ratios["load"] > 0 < ratios["delete"]
     # In MB: three copies of all values, one copy, and three copies of half.
     assert 6 <= found["load.written"] < 9
     assert found["repair.written"] >= 2

@@ -164,6 +164,7 @@ def test_a_slow_disk_is_named_from_everywhere(ring, keep, monkeypatch):
 
 @pytest.mark.slow
 def test_a_peer_whose_answer_is_lost(ring, monkeypatch):
+    monkeypatch.setattr(waits, "LATE_SECONDS", 60)  # a busy machine would be blamed instead
     a, b = ring(2, read_lease=0)
     with monkeypatch.context() as patch:
         patch.setattr(runtime_of(b).transport, "send", lambda *_: True)
