@@ -7,8 +7,9 @@ Each message is published on one pub/sub channel of the ring, to which all proce
 Rules:
     - As in the pub/sub layer of channels_redis, a channel and its groups live in the process that
       receives on it (``local_channels``). So a process that dies leaves nothing behind.
-    - Only the groups of named channels are also stored, because their workers may start later.
-      A change is stored before it is published, so that a worker finds it in one of the two places.
+    - What a process may miss is also stored: the groups of a named channel, whose worker may start
+      later, and the changes that other processes make to the groups of any other channel. A change
+      is stored before it is published, so that the process finds it in one of the two places.
     - A process changes the groups of its own channels even while the ring cannot be reached.
 """
 
@@ -16,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import time
 import weakref
 from collections.abc import Callable
 from functools import partial
@@ -30,6 +32,7 @@ from dynamokv.contrib.local_channels import (
     GROUP_DISCARD,
     GROUP_SEND,
     SEND,
+    Changes,
     LocalChannels,
     is_named,
 )
@@ -49,6 +52,9 @@ GROUPS_BUCKET: Final = "channels:groups"
 """Has a set of groups for each named channel. Its key is the layer's prefix, a space, and the
 channel."""
 
+CHANGES_BUCKET: Final = "channels:changes"
+"""Has the ``Changes`` that other processes have made to each other channel, under such a key."""
+
 
 @traced(others="send group_send group_add group_discard flush", store=None)
 class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no annotations
@@ -56,7 +62,8 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
     Any thread and event loop may use it. The arguments are the keys of ``CONFIG``.
 
     The groups of named channels are stored in the set bucket ``channels:groups``, so they also
-    apply to a ``runworker`` that starts later.
+    apply to a ``runworker`` that starts later. Changes that a process makes to the groups of
+    another one's consumer are stored in the bucket ``channels:changes``, so they outlast a pause.
 
     Args:
         cache: the alias in ``CACHES`` of the ``DynamoCache`` whose ring the layer uses.
@@ -66,7 +73,7 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         expiry: seconds for which a channel keeps its messages and groups after its consumer has
             ended, or a ``receive`` was cancelled.
         group_expiry: the same for a channel on which ``receive`` is not called for another reason,
-            and for the stored groups of a named channel.
+            and for stored groups and changes.
         missed_type: if given, a channel gets the message ``{"type": missed_type}`` where it may
             have missed messages.
 
@@ -112,6 +119,7 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
             expiry=self.expiry,
             group_expiry=self.group_expiry,
             stored_groups=lambda channel: self._groups().read(self._key(channel)),
+            stored_changes=self._read_changes,
         )
 
     def _store(self) -> Any:
@@ -160,25 +168,16 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
     async def group_add(self, group: str, channel: str) -> None:
         """Add a channel to a group, for the messages that are sent from now on. For a named channel
         or one of another process, this raises as ``send`` does."""
-        if self._is_own(group, channel):
-            local = await self._listening()
-            local.open(channel)
-            await self._in_turn(local, channel, partial(local.add, group, channel))
-            return
-        if is_named(channel):
-            (await self._listening()).open(channel)  # in case this process receives on it next
-            await asyncio.to_thread(lambda: self._groups().add(self._key(channel), group))
-        await self._publish(GROUP_ADD, group, channel.encode())
+        self._check_names(group, channel)
+        # This process may be the next to receive on a named channel.
+        if is_named(channel) or channel in self._local.get().channels:
+            (await self._listening()).open(channel)
+        await self._change(GROUP_ADD, group, channel)
 
     async def group_discard(self, group: str, channel: str) -> None:
         """Remove a channel from a group, if it is in it. Otherwise like ``group_add``."""
-        if self._is_own(group, channel):
-            local = self._local.get()
-            await self._in_turn(local, channel, partial(local.discard, group, channel))
-            return
-        if is_named(channel):
-            await asyncio.to_thread(lambda: self._groups().discard(self._key(channel), group))
-        await self._publish(GROUP_DISCARD, group, channel.encode())
+        self._check_names(group, channel)
+        await self._change(GROUP_DISCARD, group, channel)
 
     async def group_send(self, group: str, message: dict[str, Any]) -> None:
         """Send a message to all channels of a group. Raises as ``send`` does."""
@@ -194,10 +193,35 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
                 for channel in filter(is_named, local.channels.copy()):
                     await asyncio.to_thread(self._delete_groups, channel)
 
-    def _is_own(self, group: str, channel: str) -> bool:
+    def _check_names(self, group: str, channel: str) -> None:
         self.require_valid_group_name(group)
         self.require_valid_channel_name(channel)
-        return not is_named(channel) and channel in self._local.get().channels
+
+    async def _change(self, verb: bytes, group: str, channel: str) -> None:
+        local = self._local.get()
+        if not is_named(channel) and (own := local.channels.get(channel)):
+            own.changed[group] = time.time_ns()
+            await self._in_turn(local, channel, partial(local.change, verb, group, channel))
+        else:
+            await asyncio.to_thread(self._store_change, verb, group, channel)
+            await self._publish(verb, group, channel.encode())
+
+    def _store_change(self, verb: bytes, group: str, channel: str) -> None:
+        def stamped(changes: Changes) -> Changes:
+            # It follows the stored changes, even if their writer's clock is ahead.
+            at = max(time.time_ns(), max(changes.values(), default=0) + 1)
+            return changes | {f"{verb.decode()} {group}": at}
+
+        if is_named(channel):
+            change = self._groups().add if verb == GROUP_ADD else self._groups().discard
+            change(self._key(channel), group)
+        else:
+            self._changes().update(self._key(channel), stamped, default={})
+
+    def _read_changes(self, channels: list[str]) -> dict[str, Changes]:
+        found = self._changes().batch_get(map(self._key, channels), {})
+        found.raise_for_errors()
+        return {channel: found[self._key(channel)] for channel in channels}
 
     async def _listening(self) -> LocalChannels:
         """The channels of this process, once its listener has tried to subscribe. Raises the
@@ -228,6 +252,9 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
     def _groups(self) -> Any:
         # Even an infinite ttl is passed, because None would mean that of a lent handle.
         return self._store().sets(GROUPS_BUCKET, ttl=self.group_expiry)
+
+    def _changes(self) -> Any:
+        return self._store().bucket(CHANGES_BUCKET, resolver="merge", ttl=self.group_expiry)
 
     def _key(self, channel: str) -> str:
         return f"{self._prefix} {channel}"

@@ -15,6 +15,8 @@ Rules:
       so a stuck consumer takes nothing from the others.
     - After a gap, a named channel takes its stored groups. It keeps a missing one that may have
       expired there, or a worker that outlives ``group_expiry`` would lose its groups at any gap.
+    - After a gap, any other channel repeats the changes that other processes have stored for it.
+      Where its own process has changed the same group, the wall clocks decide which came last.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ import threading
 import weakref
 from collections import Counter
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.contrib.broadcast import IDLE_SECONDS, MISSED, Mailbox, Receiver, StoreGetter, log
@@ -45,6 +47,9 @@ WAITING_BYTES_MAX: Final = 64 * limits.MiB
 KEPT_SHARE: Final = 0.75
 """What is left of that after an overflow, so that the next messages need no new count."""
 
+Changes: TypeAlias = dict[str, int]
+"""For each ``verb group``, the last time of that change, in nanoseconds of the wall clock."""
+
 
 def is_named(channel: str) -> bool:
     """Whether any process may receive on a channel, as ``runworker`` does. The others were made by
@@ -57,6 +62,7 @@ class Channel:
 
     Attributes:
         groups: each with the monotonic time at which its stored copy, if any, may expire.
+        changed: when this process last changed each group, as in ``Changes``. The layer sets this.
         maker: the task that has called the layer's ``new_channel``, which sets this. A consumer
             runs in that task.
         is_received: ``receive`` has been called.
@@ -68,6 +74,7 @@ class Channel:
         self.name = name
         self.mailbox = Mailbox(capacity)
         self.groups: dict[str, float] = {}
+        self.changed: dict[str, int] = {}
         self.maker: weakref.ref[asyncio.Task[Any]] | None = None
         self.is_received = self.is_cancelled = False
         self.used = monotonic()
@@ -106,6 +113,7 @@ class LocalChannels:
         expiry: seconds for which an unused channel stays if it is abandoned.
         group_expiry: the same for any other channel.
         stored_groups: reads the set of a named channel's groups from the ring, with its ``ttl``.
+        stored_changes: reads the changes that other processes have made to these other channels.
     """
 
     def __init__(
@@ -116,6 +124,7 @@ class LocalChannels:
         expiry: float,
         group_expiry: float,
         stored_groups: Callable[[str], Any],
+        stored_changes: Callable[[list[str]], dict[str, Changes]],
     ) -> None:
         self.channels: dict[str, Channel] = {}
         self.listener = Receiver(store, ring_channel, self._deliver, self._on_idle)
@@ -123,6 +132,7 @@ class LocalChannels:
         self._expiry = expiry
         self._group_expiry = group_expiry
         self._stored_groups = stored_groups
+        self._stored_changes = stored_changes
         self._groups: dict[str, dict[str, Channel]] = {}
         self._lock = threading.RLock()
         # The changes that wait for their markers, oldest first, each with its channel.
@@ -130,6 +140,7 @@ class LocalChannels:
         self._markers = map(f"{secrets.token_hex(8)} {{}}".format, itertools.count())
         # The named channels whose stored groups have yet to be read.
         self._unread: dict[str, None] = {}
+        self._may_lack_changes = False  # of the other channels
         # The bytes that waited at the last count, and all that have arrived since.
         self._bytes_at_most = 0
         self._next_sweep = self._next_read = 0.0
@@ -161,6 +172,10 @@ class LocalChannels:
                 del channel.groups[group]
                 if not members:
                     del self._groups[group]
+
+    def change(self, verb: bytes, group: str, name: str) -> None:
+        """``add`` or ``discard``, as the verb says."""
+        (self.add if verb == GROUP_ADD else self.discard)(group, name)
 
     def add_to_stored_groups(self, name: str) -> None:
         """Let the listener read the groups of a named channel, and make them its own."""
@@ -204,14 +219,15 @@ class LocalChannels:
         self._read_groups()
 
     def _after_gap(self) -> tuple[list[Channel], Any]:
-        """Payloads may have been lost. So apply the changes that await markers, and have the groups
-        of named channels read again. Returns all channels, and ``MISSED`` as their next item."""
+        """Payloads may have been lost. So apply the changes that await markers, and have what is
+        stored read again. Returns all channels, and ``MISSED`` as their next item."""
         changes = self._changes
         self._changes = {}
         for _, change in changes.values():
             change()
         channels = list(self.channels.values())
         self._unread |= {it.name: None for it in channels if it.is_received and is_named(it.name)}
+        self._may_lack_changes = True
         return channels, MISSED
 
     def _route(self, payload: Any) -> tuple[list[Channel], Any]:
@@ -222,27 +238,39 @@ class LocalChannels:
             return [self.channels[name]], body
         if verb == GROUP_SEND:
             return list(self._groups.get(name, {}).values()), body
-        if verb == GROUP_ADD:
-            self.add(name, body.decode())
-        elif verb == GROUP_DISCARD:
-            self.discard(name, body.decode())
+        if verb in (GROUP_ADD, GROUP_DISCARD):
+            self.change(verb, name, body.decode())
         elif verb == MARKER and payload in self._changes:
             self._changes.pop(payload)[1]()
         return [], body
 
     def _read_groups(self) -> None:
-        while self._unread and monotonic() >= self._next_read:
-            with self._lock:
-                name, _ = self._unread.popitem()
-            try:
-                self._take_groups(name, self._stored_groups(name))
-            except DynamoKVError as error:
-                log.warning("cannot read the groups of the channel %s yet: %s", name, error)
-                self.add_to_stored_groups(name)
-                self._next_read = monotonic() + IDLE_SECONDS
+        try:
+            while (self._unread or self._may_lack_changes) and monotonic() >= self._next_read:
+                if self._may_lack_changes:
+                    self._repeat_changes()
+                    self._may_lack_changes = False
+                else:
+                    with self._lock:
+                        name = next(iter(self._unread))
+                    self._take_groups(name, self._stored_groups(name))
+        except DynamoKVError as error:
+            log.warning("cannot read the groups of this process's channels yet: %s", error)
+            self._next_read = monotonic() + IDLE_SECONDS
+
+    def _repeat_changes(self) -> None:
+        channels = self.channels.copy()
+        stored = self._stored_changes([it for it in channels if not is_named(it)])
+        for name, changes in stored.items():
+            for change in sorted(changes, key=changes.__getitem__):
+                verb, group = change.split()
+                with self._lock:
+                    if changes[change] > channels[name].changed.get(group, 0):
+                        self.change(verb.encode(), group, name)
 
     def _take_groups(self, name: str, stored: Any) -> None:
         with self._lock:
+            del self._unread[name]
             if channel := self.channels.get(name):
                 for group, expires in channel.groups.copy().items():
                     if monotonic() < expires:

@@ -3,9 +3,12 @@
 import asyncio
 import contextlib
 import itertools
+import json
 import threading
 import uuid
-from unittest.mock import AsyncMock
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -22,6 +25,7 @@ from tests import waiting
 from tests.documents import run_python
 from tests.support.ports import free_addresses
 
+GOLDEN = Path(__file__).parents[1] / "golden" / "channels-changes-v1.json"
 END = {"type": "end"}
 MISSED = {"type": "missed"}
 
@@ -562,8 +566,70 @@ async def test_a_gap_ends_a_workers_discarded_groups_but_not_expired_ones(
     assert await drain(worker, web, "mailer") == (numbered(1) if has_expired else [])
 
 
+def of_groups(payload):
+    return payload.startswith((b"group_add", b"group_discard"))
+
+
+async def groups_of(layer, sender, channel, *groups):
+    """Those of these groups whose messages the channel gets."""
+    for group in groups:
+        await sender.group_send(group, {"type": group})
+    return [message["type"] for message in await drain(layer, sender, channel)]
+
+
+@pytest.mark.asyncio
+async def test_a_consumer_catches_up_with_the_changes_of_other_processes(make, monkeypatch):
+    """A socket of a paused server stayed in a group from which it had been removed."""
+    layer, web = make(), make()
+    channel = await layer.new_channel()
+    await layer.group_add("left", channel)
+    with lagging(layer, lost=of_groups):
+        await web.group_discard("left", channel)
+        await web.group_add("joined", channel)
+        await web.group_add("visited", channel)
+        monkeypatch.setattr(channels, "time", SimpleNamespace(time_ns=lambda: 1))  # a slow host
+        await web.group_discard("visited", channel)
+    assert await groups_of(layer, web, channel, "left", "joined", "visited") == ["joined"]
+
+
+@pytest.mark.asyncio
+async def test_a_gap_does_not_undo_a_consumers_own_later_changes(make):
+    layer, web = make(), make()
+    channel = await layer.new_channel()
+    await web.group_discard("joined", channel)
+    await web.group_add("left", channel)
+    await layer.group_add("joined", channel)
+    await layer.group_discard("left", channel)
+    with lagging(layer, lost=of_groups):
+        await web.group_add("missed", channel)
+    assert await groups_of(layer, web, channel, "left", "joined", "missed") == ["joined", "missed"]
+
+
+@pytest.mark.asyncio
+async def test_changes_that_cannot_be_read_after_a_gap_are_read_later(make, caplog):
+    layer, web = make(), make()
+    channel, local = await layer.new_channel(), layer._local.get()
+    read, local._stored_changes = local._stored_changes, Mock(side_effect=dynamokv.Overloaded("no"))
+    with lagging(layer, lost=of_groups):
+        await web.group_add("room", channel)
+    await waiting.until_async(lambda: "cannot read the groups" in caplog.text, "the failure")
+    local._stored_changes = read
+    await waiting.until_async(lambda: "room" in local.channels[channel].groups, "the change")
+
+
+@pytest.mark.asyncio
+async def test_the_stored_form_of_a_change(make, node, monkeypatch):
+    monkeypatch.setattr(channels, "time", SimpleNamespace(time_ns=lambda: 7))
+    layer = make(prefix="form", group_expiry=100)
+    await layer.group_add("room", "far!away")
+    await layer.group_discard("room", "far!away")
+    bucket = node.bucket("channels:changes")
+    assert dict(bucket.items("form ")) == json.loads(GOLDEN.read_bytes())
+    assert 0 < bucket.read("form far!away").ttl <= 100
+
+
 def test_a_gap_warns_of_missed_changes_of_groups(make, caplog):
-    """The warning named only messages, though another process's ``group_add`` is lost too."""
+    """The warning named only messages, though changes of Socket.IO's rooms are lost too."""
     make()._local.get().listener._report_gap()
     assert "changes of groups" in caplog.text
 
