@@ -153,11 +153,9 @@ class Load:
         await asyncio.gather(*self._loops)
         return await self.end_phase()
 
-    async def saturate(self, seconds: float, callers: int = CALLERS) -> float:
-        """Run a closed loop for the given time, and return its successful calls per second."""
-        return (await self.run(seconds, callers)).rate
-
-    async def run(self, seconds: float, callers: int, rate: float | None = None) -> Outcomes:
+    async def run(
+        self, seconds: float, callers: int = CALLERS, rate: float | None = None
+    ) -> Outcomes:
         """Run a closed loop for the given time."""
         self.start_closed_loop(callers, rate)
         await asyncio.sleep(seconds)

@@ -15,8 +15,6 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
-from xxhash import xxh3_128
-
 from dynamokv.testing.disk_faults import os_error
 
 
@@ -246,39 +244,6 @@ class Image:
         image = Image(root)
         image.journal = [tuple(map(copied_entry, step)) for step in self.journal]
         return image
-
-    def fingerprint(self) -> bytes:
-        """A hash of the visible and the durable state: equal for equal disks."""
-        digest = xxh3_128()
-        seen: dict[int, int] = {}
-
-        def add(*values: object) -> None:
-            digest.update(repr(values).encode())
-
-        def visit(node: Node | None) -> None:
-            if node is None or id(node) in seen:
-                add(-1 if node is None else seen[id(node)])
-                return
-            seen[id(node)] = len(seen)
-            if isinstance(node, Inode):
-                # The changes alone do not show what a failed sync has dropped.
-                add(len(node.visible), len(node.durable), node.changes)
-                digest.update(node.visible)
-                digest.update(node.durable)
-                return
-            for names in (node.visible, node.durable):
-                add(sorted(names))
-                for name in sorted(names):
-                    visit(names[name])
-
-        visit(self.root)
-        for step in self.journal:
-            add(len(step))
-            for entry in step:
-                visit(entry.directory)
-                add(entry.name)
-                visit(entry.node)
-        return digest.digest()
 
 
 def distinct(inodes: Iterable[Inode]) -> list[Inode]:

@@ -67,15 +67,15 @@ def test_a_phase_includes_its_calls_in_flight():
 
 
 def test_a_closed_loop_ends_even_if_every_call_fails_at_once():
-    assert asyncio.run(Load({"get": fail}).saturate(0.01)) == 0
-    assert asyncio.run(Load({"get": succeed}).saturate(0.01)) > 0
+    assert asyncio.run(Load({"get": fail}).run(0.01)).rate == 0
+    assert asyncio.run(Load({"get": succeed}).run(0.01)).rate > 0
 
 
 def test_a_closed_loop_ends_even_if_no_call_yields():
     async def local_read(key):
         pass
 
-    assert asyncio.run(Load({"get": local_read}).saturate(0.01)) > 0
+    assert asyncio.run(Load({"get": local_read}).run(0.01)).rate > 0
 
 
 def test_a_closed_loop_with_a_rate_counts_latency_from_its_schedule(monkeypatch):

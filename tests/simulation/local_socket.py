@@ -6,14 +6,31 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, cast
 
+from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.coordinator.retries import NOT_SERVED
 from dynamokv.protocol.node import MemberNode
+from dynamokv.protocol.worker import WorkerNode
 from dynamokv.runtime.shared.server import Answer
+from dynamokv.testing.simulation.cluster import Cluster
+from dynamokv.testing.simulation.machine import Machine
+from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.network import Network
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, level_named_by
+
+
+def start_worker(cluster: Cluster, name: str, host: Machine, **settings: Any) -> Process:
+    """Start a worker of the member on ``host``, with the clocks of that machine. It is served
+    while that member has a ``LocalSocket``."""
+    machine = Machine(name, MemoryDisk(), host.clock, seed=cluster.seed)
+    cluster.running[name] = process = Process(cluster, machine, next(cluster._numbers), None)
+    process.host = host
+    state = ProcessState(Settings(**settings), machine.clock, machine.random)
+    core = WorkerNode(state, host.name, lambda: None, lambda: f"{host.name} is down")
+    process.live(core, cluster.local.add(process.address, process))
+    return process
 
 
 class LocalSocket:

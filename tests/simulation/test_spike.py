@@ -19,7 +19,7 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND, SECOND
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from tests.simulation.local_socket import LocalSocket
+from tests.simulation.local_socket import LocalSocket, start_worker
 
 SHAPES = ("member", "client", "worker")
 AT_ONCE = 8
@@ -53,7 +53,7 @@ class Caller:
             self.process = cluster.client("c1", "n1:1", **settings)
         elif shape == "worker":
             LocalSocket(cluster.local, self.members[0])
-            self.process = cluster.worker("w1", self.members[0].machine, **settings)
+            self.process = start_worker(cluster, "w1", self.members[0].machine, **settings)
         cluster.run(1.0)
         self._began: dict[int, int] = {}
         self.took: dict[int, float] = {}

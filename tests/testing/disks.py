@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from xxhash import xxh3_128
+
 from dynamokv.testing.disk import SimulatedAppendFile, SimulatedDisk
+from dynamokv.testing.disk_image import Image, Inode, Node
 from dynamokv.testing.disk_loss import Loss, PowerCut
 
 HERE = Path("/store")
@@ -46,3 +49,37 @@ def error_of(file: SimulatedAppendFile, data: bytes) -> int | None:
 
 def left(disk: SimulatedDisk, loss: Loss) -> dict[str, bytes]:
     return {path.name: content for path, content in disk.survivor(loss).contents().items()}
+
+
+def fingerprint_of(image: Image) -> bytes:
+    """A hash of the visible and the durable state: equal for equal disks."""
+    digest = xxh3_128()
+    seen: dict[int, int] = {}
+
+    def add(*values: object) -> None:
+        digest.update(repr(values).encode())
+
+    def visit(node: Node | None) -> None:
+        if node is None or id(node) in seen:
+            add(-1 if node is None else seen[id(node)])
+            return
+        seen[id(node)] = len(seen)
+        if isinstance(node, Inode):
+            # The changes alone do not show what a failed sync has dropped.
+            add(len(node.visible), len(node.durable), node.changes)
+            digest.update(node.visible)
+            digest.update(node.durable)
+            return
+        for names in (node.visible, node.durable):
+            add(sorted(names))
+            for name in sorted(names):
+                visit(names[name])
+
+    visit(image.root)
+    for step in image.journal:
+        add(len(step))
+        for entry in step:
+            visit(entry.directory)
+            add(entry.name)
+            visit(entry.node)
+    return digest.digest()

@@ -21,6 +21,7 @@ from tests.testing.disks import (
     NAMES,
     NOTHING,
     durable,
+    fingerprint_of,
     left,
     new_disk,
     write,
@@ -195,9 +196,9 @@ def test_survivors_are_as_many_as_asked_for_and_differ() -> None:
     found = list(disk.survivors(30))
     assert len(found) == 30
     assert found[0][0] == Kill()
-    assert len({survivor.image.fingerprint() for _, survivor in found}) > 20
-    again = [survivor.image.fingerprint() for _, survivor in disk.survivors(30)]
-    assert again == [survivor.image.fingerprint() for _, survivor in found]
+    assert len({fingerprint_of(survivor.image) for _, survivor in found}) > 20
+    again = [fingerprint_of(survivor.image) for _, survivor in disk.survivors(30)]
+    assert again == [fingerprint_of(survivor.image) for _, survivor in found]
 
 
 def test_a_fingerprint_tells_what_is_durable() -> None:
@@ -213,8 +214,8 @@ def test_a_fingerprint_tells_what_is_durable() -> None:
     ]
     for step in steps:
         step()
-        prints.add(disk.image.fingerprint())
-        assert disk.image.copy().fingerprint() == disk.image.fingerprint()
+        prints.add(fingerprint_of(disk.image))
+        assert fingerprint_of(disk.image.copy()) == fingerprint_of(disk.image)
     assert len(prints) == len(steps)
 
 

@@ -139,7 +139,7 @@ async def _join_loaded(ring: Cluster, counts: Counts, idle: float, results: Resu
     progress("calling four members")
     client = await ring.spawn(_client, ring.seeds, counts.keys)
     await background.wait_until_done(ring)
-    offered = max(RATE_MIN, counts.share * await client.run(Load.saturate, counts.finding))
+    offered = max(RATE_MIN, counts.share * (await client.run(Load.run, counts.finding)).rate)
     steady = await client.run(Load.offer, offered, counts.steady)
     neighbour = await ring.spawn(contextlib.nullcontext, LOWEST_PRIORITY)
     crowded, _ = await asyncio.gather(

@@ -339,7 +339,7 @@ def _calls(store: stores.Store, counts: Counts, case: str = "plain") -> dict[str
 
 
 async def _peak(store: stores.Store, counts: Counts) -> float:
-    return await Load(_calls(store, counts), counts.keys).saturate(counts.finding)
+    return (await Load(_calls(store, counts), counts.keys).run(counts.finding)).rate
 
 
 async def _spike(store: stores.Store, counts: Counts, peak: float, times: int, case: str) -> Report:

@@ -27,8 +27,7 @@ from typing import Any, Final, cast
 from dynamokv.ports import Bounded
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
-from dynamokv.protocol.base.process_state import ProcessState, Settings
-from dynamokv.protocol.worker import WorkerNode
+from dynamokv.protocol.base.process_state import Settings
 from dynamokv.runtime.executor import Core
 from dynamokv.runtime.startup import boot
 from dynamokv.runtime.startup.client import client_core
@@ -197,17 +196,6 @@ class Cluster:
             Settings(**given, seeds=seeds), clock=machine.clock, rng=machine.random, table=table
         )
         self._live(process, core)
-        return process
-
-    def worker(self, name: str, host: Machine, **settings: Any) -> Process:
-        """Start a worker of the member on ``host``, with the clocks of that machine. It is served
-        while that member has a ``LocalSocket``."""
-        machine = Machine(name, MemoryDisk(), host.clock, seed=self.seed)
-        self.running[name] = process = Process(self, machine, next(self._numbers), None)
-        process.host = host
-        state = ProcessState(Settings(**settings), machine.clock, machine.random)
-        core = WorkerNode(state, host.name, lambda: None, lambda: f"{host.name} is down")
-        process.live(core, self.local.add(process.address, process))
         return process
 
     def stop(self, process: Process) -> Machine:

@@ -18,7 +18,7 @@ from dynamokv.wire.messages import FailedCode
 from tests.protocol.cluster import plain_cluster
 from tests.protocol.single_node import ACTOR, ELSE, of, put_request, record, reply
 from tests.protocol.test_worker import RING, A, B, Worker, sent
-from tests.simulation.local_socket import LocalSocket
+from tests.simulation.local_socket import LocalSocket, start_worker
 
 SEAL = bytes(8)
 REPLICA = b"x" * 16
@@ -271,7 +271,7 @@ def test_a_put_outlives_a_coordinator_that_stops():
     owners = [by_id[it] for it in members[0].state.ring.locate(A)[1]]
     (host,) = (it for it in members if it not in owners)
     LocalSocket(cluster.local, host)
-    worker = cluster.worker("worker", host.machine)
+    worker = start_worker(cluster, "worker", host.machine)
     cluster.run(1.0)
     ticket = worker.request(PUT._replace(sloppy=False, budget_ms=10_000))
     cluster.run_until(lambda: any(it.core.pending.operations for it in owners))

@@ -31,7 +31,7 @@ from tests.protocol.single_node import (
     sent,
 )
 from tests.ring.records import owned_by, renewed
-from tests.simulation.local_socket import LocalSocket
+from tests.simulation.local_socket import LocalSocket, start_worker
 
 REQUESTS = (
     get_request(),
@@ -51,7 +51,7 @@ class Outage:
         self.cluster = cluster = plain_cluster()
         self.member, *others = cluster.ring(3)
         LocalSocket(cluster.local, self.member)
-        worker = cluster.worker("worker", self.member.machine)
+        worker = start_worker(cluster, "worker", self.member.machine)
         self.callers = self.member, worker, cluster.client("client", self.member.address)
         cluster.run(11)
         self.stopped = [*map(cluster.stop, others)]

@@ -20,7 +20,7 @@ from dynamokv.testing.simulation.process import Process
 from tests.simulation.campaign.checkers.lost_writes import LostWrites
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.direct_calls import WorkerCalls
-from tests.simulation.local_socket import LocalSocket
+from tests.simulation.local_socket import LocalSocket, start_worker
 
 if TYPE_CHECKING:
     from tests.simulation.campaign.world import World
@@ -38,8 +38,8 @@ class Workers:
         world, plan = self.world, self.world.plan
         for number in range(plan.workers):
             machine = self.random.choice(world.machines)
-            worker = world.cluster.worker(
-                f"w{number + 1}", machine, tombstone_grace=plan.tombstone_grace
+            worker = start_worker(
+                world.cluster, f"w{number + 1}", machine, tombstone_grace=plan.tombstone_grace
             )
             worker.direct = WorkerCalls(worker) if plan.direct_calls else None
             self._machines[worker] = machine

@@ -23,7 +23,7 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.wire import messages as m
-from tests.simulation.local_socket import LocalSocket
+from tests.simulation.local_socket import LocalSocket, start_worker
 
 if TYPE_CHECKING:
     from tests.simulation.platform.hosts import SimulatedHosts
@@ -50,7 +50,7 @@ class Server:
         self.requests = 0
         self.has_stream = False
         self.member: Process | None = None
-        self.worker = hosts.cluster.worker(f"worker of {self.name}", machine)
+        self.worker = start_worker(hosts.cluster, f"worker of {self.name}", machine)
         self.scheduler = SimulatedScheduler(LockedCluster(hosts.cluster), self.worker)
         self._socket: LocalSocket | None = None
         self._terminated = False

@@ -30,7 +30,7 @@ from dynamokv.wire.messages.read_leases import (
 from tests.simulation.campaign.earlier_releases import unknown_messages
 from tests.simulation.campaign.faults.leases import RATE_PPM
 from tests.simulation.leased_ring import MOMENT, TERM, LeasedRing, WrongAnswer
-from tests.simulation.local_socket import LocalSocket
+from tests.simulation.local_socket import LocalSocket, start_worker
 from tests.support.upgraded import founded_earlier
 
 LONG_TERM: Final = 10.0
@@ -134,7 +134,7 @@ def test_a_worker_finds_its_lost_put() -> None:
     acknowledges a lost put only when all holders have dropped their copies."""
     ring, member, _, holder = with_a_copy()
     LocalSocket(ring.cluster.local, member)
-    worker = ring.cluster.worker("worker", member.machine)
+    worker = start_worker(ring.cluster, "worker", member.machine)
     ring.run_until(lambda: worker.ready)
     row = holder.state.ring.locate(ring.name)[0]
     ring.hold_if(member, holder, lambda it: type(it) is m.Replicate and row in it.keys)

@@ -21,6 +21,7 @@ from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import WRITES, Call, Crash, Operation
 from dynamokv.testing.disk_loss import Kill, Loss, PowerCut, Scatter, losses
 from tests.storage.lsm.workload import STORE, Copy, Run, Script, described, read_all
+from tests.testing.disks import fingerprint_of
 
 NOTHING: Final = PowerCut(contents=0.0, names=0.0)
 NAMES: Final = PowerCut(contents=0.0, names=1.0)
@@ -52,7 +53,7 @@ class Report:
 
     def is_new(self, disk: SimulatedDisk, *expected: object) -> bool:
         """Whether this disk was not looked at before, with the same expectations."""
-        key = disk.image.fingerprint(), *expected
+        key = fingerprint_of(disk.image), *expected
         new = key not in self._seen
         self._seen.add(key)
         return new

@@ -23,6 +23,7 @@ from tests.storage.lsm.stores import (
     rows_of,
 )
 from tests.storage.lsm.workload import Rows
+from tests.testing.disks import fingerprint_of
 
 COPY = Path("/copy")
 
@@ -116,7 +117,7 @@ def test_a_crash_at_every_call_never_leaves_what_passes_for_a_store() -> None:
         nonlocal at, complete
         at += 1
         for _, found in disk.survivors(12) if call.operation in WRITES else ():
-            fingerprint = found.image.fingerprint()
+            fingerprint = fingerprint_of(found.image)
             if fingerprint in seen:
                 continue
             seen.add(fingerprint)

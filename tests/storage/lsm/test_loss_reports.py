@@ -30,6 +30,7 @@ from tests.storage.lsm.stores import (
     rows_of,
 )
 from tests.storage.lsm.workload import STORE
+from tests.testing.disks import fingerprint_of
 
 NEW: Final = (b"name", b"new")
 """What a node writes that has taken it in."""
@@ -133,7 +134,7 @@ def test_wherever_a_life_ends(damage: Damage) -> None:
         except Crash:
             for loss in USUAL_LOSSES:
                 found = disk.survivor(loss)
-                fingerprint = found.image.fingerprint()
+                fingerprint = fingerprint_of(found.image)
                 if fingerprint not in seen:
                     seen.add(fingerprint)
                     told += is_told_or_taken_in(found)

@@ -37,6 +37,7 @@ from tests.storage.lsm.story import (
     tree_on,
 )
 from tests.storage.lsm.workload import STORE, Rows, read_some
+from tests.testing.disks import fingerprint_of
 
 
 @pytest.fixture(autouse=True)
@@ -261,7 +262,7 @@ def test_a_crash_at_every_call_of_a_repair(damage: Damage) -> None:
 
 def check_after_crash(disk: SimulatedDisk, loss: Loss, rows: Rows, seen: set[bytes]) -> None:
     found = disk.survivor(loss)
-    fingerprint = found.image.fingerprint()
+    fingerprint = fingerprint_of(found.image)
     if fingerprint in seen:
         return
     seen.add(fingerprint)

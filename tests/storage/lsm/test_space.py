@@ -245,7 +245,7 @@ def test_a_purge_reaches_a_worker_process_unchanged():
     job = purge_of(tree, tree.tables()[0])
     task = CompactionTask(job, "tag", format_for(job, LEVELS), 0)
     assert job.older
-    assert channel.decode_task(channel.encode_task(task)) == task
+    assert channel.decode(CompactionTask, channel.encode(CompactionTask, task)) == task
 
 
 class Purging(LSMEngine):

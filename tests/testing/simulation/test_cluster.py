@@ -19,6 +19,7 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
 from tests.simulation.campaign.trees import differing_owners, wrong_trees
 from tests.support.fingerprint import Fingerprint
+from tests.testing.disks import fingerprint_of
 from tests.testing.simulation.clusters import back, get_of, held, put, put_of, values
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -86,7 +87,7 @@ def test_a_seed_is_a_run() -> None:
     assert prints[0] == prints[1] != prints[2]
     disks = [
         [
-            machine.disk.image.fingerprint()
+            fingerprint_of(machine.disk.image)
             for machine in cluster.machines.values()
             if isinstance(machine.disk, SimulatedDisk)
         ]

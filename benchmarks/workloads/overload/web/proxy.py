@@ -177,7 +177,7 @@ async def peak(_: None, traffic: Traffic, seconds: float) -> float:
     """The answers a second in a closed loop of 64 connections."""
     proxies = [Proxy(port) for port in traffic.ports]
     async with _load(proxies, traffic, seconds) as load:
-        return await load.saturate(seconds)
+        return (await load.run(seconds)).rate
 
 
 async def offer(_: None, traffic: Traffic, rate: float, seconds: float) -> Offered:

@@ -117,14 +117,15 @@ def send_task(channel: socket.socket, task: jobs.CompactionTask) -> None:
     """Send a task. The blocks of an ingestion follow as messages of their own: encoding megabytes
     at once would hold the GIL for tens of milliseconds. Raises as ``send_message`` does."""
     blocks = task.job.blocks if isinstance(task.job, jobs.Ingest) else ()
-    send_message(channel, encode_task(_with_data(task, lambda: b"")))
+    send_message(channel, encode(jobs.CompactionTask, _with_data(task, lambda: b"")))
     for block in blocks:
         send_message(channel, block.data)
 
 
 def receive_task(channel: socket.socket) -> jobs.CompactionTask:
-    """The task of ``send_task``. Raises as ``receive_message`` and ``decode_task`` do."""
-    return _with_data(decode_task(receive_message(channel)), lambda: receive_message(channel))
+    """The task of ``send_task``. Raises as ``receive_message`` and ``decode`` do."""
+    task = decode(jobs.CompactionTask, receive_message(channel))
+    return _with_data(task, lambda: receive_message(channel))
 
 
 def _with_data(task: jobs.CompactionTask, data: Callable[[], bytes]) -> jobs.CompactionTask:
@@ -135,37 +136,17 @@ def _with_data(task: jobs.CompactionTask, data: Callable[[], bytes]) -> jobs.Com
     return replace(task, job=replace(task.job, blocks=blocks))
 
 
-def encode_task(task: jobs.CompactionTask) -> bytes:
-    """Encode a task for ``decode_task``."""
-    return cbor2.dumps(_encode(jobs.CompactionTask, task))
+def encode(kind: Any, value: jobs.CompactionTask | jobs.Outcome) -> bytes:
+    """Encode a value of this kind, ``CompactionTask`` or ``Outcome``, for ``decode``."""
+    return cbor2.dumps(_encode(kind, value))
 
 
-def decode_task(data: bytes) -> jobs.CompactionTask:
-    """Decode a task.
-
-    Raises:
-        ValueError: the bytes are not a task.
-    """
-    task: jobs.CompactionTask = _decode(data, jobs.CompactionTask)
-    return task
-
-
-def encode_outcome(outcome: jobs.Outcome) -> bytes:
-    """Encode an outcome for ``decode_outcome``."""
-    return cbor2.dumps(_encode(jobs.Outcome, outcome))
-
-
-def decode_outcome(data: bytes) -> jobs.Outcome:
-    """Decode an outcome.
+def decode(kind: Any, data: bytes) -> Any:
+    """The value that ``encode`` was given.
 
     Raises:
-        ValueError: the bytes are not an outcome.
+        ValueError: the bytes are not of this kind.
     """
-    outcome: jobs.Outcome = _decode(data, jobs.Outcome)
-    return outcome
-
-
-def _decode(data: bytes, kind: Any) -> Any:
     try:
         return _reader(kind)(cbor2.loads(data))
     except (cbor2.CBORError, ValueError, TypeError, LookupError) as error:

@@ -30,12 +30,12 @@ from typing import Final, NoReturn
 from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm.compaction.channel import (
     Garbage,
-    encode_outcome,
+    encode,
     greeting,
     receive_task,
     send_message,
 )
-from dynamokv.storage.lsm.compaction.jobs import CompactionTask
+from dynamokv.storage.lsm.compaction.jobs import CompactionTask, Outcome
 from dynamokv.storage.lsm.compaction.metered_files import Throttle
 from dynamokv.storage.lsm.compaction.run_job import random_salt, run
 
@@ -64,7 +64,7 @@ def main(arguments: Sequence[str]) -> NoReturn:
             task = tasks.get()
             throttle = Throttle(task.bytes_per_second, clock=time.monotonic, pause=_pause)
             outcome = run(task, files, directory, random_salt, throttle)
-            send_message(channel, encode_outcome(outcome))
+            send_message(channel, encode(Outcome, outcome))
             del task, outcome  # they may hold megabytes of a stream
             gc.collect(0)
     except OSError:

@@ -19,10 +19,8 @@ from hypothesis import strategies as st
 from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm.compaction.channel import (
     Garbage,
-    decode_outcome,
-    decode_task,
-    encode_outcome,
-    encode_task,
+    decode,
+    encode,
     greeting,
     receive_message,
     send_message,
@@ -74,32 +72,32 @@ OUTCOMES: list[Outcome] = [
 
 @pytest.mark.parametrize("example", TASKS)
 def test_a_task_arrives_as_it_was_sent(example: CompactionTask) -> None:
-    assert decode_task(encode_task(example)) == example
+    assert decode(CompactionTask, encode(CompactionTask, example)) == example
 
 
 @pytest.mark.parametrize("example", OUTCOMES)
 def test_an_outcome_arrives_as_it_was_sent(example: Outcome) -> None:
-    assert decode_outcome(encode_outcome(example)) == example
+    assert decode(Outcome, encode(Outcome, example)) == example
 
 
 @pytest.mark.slow
 @given(st.integers(0, len(TASKS) - 1), st.data())
 def test_whatever_arrives_is_a_task_or_an_error(number: int, data: st.DataObject) -> None:
     """What passes has the types that it says: it can be sent again."""
-    encoded = bytearray(encode_task(TASKS[number]))
+    encoded = bytearray(encode(CompactionTask, TASKS[number]))
     for _ in range(data.draw(st.integers(1, 3))):
         encoded[data.draw(st.integers(0, len(encoded) - 1))] = data.draw(st.integers(0, 255))
     try:
-        decoded = decode_task(bytes(encoded))
+        decoded = decode(CompactionTask, bytes(encoded))
     except ValueError:
         return
-    assert decode_task(encode_task(decoded)) == decoded
+    assert decode(CompactionTask, encode(CompactionTask, decoded)) == decoded
 
 
 @given(st.binary(max_size=40))
 def test_bytes_that_are_no_outcome_are_an_error(data: bytes) -> None:
     try:
-        outcome = decode_outcome(data)
+        outcome = decode(Outcome, data)
     except ValueError:
         return
     assert isinstance(outcome, Built | Damaged | JobFailed)
@@ -122,7 +120,7 @@ def test_bytes_that_are_no_outcome_are_an_error(data: bytes) -> None:
 )
 def test_what_is_nearly_an_outcome_is_an_error(content: object) -> None:
     with pytest.raises(ValueError, match="cannot decode"):
-        decode_outcome(cbor2.dumps(content))
+        decode(Outcome, cbor2.dumps(content))
 
 
 # The process.
@@ -164,7 +162,7 @@ def test_it_ends_with_its_channel_in_the_middle_of_a_job(tmp_path: Path) -> None
     table = large_table(FILES, tmp_path, 1)
     with child_of_this_process(tmp_path) as child:
         given = slow_task(Merge(((table,),), 1, False, 0))
-        send_message(child.channel, encode_task(given))
+        send_message(child.channel, encode(CompactionTask, given))
         until(lambda: list(tmp_path.glob("build-*")), "the merge has begun")
         child.channel.close()
         assert child.process.wait(20.0) == 0
@@ -262,8 +260,8 @@ def test_it_gives_way_and_ignores_ctrl_c(tmp_path: Path) -> None:
         assert os.getpriority(os.PRIO_PROCESS, pid) == min(mine + 10, 19)
         os.kill(pid, signal.SIGINT)
         table = write_table(FILES, tmp_path, 1, [(b"a", b"1")])
-        send_message(child.channel, encode_task(task(Scrub(table))))
-        outcome = decode_outcome(receive_message(child.channel, 20.0))
+        send_message(child.channel, encode(CompactionTask, task(Scrub(table))))
+        outcome = decode(Outcome, receive_message(child.channel, 20.0))
         assert isinstance(outcome, Built)
 
 
