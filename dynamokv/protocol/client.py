@@ -51,6 +51,7 @@ from dynamokv.protocol.membership.agreeing.former_members import FormerMembers
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.ring.record import RingRecord, addresses_of, is_withheld
 from dynamokv.ring.record_codec import decode
+from dynamokv.ring.regions import Stage, stage_of
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
@@ -563,14 +564,17 @@ class ClientNode:
             # The sum changes with each call, so it tells whether the client is idle.
             effects += self._pings.upkeep(state.requests.last_id + self._last_attempt_id)
         request = state.features.topology_request
+        ring = state.ring
         if self._has_met_other_ring:
             # This sends without the tag of this ring, so that a process of a new ring answers too.
             effects += [e.AskAnyRing(peer, request) for peer in (*self._seeds, *members)]
         elif is_seeking:
             effects += [Send(peer, request) for peer in (*self._seeds, *up)]
-        elif len(up) < len(members):
-            # A member that cannot be reached may have moved. One that can be reached knows the new
-            # address.
+        elif len(up) < len(members) or (
+            ring.regional and stage_of(ring.record, ring.region) is not Stage.SERVING
+        ):
+            # A member that cannot be reached may have moved, and a region without all its copies
+            # may have got them. No request would show either, because none is sent there.
             effects.append(Send(up[int(state.rng.random() * len(up))], request))
         return effects
 

@@ -305,6 +305,19 @@ def test_a_region_whose_members_are_noticed_one_by_one_is_given_up_only_if_all_a
 
 
 @pytest.mark.slow
+def test_a_client_that_was_there_before_its_region_is_served_by_it():
+    """It refused its calls by its own topology, so no member told it of a newer one."""
+    site = Site("eu")
+    client = site.cluster.client("client", "n1:1", region="us")
+    site.cluster.run(3)
+    assert type(site.cluster.ask(client, put_request(level=LOCAL_QUORUM))) is m.Failed
+    site.add("us")
+    site.add("us")
+    site.cluster.run(20)
+    assert type(site.cluster.ask(client, put_request(level=LOCAL_QUORUM))) is m.PutDone
+
+
+@pytest.mark.slow
 def test_a_cut_long_after_the_call_gives_no_region_up():
     site = Site("eu", "us")
     caller, request = site.members[0], drop_request("us", accept_loss=True)
