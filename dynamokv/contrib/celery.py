@@ -89,7 +89,9 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
 
     A chord's header that is a generator is unrolled before its first task is sent. A chord expires
     ``result_expires`` after its latest part. If another part ends within a day after that, the body
-    fails with ``ChordError``, where with Redis it stays pending.
+    fails with ``ChordError``, where with Redis it stays pending. Until a ring of 0.6 or earlier has
+    finished an upgrade, a retry after a long outage can count ``add_to_chord`` twice, so that the
+    chord never finishes.
 
     Args:
         app: the Celery application. ``result_backend_transport_options["dynamokv"]`` may hold

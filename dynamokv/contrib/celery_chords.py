@@ -9,6 +9,7 @@ docs/formats/celery.md has in full:
     COUNTER.slot.N         the outcome of the Nth part that has ended; together they are the log
     COUNTER.receipt.HASH   the number of a part's slot, so that a repeated part takes no second one
     COUNTER.added          how many parts were added while the chord ran
+    COUNTER.added.ID       shows that one of those is counted, until its caller knows that
     COUNTER.sent           shows that the chord was sent, and holds the version of the group's key
     COUNTER.renewed        expires when the other keys are due for their renewal
     GROUP                  the ids and the nesting of the header's tasks
@@ -16,6 +17,8 @@ docs/formats/celery.md has in full:
 Rules:
     - The counter may count a part twice, but never misses one. So it only says when to look: a
       chord is complete when its log holds as many different parts as its size.
+    - The size and the added parts must be exact. A retry may come after its key has forgotten the
+      request, so each retry first reads whether it is still needed.
     - A part that is delivered again repeats whichever step a crash has left undone. Its first
       outcome counts, as with Redis.
     - Beginning, sizing and finishing a chord happen under its lock. Parts are logged without it.
@@ -47,6 +50,7 @@ from celery.result import ResultSet, result_from_tuple
 from kombu.exceptions import EncodeError
 
 import dynamokv
+from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.util.logs import get_logger
 
 T = TypeVar("T")
@@ -94,7 +98,7 @@ class Chord:
     def __init__(
         self,
         backend: Any,
-        bucket: dynamokv.AtomicBucket[Any],
+        bucket: LargeBucket,
         retried: Callable[[Callable[[], Any]], Any],
         group_id: str,
     ) -> None:
@@ -136,15 +140,31 @@ class Chord:
 
     def set_size(self, size: int) -> None:
         """Note the number of parts, unless the parts of an earlier sending have ended the chord."""
+        ttl = _ttl(self._expires)
+
+        def resize(request: bytes) -> None:
+            if (counter := self._bucket.get(self._counter)) is not None:
+                self._bucket.touch(self._counter, ttl)
+                if lacking := size - counter // SIZE_UNIT:
+                    self._bucket.incr(self._counter, lacking * SIZE_UNIT, ttl=ttl, request=request)
+
         with self.locked():
-            counter = self._call(self._bucket.get, self._counter)
-            if counter is not None:
-                self._call(self._bucket.touch, self._counter, _ttl(self._expires))
-                self._add(self._counter, (size - counter // SIZE_UNIT) * SIZE_UNIT, self._expires)
+            self._write(resize)
 
     def grow(self) -> None:
         """Wait for one more part than the header has."""
-        self._add(self._added, 1, 2 * self._expires)
+        receipt = f"{self._added}.{uuid4().hex}"
+
+        def count(tx: Any) -> None:
+            keys = tx[self._bucket]
+            if keys.add(receipt, 1, ttl=LINGER_SECONDS):
+                keys.incr(self._added, ttl=self._ttl)
+
+        if self._call(self._bucket.has_transactions):
+            self._call(self._backend.store.transact, count)
+            self._backend.delete(receipt)
+        else:
+            self._add(self._added, 1, 2 * self._expires)
 
     # --- each part --------------------------------------------------------------------------------
 

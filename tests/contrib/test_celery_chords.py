@@ -18,11 +18,13 @@ from celery.app.task import Context
 from celery.exceptions import ChordError, SoftTimeLimitExceeded
 
 import dynamokv
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.large.bucket import LargeBucket
 from tests import waiting
 from tests.contrib.celery_shop import RETRIES, fail_first
 from tests.documents import ROOT
 from tests.support.libraries import since
+from tests.support.upgraded import founded_earlier
 
 GOLDEN = json.loads((ROOT / "tests" / "golden" / "celery-chord.json").read_text("utf-8"))
 
@@ -190,6 +192,51 @@ def test_lost_answers_change_nothing(shop_of, url, node, monkeypatch, method):
     result, parts = shop.chord(shop.echo.s(1), shop.echo.s(2))
     shop.finish(*parts)
     assert (errors, shop.bodies, keys_of(node, result)) == ([], [[1, 2]], [])
+
+
+def lose_first_answer(monkeypatch, owner, method):
+    """The first call applies and raises. Its key has forgotten the request by the retry."""
+    real, errors = getattr(owner, method), [dynamokv.Indeterminate(2, 1)]
+
+    def call(*arguments, request=None, **options):
+        result = real(*arguments, **options)
+        if errors:
+            raise errors.pop()
+        return result
+
+    monkeypatch.setattr(owner, method, call)
+    return errors
+
+
+def test_a_late_retry_sets_the_size_once(shop_of, url, node, monkeypatch):
+    """After an outage of a minute, the size was added twice, and the chord never finished."""
+    shop = shop_of(url, **RETRIES)
+    errors = lose_first_answer(monkeypatch, LargeBucket, "incr")
+    result, parts = shop.chord(shop.echo.s(1), shop.echo.s(2))
+    shop.finish(*parts)
+    assert (errors, shop.bodies, keys_of(node, result)) == ([], [[1, 2]], [])
+
+
+def test_a_late_retry_adds_a_part_once(shop_of, url, node, monkeypatch):
+    shop = shop_of(url, **RETRIES)
+    result, parts = shop.chord(shop.grow.s(1), shop.echo.s(2))
+    errors = lose_first_answer(monkeypatch, type(shop.app.backend.store), "transact")
+    shop.finish(*parts)
+    assert (errors, len(shop.bodies), keys_of(node, result)) == ([], 1, [])
+
+
+def test_parts_are_added_by_many_threads_at_once(shop, node):
+    backend = shop.app.backend
+    with ThreadPoolExecutor(16) as pool:
+        [*pool.map(lambda _: backend.add_to_chord("many", None), range(48))]
+    assert node.atomic("celery")["chord-unlock-many.added"] == 48
+
+
+def test_an_added_part_leaves_the_level_of_an_old_ring_alone(shop_of):
+    with founded_earlier(), dynamokv.join("127.0.0.1:0") as member:
+        shop_of(f"dynamokv://{member.address}").app.backend.add_to_chord("old", None)
+        assert member.atomic("celery")["chord-unlock-old.added"] == 1
+        assert not Internals(member).has_transactions()
 
 
 def test_an_outage_after_the_body_was_sent_does_not_send_it_again(shop, monkeypatch):

@@ -30,6 +30,7 @@ from dynamokv.api.listings.listing import Pages
 from dynamokv.api.plumbing.arguments import pairs_of
 from dynamokv.api.plumbing.calls import Call, Items, Key, Scope, milliseconds
 from dynamokv.api.plumbing.replies import lacks_room
+from dynamokv.api.plumbing.ring_level import has_transactions
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.serializers.values import CBOR, check_text, encode_value
 from dynamokv.errors import DynamoKVError, ValueTooLarge
@@ -81,6 +82,11 @@ class LargeBucket(AtomicBucket[Any]):
         """The same keys, for writes that the ring may evict."""
         bucket = AtomicBucket[Any](self._run, self._scope.evicting(True), self._session)
         return LargeBucket(bucket, self._may_split)
+
+    def has_transactions(self) -> bool:
+        """Whether the ring takes transactions already. Otherwise the first one would close the way
+        back to 0.6, which is not for an adapter to decide."""
+        return has_transactions(self._session)
 
     def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         scope = self._scope
