@@ -70,6 +70,8 @@ class TaskSession(Access):
 
     def __init__(self, host, timeout=None):
         self.process, self._host, self.replies = host.process, host, []
+        # Tasks share the host's catalogs, which would refer to the newest session, and only weakly.
+        self.target = vars(host).setdefault("first_session", self)
         scope = host.scope._replace(budget_ms=host.scope.budget_of(timeout))
         self.kv = AsyncSimulatedClient(self, scope, None)
         self.is_done = False

@@ -23,6 +23,7 @@ from dynamokv.protocol.extensions.eviction.candidates import candidate_of
 from dynamokv.protocol.extensions.eviction.policy import BUSY_MS
 from dynamokv.records import evictable
 from dynamokv.records.keys import END_OF_DATA, END_OF_TREES, TREE_ROWS, atomic_name, name_of
+from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
@@ -64,6 +65,13 @@ NO_COPIES: Final = frozenset({"reordering", "bursts", "abandoned requests", "lat
 PUSHING_MAX: Final = 200
 HEAL_SECONDS: Final = 90.0
 PROMPT_SECONDS: Final = 2.0
+
+
+def _share_of_data(member: Process) -> float:
+    """Without the manifest. That may grow to half of the least real bound, and so beyond these."""
+    is_lsm = isinstance(member.bounded, LSMEngine)
+    manifest_bytes = member.bounded.store.manifest.writer.size_bytes if is_lsm else 0
+    return member.bounded.used_share - manifest_bytes / member.bounded.limit_bytes
 
 
 class CacheUsers(Application):
@@ -213,7 +221,7 @@ class CacheUsers(Application):
             self._report(f"{member.name} stays at {member.bounded.used_share:.2f} times its bound")
 
     def _full(self) -> list[Process]:
-        return [it for it in self.world.members() if it.bounded and it.bounded.used_share >= 1]
+        return [it for it in self.world.members() if it.bounded and _share_of_data(it) >= 1]
 
     def _push_out(self) -> None:
         """Watch a page of each kind, and write others until both are evicted."""
