@@ -144,7 +144,7 @@ COMMANDS: Final = (
             "generate a secret that encrypts a ring's traffic and authenticates its peers"),
     Command("inspect", data_files.inspect_arguments, data_files.inspect,
             "print a write-ahead log, SSTable or manifest of a data directory as text"),
-    Command("abandon", data_files.add_directory, data_files.abandon,
+    Command("abandon", data_files.abandon_arguments, data_files.abandon,
             "permanently discard a stopped member's damaged rows that have no other copy"),
     Command("rescue", rescue.add_arguments, rescue.run,
             "back up the keys of a stopped member's directory, also if it was set aside"),

@@ -46,9 +46,14 @@ def inspect(arguments: argparse.Namespace) -> int:
     return EXIT_DAMAGED if damaged else 0
 
 
-def add_directory(parser: argparse.ArgumentParser) -> None:
+def abandon_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "directory", type=Path, metavar="DIRECTORY", help="data directory of a stopped member"
+    )
+    parser.add_argument(
+        "--accept-loss",
+        action="store_true",
+        help="also in partitions with other owners, if all run and cannot repair them",
     )
 
 
@@ -71,18 +76,18 @@ def open_store(directory: Path, command: str) -> LSMEngine:
 
 
 def abandon(arguments: argparse.Namespace) -> int:
-    """Lift the quarantine of the partitions that only this member owns, and print the lost
-    ranges."""
+    """Lift the quarantine of the partitions that only this member owns, or with ``--accept-loss``
+    of all that it owns. Print the lost ranges."""
     engine = open_store(arguments.directory, "abandon")
     try:
-        lines = _abandon(engine)
+        lines = _abandon(engine, accept_loss=arguments.accept_loss)
         show(arguments, "\n".join(lines), lines)
     finally:
         engine.close()
     return 0
 
 
-def _abandon(engine: LSMEngine) -> list[str]:
+def _abandon(engine: LSMEngine, *, accept_loss: bool) -> list[str]:
     """The result for each partition with quarantined ranges, a line each."""
     # What the member has stored. The random source only draws ids for a next run, which is not
     # stored here.
@@ -99,7 +104,7 @@ def _abandon(engine: LSMEngine) -> list[str]:
         lost = [(a, b) for a, b in ranges if a < b]
         if not lost or identity.node_id not in owners:
             continue
-        if set(owners) - {identity.node_id}:
+        if len(owners) > 1 and not accept_loss:
             # Without these rows, this copy would hide writes that the other owners acknowledged.
             lines.append(f"partition {partition} was left as it is: other members bring it back")
             continue

@@ -156,6 +156,17 @@ class StillReading(NamedTuple):
     wait_ms: int
 
 
+@message(178)
+class DamagedCopy(NamedTuple):
+    """Answers the ``CompareRoot`` of a damaged copy, if the answering side's is damaged too. All
+    branches differ, and its listings may leave out the keys from ``start`` up to ``end``
+    (exclusive). It needs ``Feature.LOST_RANGES``."""
+
+    id: int
+    start: Cursor
+    end: Cursor
+
+
 Question: TypeAlias = CompareRoot | CompareLeaves | CompareRanges | CompareKeys
-Answer: TypeAlias = Branches | Differing | DifferingRanges | Compared
+Answer: TypeAlias = Branches | Differing | DifferingRanges | Compared | DamagedCopy
 """Of the exchange of one partition."""

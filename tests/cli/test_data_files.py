@@ -6,13 +6,15 @@
 from __future__ import annotations
 
 import shutil
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 import dynamokv
+from dynamokv import backup
 from dynamokv.cli import main
 from dynamokv.errors import CorruptionError
 from dynamokv.protocol.replica.identity import Identity
@@ -36,7 +38,8 @@ from tests.ring import rings
 from tests.ring.records import ids, settled_record
 from tests.storage.lsm.sstable.tables import flip
 from tests.storage.lsm.stores import newer
-from tests.waiting import until
+from tests.support.ports import free_addresses
+from tests.waiting import pass_time, until
 
 OPTIONS = LSMOptions(block_bytes=400, compression=Compression.NONE)
 ALL = partition_range(0)[0], partition_range(7)[1]
@@ -191,6 +194,46 @@ def test_a_new_member_gets_its_copy_when_a_damaged_row_is_given_up(
         kept = [number for number in range(200) if member.get(f"{number}") is not None]
         assert 100 < len(kept) < 200
         assert all(newcomer.get(f"{number}") == "v" * 1000 for number in kept)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [1, 3])
+def test_keys_that_all_owners_have_lost_fail_until_they_are_given_up_and_restored(size, tmp_path):
+    """With several owners, they silently read as missing."""
+    addresses = sorted(free_addresses(size))
+    values = {f"{number}": "v" * 1000 for number in range(200)}
+
+    @contextmanager
+    def running():
+        def join(at):
+            directory = tmp_path / str(at)
+            return dynamokv.join(addresses[at], seeds=addresses, data_dir=directory, partitions=2)
+
+        with ThreadPoolExecutor(size) as pool, ExitStack() as stack:
+            yield [stack.enter_context(it) for it in pool.map(join, range(size))]
+
+    with running() as members:
+        until(lambda: all(it.status()["healthy"] for it in members), "the ring")
+        members[0].batch_put(values, consistency="ALL").raise_for_errors()
+        backup.create(members[0], tmp_path / "backup")
+    with running():
+        pass  # This moves rows from the log to a table.
+    for at in range(size):
+        tables = (tmp_path / str(at)).glob(f"{FileType.TABLE.value}-*")
+        flip(max(tables, key=lambda path: path.stat().st_size), 50_000 * 8)
+    with running() as members:
+        for member in members:
+            until(lambda it=member: it.batch_get(values, timeout=0.3).errors, "the damage")
+            until(lambda it=member: "--accept-loss" in it.status()["cannot_give"], "the advice")
+        pass_time(2 * (size - 1))  # in which the owners have compared their copies
+        found = members[0].batch_get(values, timeout=0.3)
+        assert found.errors
+        assert None not in found.values()
+    assert main(["abandon", str(tmp_path / "0"), "--accept-loss"]) == 0
+    with running() as members:
+        until(lambda: all(it.status()["healthy"] for it in members), "the end of the quarantine")
+        backup.restore(members[0], tmp_path / "backup")
+        assert members[0].batch_get(values, consistency="ALL") == values
 
 
 @pytest.mark.slow

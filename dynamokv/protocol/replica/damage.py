@@ -5,6 +5,9 @@ then fetches the copies of all other owners. This module records the lost ranges
 copy since. When all have, those ranges may be read again. Only the recorded ones are released,
 because the store may lose more in the meantime. A key that is written in a quarantined range is
 readable again, so the store then reports that range in pieces.
+
+A range that all other owners have lost too is not released: its keys would read as missing. It
+stays in quarantine until an operator gives it up.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from dynamokv.merkle.tree import SUM_BYTES, Tree
+from dynamokv.merkle.tree import BRANCH_BYTES, SUM_BYTES, Tree
 from dynamokv.ports import Range, Reader
 from dynamokv.records import keys as row_keys
 from dynamokv.types import NodeId
@@ -21,6 +24,9 @@ UNREADABLE: Final = b"\xff" * SUM_BYTES
 """The Merkle root that an owner sends if it cannot read its whole partition. It equals no real
 root, so the comparison finds a difference. If the peer's copy is damaged too, the peer answers that
 everything differs."""
+
+ALL_DIFFER: Final = b"\xff" * BRANCH_BYTES
+"""Hashes of a tree's branches that equal no real ones."""
 
 
 class UnreadableTree(Tree):
@@ -36,14 +42,17 @@ class PartitionDamage:
 
     Attributes:
         lost: quarantined ranges of the partition, as of the last check.
-        given: other owners that have sent their copies since this damage began.
+        given: other owners that have sent their copies since this damage began, each with the
+            range that it has left out. That of a whole copy is empty.
+        told: other owners that know of this damage, and so may be given the readable rows.
     """
 
-    __slots__ = ("given", "lost")
+    __slots__ = ("given", "lost", "told")
 
     def __init__(self, lost: list[Range]) -> None:
         self.lost = lost
-        self.given: set[NodeId] = set()
+        self.given: dict[NodeId, Range] = {}
+        self.told: set[bytes] = set()
 
     def covers(self, lost: list[Range]) -> bool:
         """Whether all these ranges lie inside the known damage. The pieces of a range that a write
@@ -92,19 +101,27 @@ class DamagedPartitions(dict[int, PartitionDamage]):
         return damage
 
     def on_copy_fetched(
-        self, peer: NodeId, partition: int, damage: PartitionDamage | None, others: Iterable[NodeId]
+        self,
+        peer: NodeId,
+        partition: int,
+        damage: PartitionDamage | None,
+        others: Iterable[NodeId],
+        left_out: Range,
     ) -> PartitionDamage | None:
         """Note that anti-entropy has fetched a peer's copy of a damaged partition.
 
         ``damage`` is what ``refresh`` returned when that exchange began, and ``others`` are the
-        other owners. Once all have sent their copies, the damage is removed and returned, so that
-        the caller can lift the quarantine. Until then, the result is ``None``.
+        other owners. Once all have sent their copies, and no lost key was ``left_out`` by all, the
+        damage is removed and returned, so that the caller can lift the quarantine. Until then, the
+        result is ``None``.
         """
         if damage is None or self.refresh(partition) is not damage:
             # The partition became readable, or more was lost since this exchange began.
             return None
-        damage.given.add(peer)
-        return self.pop(partition) if damage.given.issuperset(others) else None
+        damage.given[peer] = left_out
+        starts, ends = zip(*damage.given.values(), strict=True)
+        is_lacking = any(max(start, *starts) < min(end, *ends) for start, end in damage.lost)
+        return None if is_lacking or {*others} - damage.given.keys() else self.pop(partition)
 
     def has_loss(self, partition: int) -> bool:
         """Whether a partition is damaged, also if only the store knows that so far."""
@@ -117,7 +134,8 @@ class DamagedPartitions(dict[int, PartitionDamage]):
         numbers = ", ".join(map(str, sorted(self)))
         return (
             "these partitions are damaged here, and wait for repair from their other owners: "
-            f"{numbers}"
+            f"{numbers}. If none has those keys, stop this member, run `python -m dynamokv abandon "
+            "DIRECTORY --accept-loss`, restart it, and restore a backup"
         )
 
     def _lost(self, partition: int) -> list[Range]:

@@ -79,4 +79,4 @@ def test_operators_are_told_which_partitions_wait() -> None:
     all_of_them, _, _ = damages((A, B))
     assert all_of_them.text() == ""
     all_of_them.begin(3)
-    assert all_of_them.text().endswith("from their other owners: 3")
+    assert "from their other owners: 3. " in all_of_them.text()

@@ -81,7 +81,7 @@ class Site:
             engine.write_stall.work_off()  # the job that quarantines them
             ranges, end = engine.quarantined(), partition_range(PARTITIONS - 1)[1]
             if ranges and all(it[1] <= end for it in ranges):
-                _abandon(engine)
+                _abandon(engine, accept_loss=False)
                 if not engine.quarantined():
                     return True
         machine.restore(before)

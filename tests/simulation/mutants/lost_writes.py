@@ -354,6 +354,16 @@ LOST_WRITES = (
         "protocol/repair/recovery/test_abstention.py::test_it_shows_and_coordinates_nothing",
     ),
     Mutant(
+        "a copy that lacks the same keys ends a quarantine",
+        Edit(
+            "dynamokv.protocol.replica.damage:DamagedPartitions.on_copy_fetched",
+            "is_lacking or ",
+            "",
+        ),
+        "protocol/repair/anti_entropy/test_scheduler_damage.py::"
+        "test_what_all_owners_have_lost_stays_in_quarantine_until_one_gives_it_up",
+    ),
+    Mutant(
         "a replica acknowledges a write over damage",
         Edit(
             "dynamokv.protocol.replica.requests:_answer",

@@ -34,6 +34,7 @@ from dynamokv.merkle.messages import (
     Branches,
     Compared,
     CompareRoot,
+    DamagedCopy,
     Differing,
     DifferingRanges,
     Question,
@@ -44,7 +45,7 @@ from dynamokv.protocol.base.effects import Effect, ExchangeStored, Write
 from dynamokv.protocol.base.nearby import pass_on
 from dynamokv.protocol.base.rpc import RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.replica.damage import PartitionDamage
+from dynamokv.protocol.replica.damage import ALL_DIFFER, PartitionDamage
 from dynamokv.protocol.replica.horizons import KeptOut
 from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.records import keys as row_keys
@@ -129,6 +130,7 @@ class ExchangeSession:
         repaired: number of keys repaired on either side.
         skipped: number of keys that could not be fetched or pushed.
         unpushed: those of them that the peer refused to store.
+        left_out: the range of keys that the peer may be unable to read; usually an empty one.
         salt: tells this session from others with the same peer about the same partition.
         version: the ring's version when the session began, which its requests carry.
     """
@@ -152,6 +154,7 @@ class ExchangeSession:
         self.refused = False
         self.repaired = 0
         self.skipped = self.unpushed = 0
+        self.left_out = EDGE, EDGE
         self.damage = damage
         self._state = state
         self._calls = calls
@@ -253,6 +256,9 @@ class ExchangeSession:
                 return self._grow_batch(now)
             case _, m.Refused():
                 return self._on_refused(sent, message, now)
+            case _, DamagedCopy():
+                self.left_out = message.start, message.end
+                return self.on_outcome(sent, Branches(message.id, ALL_DIFFER), now)
             case _, Branches() | Differing() | DifferingRanges() | Compared():
                 try:
                     self._exchange.on_answer(message)

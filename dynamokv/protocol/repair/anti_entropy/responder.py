@@ -22,20 +22,18 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.merkle import messages as merkle
 from dynamokv.merkle.exchange import Listing, RangeListing, answer
-from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT
+from dynamokv.merkle.tree import FAN_OUT
 from dynamokv.ports import WouldBlock
 from dynamokv.protocol.base.effects import Effect, Send, refuse
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.anti_entropy.exchange import PartitionReader
 from dynamokv.protocol.replica import eligibility
-from dynamokv.protocol.replica.damage import UNREADABLE
+from dynamokv.protocol.replica.damage import ALL_DIFFER, UNREADABLE
 from dynamokv.records import record as records
+from dynamokv.records.keys import partition_range
 from dynamokv.util.backoff import Backoff
 from dynamokv.wire.messages import RefusedReason
 from dynamokv.wire.messages.features import Feature
-
-ALL_DIFFER: Final = b"\xff" * BRANCH_BYTES
-"""Hashes of a tree's branches that equal no real ones."""
 
 _TASK: Final = "exchanges of peers"
 """The name under which the listings are charged for their reads."""
@@ -76,12 +74,15 @@ class ExchangeResponder:
         trees = state.trees
         partition = question.partition
         tree = trees.tree(partition)  # ``None`` while it is being built, and after damage
-        damaged = partition in trees.unreadable
-        known = damaged or tree is not None
-        if type(question) is merkle.CompareRoot and damaged:
+        damage = trees.unreadable.refresh(partition)
+        known = tree is not None
+        if damage and type(question) is merkle.CompareRoot:
             # A damaged partition has no tree. Answer only a peer whose copy is damaged too, which
             # it shows by this special root. From any other, this node fetches in its own exchange.
             known = question.root == UNREADABLE
+        elif damage:
+            # In an exchange that began before the damage, a listing would pass for a whole one.
+            known = peer in damage.told
         # After a refusal for lack of a tree, this node starts the comparison itself once it has
         # one.
         if not known or not state.ring.is_member(peer):
@@ -91,6 +92,12 @@ class ExchangeResponder:
                 RefusedReason.NOT_READY,
                 "this member has not built the partition's Merkle tree yet",
             )
+        if damage and type(question) is merkle.CompareRoot:
+            damage.told.add(peer)
+            if state.features.supports(peer, Feature.LOST_RANGES):
+                # The store may not know yet which keys are lost.
+                starts, ends = zip(*damage.lost or [partition_range(partition)], strict=True)
+                return [Send(peer, merkle.DamagedCopy(question.id, min(starts), max(ends)))]
         listing: Listing | RangeListing
         try:
             if isinstance(question, merkle.CompareKeys):
@@ -106,7 +113,7 @@ class ExchangeResponder:
         # Beyond the limit the question is dropped. A repeated one joins its listing in progress.
         if len(self._jobs) < limits.EXCHANGE_LISTINGS_MAX:
             now = state.clock.monotonic()
-            reading = PartitionReader(state, _TASK, partition, damaged=damaged)
+            reading = PartitionReader(state, _TASK, partition, damaged=damage is not None)
             intervals = Backoff(2 * NOTICE_SECONDS, NOTICE_SECONDS_MAX)
             job = _Job(listing, reading, notice_at=now + NOTICE_SECONDS, intervals=intervals)
             self._jobs.setdefault((peer, question.id), job)

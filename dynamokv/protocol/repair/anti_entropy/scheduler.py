@@ -580,8 +580,9 @@ class AntiEntropyScheduler(Mechanism):
             others = state.ring.other_owners(partition)
             # A damaged partition's quarantine ends only after an exchange with every other owner
             # since the damage: any of them may hold the only other copy of an acknowledged write.
-            # Rows that none could restore stay lost.
-            mended = state.trees.unreadable.on_copy_fetched(peer, partition, session.damage, others)
+            mended = state.trees.unreadable.on_copy_fetched(
+                peer, partition, session.damage, others, session.left_out
+            )
             if mended is not None:
                 state.counters["partitions_mended"] += 1
                 effects = [*effects, LiftQuarantine(mended.lost)]
@@ -613,8 +614,8 @@ class AntiEntropyScheduler(Mechanism):
             waits = session.refused and moves and not session.damage
             pause = TREE_WAIT_SECONDS if waits else limits.EXCHANGE_AGAIN_SECONDS
             self._compare_later(peer, partition, now + pause)
-        elif session.skipped and (session.damage or moves):
-            # Retry the skipped keys as often as the tree builder retries a damaged partition. The
+        elif (session.skipped and (session.damage or moves)) or any(session.left_out):
+            # Retry the missing keys as often as the tree builder retries a damaged partition. The
             # slow round would take a minute, and no owner drives one with a future owner.
             self._compare_later(peer, partition, now + limits.TREE_RETRY_SECONDS_MAX)
 

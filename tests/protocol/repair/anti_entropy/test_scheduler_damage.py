@@ -10,7 +10,7 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.errors import CorruptionError
-from dynamokv.merkle.messages import Branches, CompareLeaves, CompareRoot, Differing
+from dynamokv.merkle.messages import Branches, CompareLeaves, CompareRoot, DamagedCopy, Differing
 from dynamokv.merkle.tree import FAN_OUT
 from dynamokv.ports import Range
 from dynamokv.protocol.base import effects as e
@@ -18,7 +18,7 @@ from dynamokv.protocol.repair.anti_entropy.exchange import ExchangeSession
 from dynamokv.protocol.replica.damage import UNREADABLE
 from dynamokv.protocol.replica.horizons import KeptOut
 from dynamokv.protocol.replica.store import ClockDrift
-from dynamokv.records.keys import partition_of
+from dynamokv.records.keys import partition_of, partition_range
 from dynamokv.wire import messages as m
 from tests.protocol.fakes import Store
 from tests.protocol.repair.anti_entropy.pair import Pair, Side, row, some
@@ -173,7 +173,7 @@ def test_who_gave_under_another_ring_is_asked_again() -> None:
     pair.run(5.0)
     one, other = pair.one, pair.other.me
     damage = one.state.trees.unreadable[3]
-    assert damage.given == {other}
+    assert damage.given.keys() == {other}
     one.learn(replace(one.topology, epoch=2, versions=(2,) * 8))
     one.after(limits.TREE_STEP_SECONDS)
     assert not damage.given
@@ -209,6 +209,37 @@ def test_two_who_cannot_read_everything_tell_each_other_what_they_can() -> None:
     assert pair.one.rows.keys() == some(20).keys()
 
 
+@pytest.mark.slow
+def test_what_all_owners_have_lost_stays_in_quarantine_until_one_gives_it_up() -> None:
+    """Each took the others' readable rows for a copy, and then the key read as missing."""
+    pair, mended = pair_with_rot()
+    others = rot(pair.other, row(4), row(7))
+    up(pair)
+    pair.run(2 * limits.TREE_RETRY_SECONDS_MAX)
+    assert mended == others == []
+    assert row(3) in pair.one.rows
+    assert row(7) in pair.other.rows
+    assert "abandon" in pair.one.state.trees.unreadable.text()
+    pair.other.store.rot.clear()
+    pair.run(3 * limits.TREE_RETRY_SECONDS_MAX)
+    assert mended == [e.LiftQuarantine(ranges(row(3), row(4)))]
+    assert pair.equal
+
+
+def test_an_exchange_that_began_before_the_damage_gets_no_partial_listing() -> None:
+    lone = SingleNode()
+    lost = ranges(row(1))
+    lone.store.quarantined = lambda: lost
+    lone.state.load.background_rate.spend(0.0, 1 << 40)
+    lone.state.health.on_failed_read(map(partition_of, [row(1)]))
+    peer, leaves = lone.peers[0], CompareLeaves(9, 1, 3, [0], bytes(512))
+    assert sent(m.Refused, lone.receive(peer, leaves))
+    lone.receive(peer, CompareRoot(8, 1, 3, UNREADABLE))
+    assert sent(Differing, lone.receive(peer, leaves))
+    lost += ranges(row(7))
+    assert sent(m.Refused, lone.receive(peer, leaves))
+
+
 def test_a_damaged_read_makes_its_partition_unreadable() -> None:
     lone = SingleNode()
     trees = lone.state.trees
@@ -239,6 +270,9 @@ def test_one_who_cannot_read_everything_answers_only_another_such_one() -> None:
     peer = lone.peers[0]
     whole = lone.receive(peer, CompareRoot(7, 1, 3, b"not an empty one"))
     assert sent(m.Refused, whole)
+    effects = lone.receive(peer, CompareRoot(8, 1, 3, UNREADABLE))
+    assert sent(DamagedCopy, effects)[peer] == DamagedCopy(8, *partition_range(3))
+    lone.state.features.supports = lambda *_: False  # an earlier release
     effects = lone.receive(peer, CompareRoot(8, 1, 3, UNREADABLE))
     assert sent(Branches, effects)[peer].sums != bytes(512)
     leaves = CompareLeaves(9, 1, 3, [0, 2], bytes(1024))
