@@ -225,8 +225,8 @@ def test_a_late_retry_adds_a_part_once(shop_of, url, node, monkeypatch):
     assert (errors, len(shop.bodies), keys_of(node, result)) == ([], 1, [])
 
 
-def test_parts_are_added_by_many_threads_at_once(shop, node):
-    backend = shop.app.backend
+def test_parts_are_added_by_many_threads_at_once(shop_of, url, node):
+    backend = shop_of(url, **RETRIES).app.backend
     with ThreadPoolExecutor(16) as pool:
         [*pool.map(lambda _: backend.add_to_chord("many", None), range(48))]
     assert node.atomic("celery")["chord-unlock-many.added"] == 48
@@ -234,7 +234,7 @@ def test_parts_are_added_by_many_threads_at_once(shop, node):
 
 def test_an_added_part_leaves_the_level_of_an_old_ring_alone(shop_of):
     with founded_earlier(), dynamokv.join("127.0.0.1:0") as member:
-        shop_of(f"dynamokv://{member.address}").app.backend.add_to_chord("old", None)
+        shop_of(f"dynamokv://{member.address}", **RETRIES).app.backend.add_to_chord("old", None)
         assert member.atomic("celery")["chord-unlock-old.added"] == 1
         assert not Internals(member).has_transactions()
 
