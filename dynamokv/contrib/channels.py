@@ -21,6 +21,8 @@ import time
 import weakref
 from collections.abc import Callable
 from functools import partial
+from heapq import nlargest
+from operator import itemgetter
 from typing import Any, Final
 
 from dynamokv.api.plumbing.tracing import traced
@@ -54,6 +56,9 @@ channel."""
 
 CHANGES_BUCKET: Final = "channels:changes"
 """Has the ``Changes`` that other processes have made to each other channel, under such a key."""
+
+CHANGES_MAX: Final = 1000
+"""How many earlier changes of a channel stay when one is stored."""
 
 
 @traced(others="send group_send group_add group_discard flush", store=None)
@@ -210,7 +215,8 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         def stamped(changes: Changes) -> Changes:
             # It follows the stored changes, even if their writer's clock is ahead.
             at = max(time.time_ns(), max(changes.values(), default=0) + 1)
-            return changes | {f"{verb.decode()} {group}": at}
+            latest = nlargest(CHANGES_MAX, changes.items(), key=itemgetter(1))
+            return dict(latest) | {f"{verb.decode()} {group}": at}
 
         if is_named(channel):
             change = self._groups().add if verb == GROUP_ADD else self._groups().discard

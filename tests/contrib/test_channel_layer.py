@@ -618,6 +618,16 @@ async def test_changes_that_cannot_be_read_after_a_gap_are_read_later(make, capl
 
 
 @pytest.mark.asyncio
+async def test_only_the_newest_changes_are_kept(make, node, monkeypatch):
+    monkeypatch.setattr(channels, "CHANGES_MAX", 1)
+    layer = make(prefix="newest")
+    for group in "bac":
+        await layer.group_add(group, "far!away")
+    stored = node.bucket("channels:changes")["newest far!away"]
+    assert stored.keys() == {"group_add a", "group_add c"}
+
+
+@pytest.mark.asyncio
 async def test_the_stored_form_of_a_change(make, node, monkeypatch):
     monkeypatch.setattr(channels, "time", SimpleNamespace(time_ns=lambda: 7))
     layer = make(prefix="form", group_expiry=100)
