@@ -8,7 +8,8 @@ from xxhash import xxh3_128
 
 from dynamokv.testing.disk import SimulatedAppendFile, SimulatedDisk
 from dynamokv.testing.disk_image import Image, Inode, Node
-from dynamokv.testing.disk_loss import Loss, PowerCut
+from dynamokv.testing.disk_loss import Kill, Loss, PowerCut
+from dynamokv.testing.simulation.machine import Machine
 
 HERE = Path("/store")
 FILE = HERE / "file"
@@ -83,3 +84,14 @@ def fingerprint_of(image: Image) -> bytes:
             add(entry.name)
             visit(entry.node)
     return digest.digest()
+
+
+def crash_at_call(
+    machine: Machine, calls: int, loss: Loss | None = None, share: float = 0.0
+) -> None:
+    """End the process at its disk call that is this many from now. If it is an append, this
+    ``share`` of it is done. The disk then has the given loss, by default that of a kill."""
+    assert isinstance(machine.disk, SimulatedDisk), "a disk of rows has no calls"
+    machine.loss = loss or Kill()
+    machine.disk.crash_at = machine.disk.calls + calls
+    machine.disk.crash_share = share

@@ -139,14 +139,6 @@ class Machine:
             clock=self.clock.monotonic,
         )
 
-    def crash_at_call(self, calls: int, loss: Loss | None = None, share: float = 0.0) -> None:
-        """End the process at its disk call that is this many from now. If it is an append, this
-        ``share`` of it is done. The disk then has the given loss, by default that of a kill."""
-        assert isinstance(self.disk, SimulatedDisk), "a disk of rows has no calls"
-        self.loss = loss or Kill()
-        self.disk.crash_at = self.disk.calls + calls
-        self.disk.crash_share = share
-
     def lose(self, loss: Loss) -> None:
         """The process has crashed: apply the loss to the disk. Its faults remain."""
         old = self.disk

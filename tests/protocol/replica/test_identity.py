@@ -21,6 +21,7 @@ from dynamokv.wire import codec
 from tests.protocol.cluster import plain_cluster
 from tests.protocol.extensions.paxos import requests as atomic
 from tests.protocol.single_node import ACTOR, NOW
+from tests.testing.disks import crash_at_call
 from tests.testing.simulation.clusters import put, put_of
 
 ID = NodeId(bytes(range(16)))
@@ -203,7 +204,7 @@ def test_a_crash_at_any_disk_call_does_not_hide_the_loss(loss: Loss) -> None:
     reported = 0
     for calls in count(1):
         machine.restore(disk)
-        machine.crash_at_call(calls, loss)
+        crash_at_call(machine, calls, loss)
         try:
             process = cluster.start(machine)
         except StorageError:

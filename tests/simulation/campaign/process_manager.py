@@ -32,6 +32,7 @@ from tests.simulation.campaign.size_limits import follow_space
 from tests.simulation.campaign.trees import wrong_trees
 from tests.simulation.campaign.upgrades import Upgrades
 from tests.simulation.campaign.workload import Workload
+from tests.testing.disks import crash_at_call
 
 DOWN_SECONDS: Final = (0.01, 0.1, 0.5, 2.0)
 """How long a process that ended stays down."""
@@ -145,7 +146,7 @@ class ProcessManager(Machines):
         if not self.plan.has_files:
             return  # a disk of rows has no calls
         disk = disk_of(machine)
-        machine.crash_at_call(random.randint(1, OPENING_CALLS), loss, random.choice((0.0, 0.5)))
+        crash_at_call(machine, random.randint(1, OPENING_CALLS), loss, random.choice((0.0, 0.5)))
         self.armed.append(disk)
 
     def disarm(self) -> None:

@@ -17,6 +17,7 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import Consistency, Durability
 from dynamokv.wire import messages as m
+from tests.testing.disks import crash_at_call
 from tests.testing.simulation.clusters import back, get_of, held, put, put_of, values
 
 KEPT = PowerCut(contents=1.0, names=1.0)
@@ -140,7 +141,7 @@ def test_a_crash_in_the_middle_of_an_apply_ends_the_process() -> None:
     for calls in (1, 2):
         cluster, member = lone()
         put(cluster, member, "before", "value")
-        member.machine.crash_at_call(calls, share=0.5)
+        crash_at_call(member.machine, calls, share=0.5)
         member.request(put_of("torn", "value"))
         cluster.run(1.0)
         assert not member.alive
@@ -160,7 +161,7 @@ def test_a_crash_while_the_store_opens() -> None:
     before = machine.snapshot()
     for calls in (1, 5, 9, 13):
         machine.restore(before)
-        machine.crash_at_call(calls)
+        crash_at_call(machine, calls)
         with pytest.raises(StorageError, match="crashed while it was opening"):
             cluster.start(machine)
         member = back(cluster, member)

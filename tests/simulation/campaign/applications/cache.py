@@ -217,11 +217,11 @@ class CacheUsers(Application):
         for text in differing_owners(world.members()):
             world.history.report(Rule.CONVERGENCE, b"", text)
         cluster.wait(lambda: not self._full(), 2 * PROMPT_SECONDS)
-        for member in self._full():
+        for member in [it for it in self._full() if _share_of_data(it) >= 1]:
             self._report(f"{member.name} stays at {member.bounded.used_share:.2f} times its bound")
 
     def _full(self) -> list[Process]:
-        return [it for it in self.world.members() if it.bounded and _share_of_data(it) >= 1]
+        return [it for it in self.world.members() if it.bounded and it.bounded.used_share >= 1]
 
     def _push_out(self) -> None:
         """Watch a page of each kind, and write others until both are evicted."""

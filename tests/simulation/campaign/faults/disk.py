@@ -15,6 +15,7 @@ from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.inspection import disk_of
+from tests.testing.disks import crash_at_call
 
 if TYPE_CHECKING:
     from tests.simulation.campaign.world import World
@@ -231,7 +232,7 @@ class CrashInApply(Family):
             return False
         loss = Kill() if self.random.random() < 0.3 else any_loss(self.random)
         share = self.random.choice((0.0, 0.0, 0.5))
-        process.machine.crash_at_call(self.random.randint(1, 60), loss, share)
+        crash_at_call(process.machine, self.random.randint(1, 60), loss, share)
         self.armed.append(disk_of(process.machine))
         return True
 
