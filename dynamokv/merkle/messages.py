@@ -14,8 +14,8 @@ from typing import Annotated, Final, TypeAlias
 
 from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT, LEAVES, SUM_BYTES
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.declaration import Bounds, ParallelOrEmpty, Trait, message
-from dynamokv.wire.fields import Bulk, Cursor, RowKeys, exactly
+from dynamokv.wire.declaration import Bounds, Parallel, ParallelOrEmpty, Trait, message
+from dynamokv.wire.fields import Bulk, Cursor, Position, RowKeys, exactly
 
 EDGE: Final = b""
 
@@ -159,12 +159,12 @@ class StillReading(NamedTuple):
 @message(178)
 class DamagedCopy(NamedTuple):
     """Answers the ``CompareRoot`` of a damaged copy, if the answering side's is damaged too. All
-    branches differ, and its listings may leave out the keys from ``start`` up to ``end``
-    (exclusive). It needs ``Feature.LOST_RANGES``."""
+    branches differ, and its listings may leave out the keys from each of ``starts`` up to its
+    end (exclusive). It needs ``Feature.LOST_RANGES``."""
 
     id: int
-    start: Cursor
-    end: Cursor
+    starts: list[Position]
+    ends: Parallel[list[Position]]
 
 
 Question: TypeAlias = CompareRoot | CompareLeaves | CompareRanges | CompareKeys

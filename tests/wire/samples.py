@@ -228,7 +228,7 @@ MESSAGES: tuple[Message, ...] = (
     WantFence(5, b"users", 4, True),
     SnapshotRequest(1, 2, 3, b"d" * 16, 4, 5, b"s" * 8, 250, [0, 3], b"a", [b"\0\0\1\x80k"]),
     SnapshotReply(1, 0, b"s" * 8, 2, True, [b"f" * 16, b""], b"z", [b"\0\0\1\x80k"], [b"r"]),
-    trees.DamagedCopy(1, b"\0\3", b"\0\4"),
+    trees.DamagedCopy(1, [b"\0\3"], [b"\0\4"]),
 )
 
 MODEST: tuple[Message, ...] = (

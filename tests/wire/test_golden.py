@@ -238,7 +238,7 @@ TAGS = [
         "SnapshotReply",
         "id loss snapshot ring_version busy fingerprints following keys records",
     ),
-    (178, "DamagedCopy", "id start end"),
+    (178, "DamagedCopy", "id starts ends"),
 ]
 
 

@@ -43,7 +43,7 @@ class PartitionDamage:
     Attributes:
         lost: quarantined ranges of the partition, as of the last check.
         given: other owners that have sent their copies since this damage began, each with the
-            range that it has left out. That of a whole copy is empty.
+            ranges that it has left out.
         told: other owners that know of this damage, and so may be given the readable rows.
     """
 
@@ -51,7 +51,7 @@ class PartitionDamage:
 
     def __init__(self, lost: list[Range]) -> None:
         self.lost = lost
-        self.given: dict[NodeId, Range] = {}
+        self.given: dict[NodeId, list[Range]] = {}
         self.told: set[bytes] = set()
 
     def covers(self, lost: list[Range]) -> bool:
@@ -106,7 +106,7 @@ class DamagedPartitions(dict[int, PartitionDamage]):
         partition: int,
         damage: PartitionDamage | None,
         others: Iterable[NodeId],
-        left_out: Range,
+        left_out: list[Range],
     ) -> PartitionDamage | None:
         """Note that anti-entropy has fetched a peer's copy of a damaged partition.
 
@@ -119,9 +119,10 @@ class DamagedPartitions(dict[int, PartitionDamage]):
             # The partition became readable, or more was lost since this exchange began.
             return None
         damage.given[peer] = left_out
-        starts, ends = zip(*damage.given.values(), strict=True)
-        is_lacking = any(max(start, *starts) < min(end, *ends) for start, end in damage.lost)
-        return None if is_lacking or {*others} - damage.given.keys() else self.pop(partition)
+        lacking = damage.lost
+        for ranges in damage.given.values():
+            lacking = _common(lacking, ranges)
+        return None if lacking or {*others} - damage.given.keys() else self.pop(partition)
 
     def has_loss(self, partition: int) -> bool:
         """Whether a partition is damaged, also if only the store knows that so far."""
@@ -140,6 +141,9 @@ class DamagedPartitions(dict[int, PartitionDamage]):
 
     def _lost(self, partition: int) -> list[Range]:
         """The store's quarantined ranges, cut to this partition."""
-        first, end = row_keys.partition_range(partition)
-        ranges = self._reader.quarantined()
-        return [(max(a, first), min(b, end)) for a, b in ranges if a < end and first < b]
+        return _common(self._reader.quarantined(), [row_keys.partition_range(partition)])
+
+
+def _common(some: Iterable[Range], others: list[Range]) -> list[Range]:
+    """The intersection of two sets of ranges."""
+    return [(max(a, c), min(b, d)) for a, b in some for c, d in others if a < d and c < b]

@@ -357,7 +357,7 @@ LOST_WRITES = (
         "a copy that lacks the same keys ends a quarantine",
         Edit(
             "dynamokv.protocol.replica.damage:DamagedPartitions.on_copy_fetched",
-            "is_lacking or ",
+            "lacking or ",
             "",
         ),
         "protocol/repair/anti_entropy/test_scheduler_damage.py::"

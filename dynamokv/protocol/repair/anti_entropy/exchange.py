@@ -40,7 +40,7 @@ from dynamokv.merkle.messages import (
     Question,
 )
 from dynamokv.merkle.tree import Sums
-from dynamokv.ports import WouldBlock
+from dynamokv.ports import Range, WouldBlock
 from dynamokv.protocol.base.effects import Effect, ExchangeStored, Write
 from dynamokv.protocol.base.nearby import pass_on
 from dynamokv.protocol.base.rpc import RpcCaller, RpcResult
@@ -130,7 +130,7 @@ class ExchangeSession:
         repaired: number of keys repaired on either side.
         skipped: number of keys that could not be fetched or pushed.
         unpushed: those of them that the peer refused to store.
-        left_out: the range of keys that the peer may be unable to read; usually an empty one.
+        left_out: the ranges of keys that the peer cannot read; usually none.
         salt: tells this session from others with the same peer about the same partition.
         version: the ring's version when the session began, which its requests carry.
     """
@@ -154,7 +154,7 @@ class ExchangeSession:
         self.refused = False
         self.repaired = 0
         self.skipped = self.unpushed = 0
-        self.left_out = EDGE, EDGE
+        self.left_out: list[Range] = []
         self.damage = damage
         self._state = state
         self._calls = calls
@@ -257,7 +257,7 @@ class ExchangeSession:
             case _, m.Refused():
                 return self._on_refused(sent, message, now)
             case _, DamagedCopy():
-                self.left_out = message.start, message.end
+                self.left_out = [*zip(message.starts, message.ends, strict=True)]
                 return self.on_outcome(sent, Branches(message.id, ALL_DIFFER), now)
             case _, Branches() | Differing() | DifferingRanges() | Compared():
                 try:

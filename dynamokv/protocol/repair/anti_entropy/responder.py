@@ -97,7 +97,7 @@ class ExchangeResponder:
             if state.features.supports(peer, Feature.LOST_RANGES):
                 # The store may not know yet which keys are lost.
                 starts, ends = zip(*damage.lost or [partition_range(partition)], strict=True)
-                return [Send(peer, merkle.DamagedCopy(question.id, min(starts), max(ends)))]
+                return [Send(peer, merkle.DamagedCopy(question.id, [*starts], [*ends]))]
         listing: Listing | RangeListing
         try:
             if isinstance(question, merkle.CompareKeys):

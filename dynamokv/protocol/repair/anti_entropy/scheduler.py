@@ -614,7 +614,7 @@ class AntiEntropyScheduler(Mechanism):
             waits = session.refused and moves and not session.damage
             pause = TREE_WAIT_SECONDS if waits else limits.EXCHANGE_AGAIN_SECONDS
             self._compare_later(peer, partition, now + pause)
-        elif (session.skipped and (session.damage or moves)) or any(session.left_out):
+        elif (session.skipped and (session.damage or moves)) or session.left_out:
             # Retry the missing keys as often as the tree builder retries a damaged partition. The
             # slow round would take a minute, and no owner drives one with a future owner.
             self._compare_later(peer, partition, now + limits.TREE_RETRY_SECONDS_MAX)

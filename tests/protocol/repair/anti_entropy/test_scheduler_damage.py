@@ -210,6 +210,19 @@ def test_two_who_cannot_read_everything_tell_each_other_what_they_can() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("loses_an_answer", [False, True])
+def test_interleaved_damage_is_mended(loses_an_answer) -> None:
+    pair, lost = Pair(some(20), some(20)), ["DamagedCopy"] * loses_an_answer
+    mended = rot(pair.one, row(3), row(5), row(7)), rot(pair.other, row(4), row(6), row(8))
+    pair.lose = lambda it: type(it).__name__ in lost and bool(lost.pop())
+    up(pair)
+    pair.run(15.0)
+    assert all(mended)
+    assert not lost
+    assert pair.one.rows.keys() == pair.other.rows.keys() == some(20).keys()
+
+
+@pytest.mark.slow
 def test_what_all_owners_have_lost_stays_in_quarantine_until_one_gives_it_up() -> None:
     """Each took the others' readable rows for a copy, and then the key read as missing."""
     pair, mended = pair_with_rot()
@@ -271,7 +284,7 @@ def test_one_who_cannot_read_everything_answers_only_another_such_one() -> None:
     whole = lone.receive(peer, CompareRoot(7, 1, 3, b"not an empty one"))
     assert sent(m.Refused, whole)
     effects = lone.receive(peer, CompareRoot(8, 1, 3, UNREADABLE))
-    assert sent(DamagedCopy, effects)[peer] == DamagedCopy(8, *partition_range(3))
+    assert sent(DamagedCopy, effects)[peer] == DamagedCopy(8, *([it] for it in partition_range(3)))
     lone.state.features.supports = lambda *_: False  # an earlier release
     effects = lone.receive(peer, CompareRoot(8, 1, 3, UNREADABLE))
     assert sent(Branches, effects)[peer].sums != bytes(512)

@@ -10,7 +10,15 @@ import pytest
 from dynamokv import limits
 from dynamokv.errors import CorruptionError
 from dynamokv.merkle.exchange import Read
-from dynamokv.merkle.messages import Answer, Compared, CompareKeys, CompareRoot, Differing, Question
+from dynamokv.merkle.messages import (
+    Answer,
+    Compared,
+    CompareKeys,
+    CompareRoot,
+    DamagedCopy,
+    Differing,
+    Question,
+)
 from dynamokv.merkle.tree import LEAVES
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.repair.anti_entropy.exchange import ANSWER_SECONDS, ExchangeSession
@@ -30,7 +38,11 @@ FAR = NOW + (3600 * 1000 << 20)
 @pytest.mark.parametrize(
     "kind",
     [
-        *(cls.__name__ for cls in (*get_args(Question), *get_args(Answer))),
+        *(
+            cls.__name__
+            for cls in (*get_args(Question), *get_args(Answer))
+            if cls is not DamagedCopy
+        ),
         *("Fetch", "Fetched", "Replicate", "Replicated"),
     ],
 )
