@@ -21,6 +21,7 @@ from dynamokv.limits import KiB
 from dynamokv.protocol.base import effects as e
 from dynamokv.records.keys import name_of, partition_of
 from dynamokv.ring.record import MemberState
+from dynamokv.testing.simulation.bound import SimulatedBound
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
@@ -83,6 +84,16 @@ class Room:
         """It has its whole volume again."""
         self.tight.pop(machine, None)
         self._limit(machine, VOLUME_BYTES)
+
+    def make_room_beside_hints(self) -> None:
+        """The hints for a lost member may take the room for the copy that replaces it. The operator
+        then raises ``memory_bytes_max``, as the member advises."""
+        for member in self._world.members():
+            is_stuck = member.core.room_guard._large and member.state.hints.total
+            if is_stuck and type(member.bounded) is SimulatedBound:
+                self._world.happened["limits raised beside hints"] += 1
+                member.machine.bytes_max = member.bounded.limit_bytes = 2 * member.machine.bytes_max
+                member.bounded.measure()
 
     def _limit(self, machine: Machine, limit_bytes: int) -> None:
         machine.other_bytes = 2 * (VOLUME_BYTES - limit_bytes)

@@ -247,6 +247,8 @@ class World(NChanges):
         while not self.rests():
             if self.now_ns >= ends_ns:
                 return False
+            if self.now_ns >= ends_ns - SETTLE_SECONDS * 1e9 / 2:
+                self.room.make_room_beside_hints()
             self.work_for(TEND_SECONDS)
         self.guide_stranded_clients()
         return True

@@ -70,6 +70,17 @@ def _is_plain(key: bytes) -> bool:
     return not (is_atomic_row(key) or (is_data_row(key) and is_counter_row(key)))
 
 
+def _deletes_leftovers(process: Process, write: e.Write) -> bool:
+    """Rows that have arrived for a partition of others are deleted one by one, whatever they hold.
+    That goes past the ``Noted`` reader."""
+    is_staged = any(rows is write.rows for rows, _ in process.state.reader.stagings)
+    owners = process.state.ring.owners
+    deleted = [key for key, record in write.rows if record is None and is_data_row(key)]
+    if is_staged or not deleted or len(deleted) < len(write.rows):
+        return False
+    return all(process.state.node_id not in owners[partition_of(key)] for key in deleted)
+
+
 def _rows_of(process: Process, event: Event | None, write: e.Write) -> Iterable[Row]:
     """Those of a write; for the hints of a fallback coordinator, the rows that it has made."""
     if type(event) is e.StandIn and type(write.then) is e.Written:
@@ -106,6 +117,8 @@ class Writes:
             event = e.Received(event.message.coordinator, write_of(event.message))
         writes = [effect for effect in effects if type(effect) is e.Write]
         for effect in writes:
+            if type(event) is e.Tick and _deletes_leftovers(process, effect):
+                continue
             after, replaced = effect.then, reader.replaced_by(effect.rows)
             after = after.answer if type(after) is e.Confirm else after
             if type(event) is e.Received and type(event.message) in PROPOSALS:

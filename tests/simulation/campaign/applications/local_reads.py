@@ -231,7 +231,9 @@ class LeaseReaders(Application):
                     term = max(term, limits.READ_LEASE_SECONDS)
                 # After a restart, it honours long leases before it has measured any distance.
                 is_far = member.state.round_trips.distances or world.cluster.network.round_trips_ns
-                if is_far or self._had_many_owners or member.state.health.store_damaged:
+                # It also does if their row, or any other part of its store, was unreadable.
+                is_unsure = member.state.health.store_damaged or member.state.leases.term._has_row
+                if is_far or self._had_many_owners or is_unsure:
                     term = member.state.patience(term * limits.READ_LEASE_STRETCH_MAX)
                 seconds = member.clock.monotonic() - held.since
                 renewed = MARGIN if (member, held.operation.id) in self._excused else 0
