@@ -10,7 +10,6 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final
 
@@ -84,7 +83,17 @@ class StallChecks:
         return end
 
     def _observe(self, user: Process, asked: m.Message) -> Callable[[m.Message], None]:
-        return partial(self._on_answer, user, asked, self.world.now_ns)
+        began_ns, had_withdrawn = self.world.now_ns, {*self._withdrawn}
+
+        def on_answer(reply: m.Message) -> None:
+            # Of many slow disks, one recovers last. Its member withdraws, and so cannot finish the
+            # writes that it coordinates.
+            is_open = type(reply) is m.Failed and reply.code == m.FailedCode.INDETERMINATE
+            has_withdrawn = self._fault == "all disks slow" and self._withdrawn - had_withdrawn
+            if not (is_open and has_withdrawn):
+                self._on_answer(user, asked, began_ns, reply)
+
+        return on_answer
 
     def _on_answer(self, user: Process, asked: m.Message, began_ns: int, reply: m.Message) -> None:
         # An atomic call may repeat its request, so it is judged as a whole.

@@ -186,6 +186,11 @@ class StoredIndexUsers(TransactionUsers):
         return self.history.lifetimes.setdefault((stored["created"], new.name, path), new)
 
     def _note_proposal(self, catalog):
+        # A caller that does not know the fence yet sends an index back to building, as a new one.
+        kept = {id(self._lifetime(it)) for it in catalog["indexes"]}
+        for (created, *_), index in self.history.lifetimes.items():
+            if created < catalog["version"] and index.is_ready < inf and id(index) not in kept:
+                index.may_be_dropped = min(index.may_be_dropped, self.world.now_ns)
         for stored in catalog["indexes"]:
             index = self._lifetime(stored)
             if stored["state"] == "ready":

@@ -40,7 +40,9 @@ class RegionsAreAutonomous:
         self._far_ns = min(plan.round_trips_ms) * MILLISECOND
         # A forwarded write may be made twice, and each of its commits may wait for another one.
         near_ns = 8 * (plan.latency_us[1] + plan.disk_us) * 1_000
-        self._is_timed = near_ns <= self._far_ns and not plan.cold_share
+        # A backup pauses writes until the members of all regions have begun its snapshot.
+        is_paused = plan.cold_share or "backups" in plan.applications
+        self._is_timed = near_ns <= self._far_ns and not is_paused
 
     def observe(self, user: Process, request: m.Message) -> Callable[[m.Message], None]:
         """A call begins."""
