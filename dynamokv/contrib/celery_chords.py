@@ -9,7 +9,7 @@ docs/formats/celery.md has in full:
     COUNTER.slot.N         the outcome of the Nth part that has ended; together they are the log
     COUNTER.receipt.HASH   the number of a part's slot, so that a repeated part takes no second one
     COUNTER.added          how many parts were added while the chord ran
-    COUNTER.added.ID       shows that one of those is counted, until its caller knows that
+    COUNTER.added.ID       an idempotency key for one increment of COUNTER.added, deleted after it
     COUNTER.sent           shows that the chord was sent, and holds the version of the group's key
     COUNTER.renewed        expires when the other keys are due for their renewal
     GROUP                  the ids and the nesting of the header's tasks

@@ -38,8 +38,9 @@ from tests.ring import rings
 from tests.ring.records import ids, settled_record
 from tests.storage.lsm.sstable.tables import flip
 from tests.storage.lsm.stores import newer
+from tests.support.handles import runtime_of
 from tests.support.ports import free_addresses
-from tests.waiting import pass_time, until
+from tests.waiting import until
 
 OPTIONS = LSMOptions(block_bytes=400, compression=Compression.NONE)
 ALL = partition_range(0)[0], partition_range(7)[1]
@@ -212,6 +213,10 @@ def test_keys_that_all_owners_have_lost_fail_until_they_are_given_up_and_restore
         with ThreadPoolExecutor(size) as pool, ExitStack() as stack:
             yield [stack.enter_context(it) for it in pool.map(join, range(size))]
 
+    def has_all_copies(member):
+        damages = [*runtime_of(member).state.trees.unreadable.values()]
+        return any(len(it.given) == size - 1 for it in damages)
+
     with running() as members:
         until(lambda: all(it.status()["healthy"] for it in members), "the ring")
         members[0].batch_put(values, consistency="ALL").raise_for_errors()
@@ -225,7 +230,7 @@ def test_keys_that_all_owners_have_lost_fail_until_they_are_given_up_and_restore
         for member in members:
             until(lambda it=member: it.batch_get(values, timeout=0.3).errors, "the damage")
             until(lambda it=member: "--accept-loss" in it.status()["cannot_give"], "the advice")
-        pass_time(2 * (size - 1))  # in which the owners have compared their copies
+            until(lambda it=member: has_all_copies(it), "the exchanges with the other owners")
         found = members[0].batch_get(values, timeout=0.3)
         assert found.errors
         assert None not in found.values()

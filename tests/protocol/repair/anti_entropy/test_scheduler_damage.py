@@ -88,6 +88,16 @@ def pair_with_rot(**settings: Any) -> tuple[Pair, list[e.LiftQuarantine]]:
     return pair, mended
 
 
+def lone_with_quarantine() -> tuple[SingleNode, list[Range]]:
+    """A member that has noticed a lost row, and the list of its quarantined ranges."""
+    lone = SingleNode()
+    lost = ranges(row(1))
+    lone.store.quarantined = lambda: lost
+    lone.state.load.background_rate.spend(0.0, 1 << 40)
+    lone.state.health.on_failed_read(map(partition_of, [row(1)]))
+    return lone, lost
+
+
 def up(pair: Pair) -> None:
     """The third member has nothing, and says so at once."""
     for side in (pair.one, pair.other):
@@ -153,11 +163,7 @@ def test_an_exchange_that_began_before_more_was_lost_does_not_count() -> None:
 
 def test_what_was_written_again_and_is_lost_again_is_another_damage() -> None:
     """Even if no read found it in between."""
-    lone = SingleNode()
-    lost = ranges(row(1))
-    lone.store.quarantined = lambda: lost
-    lone.state.load.background_rate.spend(0.0, 1 << 40)
-    lone.state.health.on_failed_read(map(partition_of, [row(1)]))
+    lone, lost = lone_with_quarantine()
     [again] = lost
     damage = lone.state.trees.unreadable[3]
     lost.clear()
@@ -240,11 +246,7 @@ def test_what_all_owners_have_lost_stays_in_quarantine_until_one_gives_it_up() -
 
 
 def test_an_exchange_that_began_before_the_damage_gets_no_partial_listing() -> None:
-    lone = SingleNode()
-    lost = ranges(row(1))
-    lone.store.quarantined = lambda: lost
-    lone.state.load.background_rate.spend(0.0, 1 << 40)
-    lone.state.health.on_failed_read(map(partition_of, [row(1)]))
+    lone, lost = lone_with_quarantine()
     peer, leaves = lone.peers[0], CompareLeaves(9, 1, 3, [0], bytes(512))
     assert sent(m.Refused, lone.receive(peer, leaves))
     lone.receive(peer, CompareRoot(8, 1, 3, UNREADABLE))
