@@ -280,9 +280,7 @@ class Network:
 
     def mend(self, one: str, other: str) -> None:
         """End a cut between two addresses."""
-        self.cuts.pop((one, other), None)
-        self.cuts.pop((other, one), None)
-        self.review()
+        self.reunite([one], [other])
 
     def partition(self, *sides: list[str]) -> None:
         """Cut the network between the addresses of different sides."""
@@ -296,15 +294,6 @@ class Network:
             for pair in product(side, other):
                 self.cuts.pop(pair, None)
         self.review()
-
-    def break_links(self, one: str, other: str) -> None:
-        """Break the connections between two addresses. They reconnect."""
-        for owner, address in ((one, other), (other, one)):
-            endpoint = self._at.get(owner)
-            for link in list(endpoint.links.values()) if endpoint is not None else ():
-                if link.address == address and link.to is not None:
-                    self.unmake(link)
-                    self.update_link(link)
 
     def silence(self, address: str, *, silent: bool) -> None:
         """Stop or resume the heartbeats of this address."""

@@ -9,6 +9,7 @@ from dynamokv.records.keys import row_key
 from dynamokv.testing import Ring
 from tests.protocol.far_ring import FarRing
 from tests.protocol.repair.anti_entropy.test_abroad import KEY, lag_of, lose_messages
+from tests.support.links import break_links
 
 OWNER, PARTITION = REPLICA = b"owner", 3
 KEYS = [row_key(PARTITION, b"key")]
@@ -74,7 +75,7 @@ def test_a_lost_write_counts_until_all_owners_have_it(link_breaks):
     lose_messages(ring, lambda _, peer: peer in writer.state.ring.abroad)
     ring.put(writer, [KEY])
     for owner in abroad if link_breaks else ():
-        ring.network.break_links("eu2:1", f"{owner.name}:1")
+        break_links(ring.network, "eu2:1", f"{owner.name}:1")
     ring.cluster.run(12.0)
     assert (lag_of(writer, "eu"), lag_of(writer, "us")) == (0, pytest.approx(12, abs=0.1))
     ring.rules.clear()

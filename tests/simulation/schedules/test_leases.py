@@ -31,6 +31,7 @@ from tests.simulation.campaign.earlier_releases import unknown_messages
 from tests.simulation.campaign.faults.leases import RATE_PPM
 from tests.simulation.leased_ring import MOMENT, TERM, LeasedRing, WrongAnswer
 from tests.simulation.local_socket import LocalSocket, start_worker
+from tests.support.links import break_links
 from tests.support.upgraded import founded_earlier
 
 LONG_TERM: Final = 10.0
@@ -141,7 +142,7 @@ def test_a_worker_finds_its_lost_put() -> None:
     ring.hold(member, holder, DropCopies)
     ticket = ring.begin(worker, ring.put_request())
     ring.run(MOMENT)
-    ring.cluster.local.break_links(worker.address, member.name)
+    break_links(ring.cluster.local, worker.address, member.name)
     ring.finish(worker, ticket)
 
 

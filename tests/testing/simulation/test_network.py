@@ -12,6 +12,7 @@ from dynamokv.ports import ROUTE_BYTES
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.network import Endpoint, Network
 from dynamokv.testing.simulation.schedule import MILLISECOND, Schedule
+from tests.support.links import break_links
 
 MANY = 200
 
@@ -237,7 +238,7 @@ def test_what_is_under_way_is_lost_with_its_connection() -> None:
     world = World()
     a, b = world.ends()
     a.send(b)
-    world.network.break_links("b:1", "a:1")
+    break_links(world.network, "b:1", "a:1")
     assert not a.send(b)
     world.passes(5)
     assert b.got == []
@@ -266,7 +267,7 @@ def test_two_news_of_a_link_are_told_in_order() -> None:
         world.network = Network(world.schedule)
         world.network.notice_ns = world.network.connect_ns = 0
         a, b = world.ends()
-        world.network.break_links("a:1", "b:1")
+        break_links(world.network, "a:1", "b:1")
         world.passes(5)
         assert a.news == [(b.name, True), (b.name, False), (b.name, True)]
 

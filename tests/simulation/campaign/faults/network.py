@@ -5,6 +5,7 @@ from __future__ import annotations
 from dynamokv.testing.simulation.chance import Chance, Delay
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from tests.simulation.campaign.family import Family
+from tests.support.links import break_links
 
 
 class _Share(Family):
@@ -154,5 +155,5 @@ class BrokenLinks(Family):
         pair = self.world.two_addresses(self.random)
         if pair is None:
             return False
-        self.world.network.break_links(*pair)
+        break_links(self.world.network, *pair)
         return True

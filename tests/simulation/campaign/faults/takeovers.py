@@ -9,6 +9,7 @@ from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from tests.simulation.campaign.family import Family
+from tests.support.links import break_links
 
 QUIET_KEYS: Final = [name_of(b"", b"quiet%d" % number) for number in range(3)]
 """Keys that are written only just before a takeover, so that their lost puts can be repeated."""
@@ -82,7 +83,7 @@ class Takeover(Family):
     def _freeze(self, member: Process) -> None:
         """The links break, and the same member goes on with the requests that it has."""
         for worker in self.world.workers:
-            self.world.cluster.local.break_links(worker.address, member.name)
+            break_links(self.world.cluster.local, worker.address, member.name)
 
     def _end(self, end, member: Process) -> None:
         self.world.happened["takeovers"] += 1
