@@ -471,7 +471,7 @@ class _Run:
             unanswered.discard(name)
             if type(reply) is m.GetDone:
                 self.history.read_ends(read, reply.records[0], reply)
-            elif not self._is_damaged(*self.world.owners_of(name)):
+            elif not self._is_being_repaired(*self.world.owners_of(name)):
                 self._report(Rule.LIVENESS, f"a read at ALL by {user.name} failed: {reply}", row)
 
         budget_ms = self.world.plan.budget_ms
@@ -485,6 +485,13 @@ class _Run:
         row, owners = self.world.owners_of(name)
         if not self._is_damaged(row, owners):
             self._report(Rule.LIVENESS, text, row)
+
+    def _is_being_repaired(self, row: bytes, owners: list[Process]) -> bool:
+        """The last reads may be the first to meet some damage. A repair that then overwrites the
+        damaged row puts its owner in doubt, which had ended everywhere before."""
+        is_doubted = any(owner.state.health.doubt.partitions for owner in owners)
+        may_be_damaged = any(kind.damages for kind in self.world.plan.kinds)
+        return (is_doubted and may_be_damaged) or self._is_damaged(row, owners)
 
     def _is_damaged(self, row: bytes, owners: list[Process]) -> bool:
         """Whether an owner still cannot read its copy, after all that others brought back."""

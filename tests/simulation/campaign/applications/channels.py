@@ -196,8 +196,14 @@ class Subscribers(Application):
         return host
 
     def _demand(self, publisher: Host, *, may_be_marked: bool) -> None:
-        """Publish to each channel. All its subscribers have to get that at once."""
-        values = {it: self._publish(it, publisher).value for it in CHANNELS}
+        """Publish to each channel. All its subscribers have to get that as soon as it is
+        acknowledged. Before that, an idle client may have to learn of a new owner, and connect."""
+        sent = {it: self._publish(it, publisher) for it in CHANNELS}
+        values = {channel: call.value for channel, call in sent.items()}
+        self.world.cluster.wait(
+            lambda: all(call.acknowledged_ns <= self.world.now_ns for call in sent.values()),
+            self.world.plan.budget_ms / 1_000,
+        )
 
         def behind() -> list[_User]:
             return [

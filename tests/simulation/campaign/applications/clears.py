@@ -1,8 +1,8 @@
 """Users of a cache that is cleared by marks, beside their reads, writes and increments.
 
 Rules:
-    - The calls of each key are linearizable. Each request of a clear for a mark is a delete at some
-      moment of that clear, or at any later one if the clear fails.
+    - The calls of each key are linearizable, where acknowledged writes survive. Each request of a
+      clear for a mark is a delete at some moment of that clear, or at any later one if it fails.
     - A key outside of the cleared prefix is judged without these deletes.
     - After healing, a clear succeeds and all marks are removed. The keys stay empty without them.
 """
@@ -145,6 +145,8 @@ class ClearUsers(Application):
             world.history.report(Rule.LIVENESS, b"", f"all is healed, and a clear gives {results}")
         self._await_sweep(host)
         host.scope = host.scope._replace(budget_ms=budget_ms)
+        if not world.plan.durable:
+            return
         for key, calls in self._calls.items():
             history = [*filter(None, calls), *(self._clears if key in CLEARED else ())]
             try:

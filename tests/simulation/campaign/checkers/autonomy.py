@@ -2,11 +2,12 @@
 succeeds, is not sloppy, and ends sooner than any round trip between two regions.
 
 The puts of one process keep their order. So a put's time counts from the end of an earlier put of
-its key at another level, which may need other regions.
+its key at another level, which may need other regions. It is not timed while that put lasts.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
@@ -33,7 +34,9 @@ class RegionsAreAutonomous:
         self._world, plan = world, world.plan
         self._users: dict[str, list[Process]] = {}
         self._stirred_ns = dict.fromkeys(world.regions, -CALM_NS)
-        self._ended_ns: dict[tuple[Process, bytes], int] = {}  # of puts at other levels
+        # Of puts at other levels: how many are under way, and when the last one has ended.
+        self._open: Counter[tuple[Process, bytes]] = Counter()
+        self._ended_ns: dict[tuple[Process, bytes], int] = {}
         is_roomy = plan.in_flight_max > 8 and not plan.bounds
         is_spared = all(it.spares_sites or it.name in RESTARTS for it in plan.kinds)
         self._applies = plan.durable and is_roomy and is_spared
@@ -50,7 +53,8 @@ class RegionsAreAutonomous:
         is_plain = type(request) in (m.GetRequest, m.PutRequest)
         keys = [(user, name) for name in request.names] if type(request) is m.PutRequest else []
         if not (self._is_well(user) and is_plain and request.level == Consistency.LOCAL_QUORUM):
-            return lambda _: self._ended_ns.update(dict.fromkeys(keys, world.now_ns))
+            self._open.update(keys)
+            return lambda _: self._on_other_answer(keys)
         epochs = self._epochs(region)
         # With copies in one region only, the call is one at QUORUM, and waits for lease holders.
         record = self._users[region][0].state.ring.topology
@@ -65,12 +69,17 @@ class RegionsAreAutonomous:
                 is_wrong = reply.code != m.FailedCode.REGROUP
             else:
                 is_quiet = is_timed and len(epochs | self._epochs(region)) == 1
-                is_wrong = getattr(reply, "sloppy", False) or (is_quiet and took_ns >= self._far_ns)
+                is_late = took_ns >= self._far_ns and not any(self._open[it] for it in keys)
+                is_wrong = getattr(reply, "sloppy", False) or (is_quiet and is_late)
             if is_wrong:
                 text = f"{region} is well, and after {took_ns / MILLISECOND:.1f} ms {user.name} got"
                 world.history.report(Rule.LIVENESS, b"", f"{text} {reply}")
 
         return on_answer
+
+    def _on_other_answer(self, keys: list[tuple[Process, bytes]]) -> None:
+        self._open.subtract(keys)
+        self._ended_ns.update(dict.fromkeys(keys, self._world.now_ns))
 
     def _epochs(self, region: str) -> set[int]:
         return {user.state.ring.epoch for user in self._users[region]}
