@@ -10,9 +10,11 @@ from dynamokv.protocol.base.effects import InstallTable
 from dynamokv.protocol.base.read_budget import ReadBudget
 from dynamokv.protocol.coordinator.get import RETRY_SECONDS
 from dynamokv.protocol.extensions.paxos.partition_prepare import unused_key
+from dynamokv.protocol.repair.hinted_handoff.delivery import serve_hint
 from dynamokv.records.keys import name_of
 from dynamokv.runtime.working_set import ranges
 from dynamokv.testing import Ring
+from dynamokv.wire.messages import Hint
 from tests.protocol.cold import make_disks_cold
 from tests.protocol.extensions.clearing import test_sweep as clearing
 from tests.protocol.extensions.eviction import test_evictor as evictor
@@ -133,6 +135,24 @@ def test_a_cold_hint_is_never_overwritten(ring):
     assert state.hints.add_data(away, [key], later) is None
     with pytest.raises(AssertionError, match="could block"):
         state.hints.add_data(away, [key], later, bounded=False)
+
+
+def test_hints_of_a_departing_member_are_taken_over(ring):
+    """The first hint of a partition ended the proof that the second had no earlier one."""
+    ring.advance(1)
+    state, key = state_and_row(ring)
+    sender = ring.nodes[2].session.process.state.node_id
+    state.ring.departing = {sender}
+    keys = [key, key + b"'"]
+    hints = Hint(7, state.ring.epoch, 5000, sender, keys, [record(value(b"stranger", 1))] * 2)
+    attempt = partial(state.reader.working_set.attempt, serve_hint, state, sender, hints)
+    state.reader.working_set.has(keys)
+    ring.advance(0.01)
+    with pytest.raises(WouldBlock):
+        attempt()
+    ring.advance(0.01)
+    [write] = attempt()
+    assert len(write.rows) == 3 * len(keys)
 
 
 def test_a_handoff_sends_a_cold_row_later(monkeypatch):

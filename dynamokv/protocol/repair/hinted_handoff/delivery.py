@@ -158,11 +158,15 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint | m.Renewal) -> li
         return refuse(peer, message.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
     rows: list[Row] | None
     if is_handed_on:
-        replicas = (state.ring.replicas(row_keys.partition_of(key)) for key in message.keys)
+        # Also the hints that are known to be absent: the first new hint ends that knowledge.
+        hints = [
+            row_keys.hint_row(owner, key)
+            for key in message.keys
+            for owner in state.ring.replicas(row_keys.partition_of(key))
+        ]
         # ``require`` raises ``WouldBlock`` for rows that have to be fetched from the disk, before
         # anything has changed. The message then comes again.
-        state.hints.require(sorted({it for owners in replicas for it in owners}), message.keys)
-        state.reader.working_set.require(message.keys)
+        state.reader.working_set.require([*message.keys, *hints])
         rows = _keep_for_owners(state, dict(zip(message.keys, message.records, strict=True)))
     else:
         state.hints.require([NodeId(message.target)], message.keys)
