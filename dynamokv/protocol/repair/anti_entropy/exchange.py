@@ -272,6 +272,9 @@ class ExchangeSession:
     def on_stored(self, *, stored: bool, now: float) -> list[Effect]:
         """The fetched records are durable, or the disk refused them."""
         if not stored:
+            if self._page_keys > 1:
+                # A nearly full store may have room for a smaller page.
+                return self._halve_batch(self._page_keys, now)
             return self.give_up()
         del self._fetch[: self._page_keys]
         self._state.counters["repaired_by_exchange_fetched"] += self._page_changes
@@ -289,12 +292,11 @@ class ExchangeSession:
             self.refused = message.reason == m.RefusedReason.NOT_READY
             return self.give_up()
         if self._batch_keys > 1:
-            self._batch_keys = max(1, len(sent.keys) // 2)
-        else:
-            wanted = self._fetch if type(sent) is m.Fetch else self._push
-            del wanted[: self._page_keys]
-            self.unpushed += int(type(sent) is m.Replicate)
-            self._skip()
+            return self._halve_batch(len(sent.keys), now)
+        wanted = self._fetch if type(sent) is m.Fetch else self._push
+        del wanted[: self._page_keys]
+        self.unpushed += int(type(sent) is m.Replicate)
+        self._skip()
         self.due = now
         return []
 
@@ -452,6 +454,12 @@ class ExchangeSession:
     def _grow_batch(self, now: float) -> list[Effect]:
         """After a page has succeeded, double the batch up to its limit, and make a step due."""
         self._batch_keys = min(limits.EXCHANGE_KEYS, self._batch_keys * 2)
+        self.due = now
+        return []
+
+    def _halve_batch(self, keys: int, now: float) -> list[Effect]:
+        """After a page of this many keys was refused, try half of them in the next step."""
+        self._batch_keys = max(1, keys // 2)
         self.due = now
         return []
 

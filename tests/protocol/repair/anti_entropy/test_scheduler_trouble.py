@@ -8,7 +8,7 @@ from typing import Any, get_args
 import pytest
 
 from dynamokv import limits
-from dynamokv.errors import CorruptionError
+from dynamokv.errors import CorruptionError, DiskFull
 from dynamokv.merkle.exchange import Read
 from dynamokv.merkle.messages import (
     Answer,
@@ -181,7 +181,7 @@ def test_poison_and_stamps_of_the_future_are_left_out() -> None:
 
 @pytest.mark.slow
 def test_a_disk_that_refuses_what_was_fetched_ends_it_until_later() -> None:
-    pair = Pair({}, some(3))
+    pair = Pair({}, some(1))
     asked = capture(pair, "Fetched")
     while not asked:
         pair.round()
@@ -192,6 +192,24 @@ def test_a_disk_that_refuses_what_was_fetched_ends_it_until_later() -> None:
     assert asker.count("exchanges_given_up") >= 1
     assert asker.count("repaired_by_exchange_fetched") == 0
     pair.run(6.0)
+    assert pair.equal
+
+
+@pytest.mark.slow
+def test_a_page_shrinks_until_a_nearly_full_store_takes_it(monkeypatch) -> None:
+    """The same page was fetched again for ever, and a move waited for it."""
+    pair = Pair({}, some(20))
+    disk = pair.one.store.disk
+    apply = disk.apply
+
+    def apply_few(batch, *, sync):
+        if sum(key in pair.other.rows for key, _ in batch) > 2:
+            raise DiskFull("these bytes at once do not fit")
+        apply(batch, sync=sync)
+
+    monkeypatch.setattr(disk, "apply", apply_few)
+    pair.lose = lambda message: type(message) is m.Replicate  # The other side's pushes shrink too.
+    pair.run(10.0)
     assert pair.equal
 
 
