@@ -158,9 +158,9 @@ class StillReading(NamedTuple):
 
 @message(178)
 class DamagedCopy(NamedTuple):
-    """Answers the ``CompareRoot`` of a damaged copy, if the answering side's is damaged too. All
-    branches differ, and its listings may leave out the keys from each of ``starts`` up to its
-    end (exclusive). It needs ``Feature.LOST_RANGES``."""
+    """Answers the ``CompareRoot`` of a damaged copy, if the answering side's is damaged too, or in
+    doubt. All branches differ, and its listings may leave out the keys from each of ``starts`` up
+    to its end (exclusive). It needs ``Feature.LOST_RANGES``."""
 
     id: int
     starts: list[Position]

@@ -6,8 +6,9 @@ copy since. When all have, those ranges may be read again. Only the recorded one
 because the store may lose more in the meantime. A key that is written in a quarantined range is
 readable again, so the store then reports that range in pieces.
 
-A range that all other owners have lost too is not released: its keys would read as missing. It
-stays in quarantine until an operator gives it up.
+A range that all other owners may have lost too is not released: its keys would read as missing.
+An owner in doubt may have lost any key. Such a range stays in quarantine until an operator gives it
+up.
 """
 
 from __future__ import annotations
@@ -135,8 +136,8 @@ class DamagedPartitions(dict[int, PartitionDamage]):
         numbers = ", ".join(map(str, sorted(self)))
         return (
             "these partitions are damaged here, and wait for repair from their other owners: "
-            f"{numbers}. If none has those keys, stop this member, run `python -m dynamokv abandon "
-            "DIRECTORY --accept-loss`, restart it, and restore a backup"
+            f"{numbers}. If all those run and cannot repair them, stop this member, run `python -m "
+            "dynamokv abandon DIRECTORY --accept-loss`, restart it, and restore a backup"
         )
 
     def _lost(self, partition: int) -> list[Range]:

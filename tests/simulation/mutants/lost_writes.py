@@ -354,6 +354,16 @@ LOST_WRITES = (
         "protocol/repair/recovery/test_abstention.py::test_it_shows_and_coordinates_nothing",
     ),
     Mutant(
+        "a copy in doubt ends a quarantine",
+        Edit(
+            "dynamokv.protocol.repair.anti_entropy.responder:ExchangeResponder._possibly_lost",
+            "partition in self.state.health.doubt.partitions or ",
+            "",
+        ),
+        "protocol/repair/anti_entropy/test_scheduler_damage.py::"
+        "test_a_copy_in_doubt_ends_no_quarantine",
+    ),
+    Mutant(
         "a copy that lacks the same keys ends a quarantine",
         Edit(
             "dynamokv.protocol.replica.damage:DamagedPartitions.on_copy_fetched",

@@ -130,7 +130,7 @@ class ExchangeSession:
         repaired: number of keys repaired on either side.
         skipped: number of keys that could not be fetched or pushed.
         unpushed: those of them that the peer refused to store.
-        left_out: the ranges of keys that the peer cannot read; usually none.
+        left_out: the ranges of keys that the peer may have lost; usually none.
         salt: tells this session from others with the same peer about the same partition.
         version: the ring's version when the session began, which its requests carry.
     """

@@ -23,12 +23,12 @@ from dynamokv.errors import StorageError
 from dynamokv.merkle import messages as merkle
 from dynamokv.merkle.exchange import Listing, RangeListing, answer
 from dynamokv.merkle.tree import FAN_OUT
-from dynamokv.ports import WouldBlock
+from dynamokv.ports import Range, WouldBlock
 from dynamokv.protocol.base.effects import Effect, Send, refuse
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.anti_entropy.exchange import PartitionReader
 from dynamokv.protocol.replica import eligibility
-from dynamokv.protocol.replica.damage import ALL_DIFFER, UNREADABLE
+from dynamokv.protocol.replica.damage import ALL_DIFFER, UNREADABLE, PartitionDamage
 from dynamokv.records import record as records
 from dynamokv.records.keys import partition_range
 from dynamokv.util.backoff import Backoff
@@ -92,11 +92,12 @@ class ExchangeResponder:
                 RefusedReason.NOT_READY,
                 "this member has not built the partition's Merkle tree yet",
             )
-        if damage and type(question) is merkle.CompareRoot:
-            damage.told.add(peer)
-            if state.features.supports(peer, Feature.LOST_RANGES):
-                # The store may not know yet which keys are lost.
-                starts, ends = zip(*damage.lost or [partition_range(partition)], strict=True)
+        if type(question) is merkle.CompareRoot and question.root == UNREADABLE:
+            if damage:
+                damage.told.add(peer)
+            lost = self._possibly_lost(partition, damage)
+            if lost and state.features.supports(peer, Feature.LOST_RANGES):
+                starts, ends = zip(*lost, strict=True)
                 return [Send(peer, merkle.DamagedCopy(question.id, [*starts], [*ends]))]
         listing: Listing | RangeListing
         try:
@@ -119,6 +120,13 @@ class ExchangeResponder:
             self._jobs.setdefault((peer, question.id), job)
             self.due = min(self.due, now)
         return []
+
+    def _possibly_lost(self, partition: int, damage: PartitionDamage | None) -> list[Range]:
+        """The ranges in which this copy may lack acknowledged writes. That is the whole partition
+        if it is in doubt, or if the store does not know yet which keys are lost."""
+        if partition in self.state.health.doubt.partitions or (damage and not damage.lost):
+            return [partition_range(partition)]
+        return damage.lost if damage else []
 
     def on_roots(self, peer: bytes, question: merkle.CompareRoots) -> list[Effect]:
         """Tell a member which of many partitions have equal roots. Those in which this node may

@@ -16,6 +16,7 @@ from dynamokv.ports import Range
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.repair.anti_entropy.exchange import ExchangeSession
 from dynamokv.protocol.replica.damage import UNREADABLE
+from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.protocol.replica.horizons import KeptOut
 from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.records.keys import partition_of, partition_range
@@ -242,6 +243,25 @@ def test_what_all_owners_have_lost_stays_in_quarantine_until_one_gives_it_up() -
     pair.other.store.rot.clear()
     pair.run(3 * limits.TREE_RETRY_SECONDS_MAX)
     assert mended == [e.LiftQuarantine(ranges(row(3), row(4)))]
+    assert pair.equal
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cause", DoubtCause)
+def test_a_copy_in_doubt_ends_no_quarantine(cause) -> None:
+    """It had lost the same key with its log, and then the key read as missing."""
+    pair = Pair(some(20), some(3) | some(16, first=4))
+    mended = rot(pair.one, row(3), row(4))
+    pair.other.state.health.on_lost_writes([3], cause)
+    up(pair)
+    pair.run(2 * limits.TREE_RETRY_SECONDS_MAX)
+    assert not mended
+    assert row(4) in pair.one.rows
+    assert 3 in pair.other.state.health.doubt.partitions
+    assert "abandon" in pair.one.state.trees.unreadable.text()
+    pair.one.store.rot.clear()
+    pair.run(3 * limits.TREE_RETRY_SECONDS_MAX)
+    assert not pair.other.state.health.doubt.partitions
     assert pair.equal
 
 
