@@ -1,4 +1,4 @@
-"""A fault of the simulated network that only tests cause."""
+"""Faults of the simulated network that only tests cause."""
 
 
 def break_links(network, one, other):
@@ -9,3 +9,9 @@ def break_links(network, one, other):
             if link.address == address and link.to is not None:
                 network.unmake(link)
                 network.update_link(link)
+
+
+def cut_one_way(network, source, target):
+    """Cut the network from the first address to the second."""
+    network.cuts[source, target] = None
+    network.review()

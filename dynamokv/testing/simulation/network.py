@@ -270,13 +270,7 @@ class Network:
 
     def cut(self, one: str, other: str) -> None:
         """Cut the network between two addresses, in both directions."""
-        self.cuts[one, other] = self.cuts[other, one] = None
-        self.review()
-
-    def cut_one_way(self, source: str, target: str) -> None:
-        """Cut the network from the first address to the second."""
-        self.cuts[source, target] = None
-        self.review()
+        self.partition([one], [other])
 
     def mend(self, one: str, other: str) -> None:
         """End a cut between two addresses."""

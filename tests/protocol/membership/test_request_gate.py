@@ -38,6 +38,7 @@ from tests.protocol.membership.changing_ring import (
 from tests.protocol.single_node import CLIENT, Bench, SingleNode, get_request, put_request, sent
 from tests.ring.records import counted, owned_by, random_history, settled_record
 from tests.ring.rings import node_id
+from tests.support.links import cut_one_way
 from tests.testing.simulation.clusters import get_of, put, values_in
 
 NAMES = [name_of(b"", b"%d" % number) for number in range(3)]
@@ -230,7 +231,7 @@ def test_a_read_that_began_before_it_heard_of_a_move_misses_no_write() -> None:
         put(ring.cluster, leader, key, "newest")
 
     assert reader.state.ring.epoch == 1
-    ring.cluster.network.cut_one_way(reader.machine.address, leader.machine.address)
+    cut_one_way(ring.cluster.network, reader.machine.address, leader.machine.address)
     tickets = [reader.request(get_of(key)) for key in keys]
     handlers.update(told)
     reader.feed(e.Received(leader.state.node_id, m.Announce(encode(record_of(leader)))))

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from tests.simulation.campaign.family import Family
+from tests.support.links import cut_one_way
 
 if TYPE_CHECKING:
     from tests.simulation.campaign.application import Application
@@ -101,7 +102,7 @@ class Round(Aimed):
         sides = [here, [it for it in world.addresses() if it not in here]]
         if one_way:
             for pair in product(*self.random.sample(sides, 2)):
-                world.network.cut_one_way(*pair)
+                cut_one_way(world.network, *pair)
         else:
             world.network.partition(*sides)
         self.struck += all(sides)

@@ -12,7 +12,7 @@ from dynamokv.ports import ROUTE_BYTES
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.network import Endpoint, Network
 from dynamokv.testing.simulation.schedule import MILLISECOND, Schedule
-from tests.support.links import break_links
+from tests.support.links import break_links, cut_one_way
 
 MANY = 200
 
@@ -202,7 +202,7 @@ def test_a_cut_may_be_one_way() -> None:
     a, b = world.ends()
     b.link(a)
     world.passes(5)
-    world.network.cut_one_way("a:1", "b:1")
+    cut_one_way(world.network, "a:1", "b:1")
     assert a.send(b, b"cut")
     assert b.send(a, b"not cut")
     world.passes(5)

@@ -17,6 +17,7 @@ from tests.protocol.cluster import plain_cluster
 from tests.protocol.membership.joining.test_moves_in_a_cut import cut_region
 from tests.protocol.membership.joining.test_shared_seeds import assert_one_ring
 from tests.protocol.single_node import get_request, put_request
+from tests.support.links import cut_one_way
 from tests.testing.simulation.clusters import put, values
 
 SEEDS = ("n1:1", "n2:1", "n3:1")
@@ -84,7 +85,7 @@ def test_new_hosts_that_started_first_join_the_old_one(has_users):
 def test_one_side_that_knows_is_enough_and_tells_its_fellows():
     cluster, machine, new = two_rings()
     cluster.network.cut("n3:1", "n2:1")
-    cluster.network.cut_one_way("n2:1", "n3:1")
+    cut_one_way(cluster.network, "n2:1", "n3:1")
     old = cluster.start(machine, seeds=())
     cluster.run(4.0)
     assert gave_way(old, *new) == [False, True, True]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dynamokv.testing.simulation.chance import Chance, Delay
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from tests.simulation.campaign.family import Family
-from tests.support.links import break_links
+from tests.support.links import break_links, cut_one_way
 
 
 class _Share(Family):
@@ -97,7 +97,7 @@ class OneWayCut(Family):
         if pair is None:
             return False
         network = self.world.network
-        network.cut_one_way(*pair)
+        cut_one_way(network, *pair)
         self.world.during_chaos(self._some_seconds(), lambda: network.mend(*pair))
         return True
 
