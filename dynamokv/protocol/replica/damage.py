@@ -7,8 +7,8 @@ because the store may lose more in the meantime. A key that is written in a quar
 readable again, so the store then reports that range in pieces.
 
 A range that all other owners may have lost too is not released: its keys would read as missing.
-An owner in doubt may have lost any key. Such a range stays in quarantine until an operator gives it
-up.
+An owner whose log was damaged, for example, may have lost any key. Such a range stays in quarantine
+until an operator gives it up.
 """
 
 from __future__ import annotations

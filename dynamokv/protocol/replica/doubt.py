@@ -30,12 +30,15 @@ class DoubtCause(IntEnum):
     DAMAGE = 1
     OLDER_COPY = 2
     LOST_OWNERS = 3
+    OVERWRITE = 4
+    """Only records that were known to be damaged are in question. Writes have replaced them."""
 
 
 CAUSES: Final[dict[int, str]] = {
     DoubtCause.DAMAGE: "its store was damaged",
     DoubtCause.OLDER_COPY: "its data directory is older than another member remembers it",
     DoubtCause.LOST_OWNERS: "other owners of its partitions are gone",
+    DoubtCause.OVERWRITE: "its store was damaged",
 }
 
 
@@ -44,7 +47,7 @@ class PartitionsInDoubt:
 
     Attributes:
         partitions: those in doubt, each with the owners whose copies were fetched since it began.
-        cause: why the latest doubt began.
+        cause: why the latest doubt began. ``OVERWRITE`` replaces no other cause.
         has_news: a doubt has begun or a comparison has ended, and ``CatchingUp`` has not seen it.
     """
 

@@ -357,7 +357,7 @@ LOST_WRITES = (
         "a copy in doubt ends a quarantine",
         Edit(
             "dynamokv.protocol.repair.anti_entropy.responder:ExchangeResponder._possibly_lost",
-            "partition in self.state.health.doubt.partitions or ",
+            "may_lack_any or ",
             "",
         ),
         "protocol/repair/anti_entropy/test_scheduler_damage.py::"

@@ -29,6 +29,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.anti_entropy.exchange import PartitionReader
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.damage import ALL_DIFFER, UNREADABLE, PartitionDamage
+from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.records import record as records
 from dynamokv.records.keys import partition_range
 from dynamokv.util.backoff import Backoff
@@ -123,8 +124,12 @@ class ExchangeResponder:
 
     def _possibly_lost(self, partition: int, damage: PartitionDamage | None) -> list[Range]:
         """The ranges in which this copy may lack acknowledged writes. That is the whole partition
-        if it is in doubt, or if the store does not know yet which keys are lost."""
-        if partition in self.state.health.doubt.partitions or (damage and not damage.lost):
+        if its doubt may concern any key, or if the store does not know yet which are lost."""
+        doubt = self.state.health.doubt
+        # Repair itself overwrites damaged records. If that counted, two damaged owners would wait
+        # for each other, even if they had lost different keys.
+        may_lack_any = partition in doubt.partitions and doubt.cause != DoubtCause.OVERWRITE
+        if may_lack_any or (damage and not damage.lost):
             return [partition_range(partition)]
         return damage.lost if damage else []
 

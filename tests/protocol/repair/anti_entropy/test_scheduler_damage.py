@@ -230,6 +230,20 @@ def test_interleaved_damage_is_mended(loses_an_answer) -> None:
 
 
 @pytest.mark.slow
+def test_owners_that_have_overwritten_different_damage_mend_each_other() -> None:
+    pair, mended = pair_with_rot()
+    others = rot(pair.other, row(7))
+    for side in (pair.one, pair.other):
+        side.state.health.on_lost_record(3)
+    up(pair)
+    pair.run(10.0)
+    assert mended
+    assert others
+    assert pair.equal
+    assert not any(it.state.health.doubt.partitions for it in (pair.one, pair.other))
+
+
+@pytest.mark.slow
 def test_what_all_owners_have_lost_stays_in_quarantine_until_one_gives_it_up() -> None:
     """Each took the others' readable rows for a copy, and then the key read as missing."""
     pair, mended = pair_with_rot()
@@ -247,12 +261,13 @@ def test_what_all_owners_have_lost_stays_in_quarantine_until_one_gives_it_up() -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("cause", DoubtCause)
+@pytest.mark.parametrize("cause", [it for it in DoubtCause if it is not DoubtCause.OVERWRITE])
 def test_a_copy_in_doubt_ends_no_quarantine(cause) -> None:
     """It had lost the same key with its log, and then the key read as missing."""
     pair = Pair(some(20), some(3) | some(16, first=4))
     mended = rot(pair.one, row(3), row(4))
     pair.other.state.health.on_lost_writes([3], cause)
+    pair.other.state.health.on_lost_record(2)
     up(pair)
     pair.run(2 * limits.TREE_RETRY_SECONDS_MAX)
     assert not mended

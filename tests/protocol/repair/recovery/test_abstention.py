@@ -1,5 +1,7 @@
 """What a member refuses while it is in doubt, and what it still does."""
 
+from pathlib import Path
+
 import pytest
 
 from dynamokv.merkle.messages import CompareRoot, CompareRoots, SameRoots
@@ -112,7 +114,8 @@ def test_a_key_that_replaces_an_unreadable_one_puts_its_partition_in_doubt():
     lone.store.disk.damaged.add(lone.row)
     lone.receive(lone.peers[0], m.Replicate(0, 1, 0, [lone.row], [THEIRS], m.REPAIR))
     lone.durable()
-    assert lone.store.rows[DOUBT_ROW] == b"\x01\x01" + lone.row[:2]
+    golden = Path(__file__).parents[3] / "golden/doubt-overwrite.txt"
+    assert lone.store.rows[DOUBT_ROW] == bytes.fromhex(golden.read_text())
     assert is_refused(lone.receive(CLIENT, get_request(NAME, id=1)))
     other = next(
         n
