@@ -1,10 +1,10 @@
-"""Routing of requests for atomic (Paxos) keys whose coordinator is in another region.
+"""Routing of requests for atomic (Paxos) keys, to their coordinator or a nearer owner.
 
-The coordinator, Paxos's distinguished proposer, is the first of the key's owners that is up. A
-process without a copy sends its request to a near owner instead, which treats it like a request
-of its own application. That takes one round trip between regions, where the way to the coordinator
-and its Accept round would take two. A read needs no coordinator, and for a write the near owner
-counts the acceptors' answers itself::
+The coordinator, Paxos's distinguished proposer, is the first of the key's owners that is up. If it
+is in another region, a process without a copy sends its request to a near owner instead, which
+treats it like a request of its own application. That takes one round trip between regions, where
+the way to the coordinator and its Accept round would take two. A read needs no coordinator, and for
+a write the near owner counts the acceptors' answers itself::
 
     client          near owner              coordinator             third owner
     request   ->    Submit            ->    decides
@@ -32,7 +32,7 @@ def atomic_route(state: ProcessState, name: bytes) -> list[NodeId]:
     # The order in which owners take over as coordinators. So after a failure, all senders choose
     # the same one, in the first region if possible.
     order = [*state.ring.owners[partition_of(key)]]
-    if state.node_id in replicas_of(owners):
+    if not state.round_trips.distances or state.node_id in replicas_of(owners):
         return order
     round_trips = state.round_trips.seconds
     supports = state.features.supports

@@ -77,8 +77,7 @@ def route(
             turn = id % len(owners)
             order = [*owners[turn:], *owners[:turn]]
         return order, hedge_after
-    if state.round_trips.distances and kind in ATOMIC:
-        # A request for a Paxos key may save a round trip by going through a near owner.
+    if kind in ATOMIC:
         return atomic_route(state, request.names[0]), 0
     # A write without a context replaces what its coordinator holds. If the writes of a key rotated
     # over the owners, a later write could reach an owner that lacks the earlier one.

@@ -5,6 +5,8 @@ from statistics import median
 import pytest
 
 from dynamokv.protocol.coordinator.nearest_owner import atomic_route
+from dynamokv.protocol.coordinator.routing import route
+from dynamokv.records.keys import atomic_name, partition_of
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
@@ -12,6 +14,7 @@ from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.submissions import Submit
 from tests.protocol.extensions.paxos.distant_ring import Call, DistantRing, named
 from tests.protocol.extensions.paxos.requests import increment, read, write
+from tests.protocol.single_node import SingleNode
 
 
 def read_often(ring):
@@ -190,3 +193,12 @@ def test_a_short_lock_is_kept_while_a_member_joins_and_another_restarts():
         ring.advance(3)
         assert all(lock.held for lock in locks)
         assert not ring["n2"].lock("lock 0").acquire(blocking=False)
+
+
+def test_without_distances_too_a_sender_tries_the_owners_in_their_order_as_coordinators():
+    """With the first one away, senders chose another than the owners, and the two competed."""
+    state = SingleNode(6).state
+    for number in range(30):
+        request = write()._replace(names=[atomic_name(b"", b"%d" % number)])
+        key, owners = state.ring.locate(request.names[0])
+        assert route(state, request, owners, 0, 0.0) == ([*state.ring.owners[partition_of(key)]], 0)
