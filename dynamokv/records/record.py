@@ -359,6 +359,8 @@ def is_passing(record: bytes) -> bool:
     """Whether every version is a tombstone or has an expiry."""
     if record[2:5] == _SINGLE:
         return record[_FLAGS_AND_EXPIRY[record[5]]] != _LASTING
+    if not record:  # Releases before 0.9 could store an empty row for a deleted atomic key.
+        return False
     _, _, version_count, actor_count = _HEAD.unpack_from(record)
     at = _HEAD.size + _ENTRY.size * actor_count
     for _ in range(version_count):

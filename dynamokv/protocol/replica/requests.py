@@ -25,7 +25,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import compress, count, islice, repeat, zip_longest
 from math import inf
-from operator import attrgetter, ne
+from operator import attrgetter, itemgetter, ne
 from typing import Any, Final
 
 from dynamokv import limits
@@ -455,7 +455,7 @@ def read_partitions(
         first, end = prefix_range(partition, message.prefix)
         key = first = max(first, message.start)
         try:
-            for key, record in scan(first, end):
+            for key, record in filter(itemgetter(1), scan(first, end)):  # an empty row is no record
                 if not (keys or skipped):  # the time counts from the first row
                     ends_at = monotonic() + seconds
                 elif left <= 0 or room < 0 or monotonic() >= ends_at:

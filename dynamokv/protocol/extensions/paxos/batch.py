@@ -181,9 +181,10 @@ class AtomicBatchOp(PaxosRound):
             elif not has_promises and key not in self.changed:
                 # Without an Accept for this key, only a Prepare proves that its value is current.
                 return self._prepare(state)
-            elif record != self.records[key]:
+            elif record and record != self.records[key]:
                 # The call has seen a newer record than the majority has confirmed. That record may
-                # not be chosen yet, so it is proposed before the caller learns of it.
+                # not be chosen yet, so it is proposed before the caller learns of it. If it is
+                # gone, all owners have had its delete, whose tombstone was collected meanwhile.
                 self.changed[key] = record
             self.outcomes.append(atomic.encode_outcome(*outcome))
         return self._accept(state) if self.changed else self._on_accepted(state)

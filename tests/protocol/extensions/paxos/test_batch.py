@@ -114,6 +114,17 @@ def test_what_was_proposed_meanwhile_is_decided_before_it_is_shown() -> None:
     assert done.content == b"\0next"
 
 
+def test_a_tombstone_that_is_collected_meanwhile_is_not_proposed() -> None:
+    """An empty row was stored in its place, which is no valid record."""
+    one = Together()
+    one.put(delete())
+    prepare = only(PrepareAll, one.ask_all(write(expected=5)))
+    del one.store.rows[one.key]
+    assert [it.applied for it in outcomes(one.agree(prepare.id))] == [False]
+    one.durable()
+    assert one.key not in one.store.rows
+
+
 def test_a_call_that_does_not_fit_the_value_is_left_out() -> None:
     """By itself, it gets the error that explains it."""
     one = Together()
