@@ -32,6 +32,7 @@ from dynamokv.wire import messages as m
 from tests.protocol.cluster import disk_of, plain_cluster
 from tests.protocol.extensions.paxos import requests as atomic
 from tests.simulation.campaign.trace import Trace
+from tests.testing.simulation.clusters import cloned
 
 SEPARATOR = "----"
 LOANS = {"read_lease": 0.5, "read_loans": True, "lease_reads_min": 1}
@@ -98,7 +99,7 @@ class _Processes:
         self._start(self.cluster.machines[name], address=at or f"{name}:1", seeds=seeds)
 
     def do_copy(self, name: str, to: str) -> None:
-        self._start(self.cluster.clone(self.cluster.machines[name], to))
+        self._start(cloned(self.cluster, self.cluster.machines[name], to))
 
     def do_stop(self, name: str) -> None:
         self.cluster.stop(self.processes[name])

@@ -117,18 +117,6 @@ class Cluster:
         )
         return machine
 
-    def clone(self, machine: Machine, name: str, *, address: str = "") -> Machine:
-        """A new machine with a copy of this one's disk, as it is now."""
-        copy = self.machine(
-            name,
-            address=address,
-            disk=machine.snapshot(),
-            options=machine.options,
-            durability=machine.durability,
-        )
-        copy.settings = dict(machine.settings)
-        return copy
-
     def start(self, machine: Machine, **settings: Any) -> Process:
         """Start a member from the contents of the machine's disk. Settings
         (``process_state.Settings``) are kept for its next start. A new ``address`` moves the

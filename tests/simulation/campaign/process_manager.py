@@ -33,6 +33,7 @@ from tests.simulation.campaign.trees import wrong_trees
 from tests.simulation.campaign.upgrades import Upgrades
 from tests.simulation.campaign.workload import Workload
 from tests.testing.disks import crash_at_call
+from tests.testing.simulation.clusters import cloned
 
 DOWN_SECONDS: Final = (0.01, 0.1, 0.5, 2.0)
 """How long a process that ended stays down."""
@@ -209,7 +210,7 @@ class ProcessManager(Machines):
         """Start a second process on a copy of this one's disk."""
         self.happened["clones"] += 1
         name = f"copy{self.happened['clones']}"
-        copy = self.cluster.clone(process.machine, name)
+        copy = cloned(self.cluster, process.machine, name)
         self.place(copy, self.site_of(process))
         copy.commit_latency.set(self.plan.disk_us * 1_000, self.plan.disk_us * 1_000)
         try:

@@ -50,3 +50,16 @@ def back(cluster: Cluster, process: Process) -> Process:
     cluster.run_until(lambda: again.ready)
     cluster.run(0.1)
     return again
+
+
+def cloned(cluster, machine, name, *, address=""):
+    """A new machine with a copy of this one's disk, as it is now."""
+    copy = cluster.machine(
+        name,
+        address=address,
+        disk=machine.snapshot(),
+        options=machine.options,
+        durability=machine.durability,
+    )
+    copy.settings = dict(machine.settings)
+    return copy

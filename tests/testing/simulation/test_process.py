@@ -18,7 +18,7 @@ from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import Consistency, Durability
 from dynamokv.wire import messages as m
 from tests.testing.disks import crash_at_call
-from tests.testing.simulation.clusters import back, get_of, held, put, put_of, values
+from tests.testing.simulation.clusters import back, cloned, get_of, held, put, put_of, values
 
 KEPT = PowerCut(contents=1.0, names=1.0)
 
@@ -290,7 +290,7 @@ def test_a_clone_has_the_same_identity_and_a_disk_of_its_own() -> None:
     cluster = Cluster()
     first, *_ = cluster.ring(3)
     put(cluster, first, "key", "value", Consistency.ALL)
-    twin = cluster.start(cluster.clone(first.machine, "twin"))
+    twin = cluster.start(cloned(cluster, first.machine, "twin"))
     assert twin.state.node_id == first.state.node_id
     assert held(twin, "key") == ["value"]
     cluster.run(4.0)

@@ -6,6 +6,7 @@ from dynamokv.ring.record import addresses_of
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire import messages as m
 from tests.protocol.single_node import put_request
+from tests.testing.simulation.clusters import cloned
 
 LOCAL_QUORUM = 254
 
@@ -54,7 +55,7 @@ def test_a_copy_does_not_serve_while_a_member_reaches_the_original(cuts):
     cluster, us = cut_region()
     for pair in [("new:1", "us2:1"), *cuts]:
         cluster.network.cut(*pair)
-    copy = cluster.start(cluster.clone(us[2].machine, "copy", address="new:1"))
+    copy = cluster.start(cloned(cluster, us[2].machine, "copy", address="new:1"))
     cluster.run(10)
     assert not copy.ready
 
@@ -62,7 +63,7 @@ def test_a_copy_does_not_serve_while_a_member_reaches_the_original(cuts):
 def test_nor_beside_an_original_that_has_moved():
     cluster, us = cut_region()
     original = move(cluster, us[2], "new:1")
-    copy = cluster.start(cluster.clone(original.machine, "copy", address="new:2"))
+    copy = cluster.start(cloned(cluster, original.machine, "copy", address="new:2"))
     cluster.run(10)
     assert not copy.ready
 
@@ -70,7 +71,7 @@ def test_nor_beside_an_original_that_has_moved():
 def test_only_one_serves_if_the_original_returns():
     cluster, us = cut_region()
     machine = cluster.stop(us[2])
-    copy = cluster.start(cluster.clone(machine, "copy", address="new:1"))
+    copy = cluster.start(cloned(cluster, machine, "copy", address="new:1"))
     cluster.run_until(lambda: copy.ready, 8)
     original = cluster.start(machine)
     cluster.run(8)

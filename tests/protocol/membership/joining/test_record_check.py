@@ -17,7 +17,7 @@ from tests.protocol.membership.joining.test_remembered import production
 from tests.protocol.membership.leaving.test_hand_over import STEP_ASIDE, ring_of, stop
 from tests.protocol.single_node import SingleNode, of
 from tests.ring import rings
-from tests.testing.simulation.clusters import get_of, put, put_of, values
+from tests.testing.simulation.clusters import cloned, get_of, put, put_of, values
 
 PEER, ELSEWHERE = rings.node_id(1), "moved:1"
 SEARCH = e.Connect(b"seed moved:1", ELSEWHERE)
@@ -32,7 +32,7 @@ def started(cluster, machine, **settings):
 def move(cluster, member):
     """Returns the old machine, and the member on a copy of its directory."""
     old = cluster.stop(member)
-    moved = started(cluster, cluster.clone(old, "moved"), **SEEDLESS)
+    moved = started(cluster, cloned(cluster, old, "moved"), **SEEDLESS)
     cluster.run(1.0)
     return old, moved
 

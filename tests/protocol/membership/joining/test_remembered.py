@@ -18,7 +18,7 @@ from tests.protocol.membership.changing_ring import ChangingRing
 from tests.protocol.single_node import Bench, of, sent
 from tests.ring import rings
 from tests.ring.records import ring_record
-from tests.testing.simulation.clusters import put, values
+from tests.testing.simulation.clusters import cloned, put, values
 
 DRILL = ("d1:1", "d2:1", "d3:1")
 
@@ -29,7 +29,7 @@ def production(count=3):
     hosts = cluster.ring(count, remove_after=60.0)
     cluster.run(1.0)
     put(cluster, hosts[0], "banner", "live")
-    images = [cluster.clone(host.machine, f"d{n}") for n, host in enumerate(hosts, 1)]
+    images = [cloned(cluster, host.machine, f"d{n}") for n, host in enumerate(hosts, 1)]
     return cluster, hosts, images
 
 
@@ -101,7 +101,7 @@ def test_a_member_that_has_left_remembers_its_hand_over_and_its_copy_asks_nobody
     assert host.engine.get(b"\xff\xff\x00last address") == host.address.encode()
     assert host.engine.get(b"\xff\xff\x00handed over") == b"1"
     machine = cluster.stop(host)
-    copy = cluster.start(cluster.clone(machine, "d1"), seeds=DRILL)
+    copy = cluster.start(cloned(cluster, machine, "d1"), seeds=DRILL)
     life = cluster.start(machine, seeds=()).core.life
     assert life.has_handed_over
     assert ring.members[1].address in life.ring_addresses

@@ -17,7 +17,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
 from tests.protocol.membership.changing_ring import KEYS, ChangingRing, core_of, record_of
 from tests.support.data_loss import kill_and_wipe
-from tests.testing.simulation.clusters import get_of, values_in
+from tests.testing.simulation.clusters import cloned, get_of, values_in
 
 ADDRESSES = ("n1:1", "n2:1", "n3:1")
 
@@ -66,7 +66,7 @@ def test_all_members_restart_elsewhere_and_find_each_other_by_the_seeds() -> Non
 def test_a_copied_data_directory_is_refused_and_the_original_serves_on(number: int) -> None:
     ring = ChangingRing(3)
     original = ring.members[number]
-    copy = ring.cluster.start(ring.cluster.clone(original.machine, "copy"), seeds=())
+    copy = ring.cluster.start(cloned(ring.cluster, original.machine, "copy"), seeds=())
     ring.cluster.run(5.0)
     assert not copy.ready
     assert "one identity cannot run twice" in copy.refused[0]
@@ -76,7 +76,7 @@ def test_a_copied_data_directory_is_refused_and_the_original_serves_on(number: i
 
 def test_a_copy_of_the_only_member_is_refused() -> None:
     ring = ChangingRing(1)
-    copy = ring.cluster.start(ring.cluster.clone(ring.members[0].machine, "copy"))
+    copy = ring.cluster.start(cloned(ring.cluster, ring.members[0].machine, "copy"))
     ring.cluster.run(5.0)
     assert not copy.ready
     assert "one identity cannot run twice" in copy.refused[0]

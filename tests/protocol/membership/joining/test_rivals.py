@@ -18,7 +18,7 @@ from tests.protocol.membership.joining.test_moves_in_a_cut import cut_region
 from tests.protocol.membership.joining.test_shared_seeds import assert_one_ring
 from tests.protocol.single_node import get_request, put_request
 from tests.support.links import cut_one_way
-from tests.testing.simulation.clusters import put, values
+from tests.testing.simulation.clusters import cloned, put, values
 
 SEEDS = ("n1:1", "n2:1", "n3:1")
 CATTLE = {"leave_on_exit": True}
@@ -208,7 +208,7 @@ def test_a_ring_at_the_address_of_a_member_is_a_rival_only_of_equal_hosts(is_sam
 @pytest.mark.parametrize("settings", [{}, CATTLE])
 def test_clones_of_one_host_do_not_serve_beside_it(settings):
     cluster, machine = one_host(**settings)
-    images = [cluster.clone(machine, name) for name in ("n1", "n2")]
+    images = [cloned(cluster, machine, name) for name in ("n1", "n2")]
     original = cluster.start(machine, address="n4:1")
     cluster.run(2.0)
     clones = [cluster.start(it, seeds=("n1:1", "n2:1", "n4:1"), **settings) for it in images]
@@ -223,7 +223,7 @@ def test_clones_of_one_host_do_not_serve_beside_it(settings):
 @pytest.mark.parametrize(("seeds", "is_early"), [(SEEDS, False), (("n1:1",), True)])
 def test_an_outdated_clone_gives_way_to_the_original_that_was_restarting(seeds, is_early):
     cluster, machine = one_host(**CATTLE)
-    image = cluster.clone(machine, "n1")
+    image = cloned(cluster, machine, "n1")
     put(cluster, original := cluster.start(machine), "session", "bob")
     cluster.stop(original)
     clone = cluster.start(image, seeds=seeds, **CATTLE)
@@ -242,7 +242,7 @@ def test_a_snapshot_gives_way_to_the_original_that_has_restarted_since(before, a
     cluster, machine = one_host(**CATTLE)
     original = cluster.start(machine)
     cluster.run(before)
-    image = cluster.clone(machine, "n1")
+    image = cloned(cluster, machine, "n1")
     cluster.run(after)
     cluster.stop(original)
     cluster.run(10.0)
@@ -259,7 +259,7 @@ def test_a_snapshot_that_starts_first_waits_for_the_original_that_has_crashed():
     cluster, machine = one_host(**CATTLE)
     original = cluster.start(machine)
     cluster.run(0.5)
-    image = cluster.clone(machine, "n1")
+    image = cloned(cluster, machine, "n1")
     put(cluster, original, "session", "bob")
     cluster.kill(original)
     clone = cluster.start(image, seeds=SEEDS)
@@ -274,7 +274,7 @@ def test_a_snapshot_that_starts_first_waits_for_the_original_that_has_crashed():
 def test_an_image_from_before_the_ring_grew_gives_way_though_it_serves():
     """The original gave way to it, because it was starting and had no majority yet."""
     cluster, machine = one_host(**CATTLE)
-    image = cluster.clone(machine, "n1")
+    image = cloned(cluster, machine, "n1")
     hosts = [cluster.start(machine), cluster.member("n2", seeds=("n3:1",), **CATTLE)]
     cluster.run(4.0)
     put(cluster, hosts[0], "session", "bob")
@@ -298,7 +298,7 @@ def test_a_clone_of_the_only_voter_admits_no_newcomer():
     hosts = cluster.ring(2, **CATTLE)
     (voter,) = [it for it in hosts if it.state.node_id in it.state.ring.topology.voters]
     put(cluster, voter, "session", "ada")
-    clone = cluster.start(cluster.clone(voter.machine, "n3"))
+    clone = cluster.start(cloned(cluster, voter.machine, "n3"))
     cluster.member("n4", seeds=("n3:1",), **CATTLE)
     epoch = voter.state.ring.epoch
     cluster.run(0.9)
@@ -316,7 +316,7 @@ def test_a_clone_that_is_stopped_does_not_hand_over_for_the_original(action):
     record = other.state.ring.topology
     assert record.voters == (other.state.node_id,)
     cluster.network.latencies["n2:1", "n3:1"] = Delay(cluster.random, SECOND // 2, SECOND // 2)
-    clone = cluster.start(cluster.clone(original.machine, "n3"))
+    clone = cluster.start(cloned(cluster, original.machine, "n3"))
     request = m.ManageRequest(0, 0, 10_000, action, [clone.state.node_id.hex()])
     ticket = clone.request(request, together=True)
     cluster.run(4.0)
@@ -328,7 +328,7 @@ def test_a_clone_that_is_stopped_does_not_hand_over_for_the_original(action):
 @pytest.mark.parametrize("settings", [{}, CATTLE])
 def test_a_clone_that_has_served_alone_does_not_take_the_place_of_the_original(settings):
     cluster, machine = one_host(**settings)
-    clone = cluster.start(cluster.clone(machine, "n1"), seeds=("n1:1", "n2:1"), **settings)
+    clone = cluster.start(cloned(cluster, machine, "n1"), seeds=("n1:1", "n2:1"), **settings)
     cluster.run(2.0)
     put(cluster, clone, "session", "bob")
     cluster.network.partition(["n1:1"], ["n2:1", "n3:1"])
