@@ -258,7 +258,10 @@ class CacheUsers(Application):
         failures: list[Any] = []
         self._write(self._host(), key, is_atomic=is_atomic, then=failures.append)
         self.world.cluster.wait(lambda: bool(failures), PROMPT_SECONDS)
-        if failures != [None]:
+        # The edits of a quarantine can fill half of a simulated store, which a real one dwarfs.
+        bounded = [it for it in self.world.members() if it.bounded]
+        is_crowded = any(it.bounded.used_share - _share_of_data(it) > 1 / 2 for it in bounded)
+        if failures != [None] and not is_crowded:
             self._report(f"all is healed, and a marked write fails: {failures}")
         return failures == [None]
 

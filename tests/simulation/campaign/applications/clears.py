@@ -139,6 +139,8 @@ class ClearUsers(Application):
         assert host is not None, "all is healed"
         budget_ms, host.scope = host.scope.budget_ms, host.scope._replace(budget_ms=5_000)
         self._await_sweep(host)
+        # A disk that was full counts as such for some seconds more, and then no mark is asked for.
+        cluster.wait(lambda: not any(it.state.peers.full for it in world.members()), 20.0)
         results = self._clear(host)
         cluster.wait(lambda: bool(results), 20.0)
         if results != [True]:
