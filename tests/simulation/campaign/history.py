@@ -102,7 +102,7 @@ class Read(NamedTuple):
 
 
 class Removal(NamedTuple):
-    """A member frees the values of a row, at this time of its wall clock."""
+    """A member frees the values of a row. Its wall clock has reached this time."""
 
     key: bytes
     before: bytes

@@ -99,6 +99,9 @@ class Writes:
         self._ahead_ms = 2 * WRONG_MS_MAX * wrong_clocks
         self._puts: dict[Process, list[Put]] = {}
         self._removals: defaultdict[Process, list[FreeOp]] = defaultdict(list)
+        # The latest time that each clock has shown. It may be set back between the choice of an
+        # expired value and its removal.
+        self._latest_ms: defaultdict[Process, int] = defaultdict(int)
         # By member and ticket: the writes of each row that a request evicts.
         self._evicting: dict[tuple[Process, int], dict[bytes, int]] = {}
         # By coordinator, row and first version: a put that starts again sends the same version.
@@ -108,6 +111,7 @@ class Writes:
         """One step."""
         if process.committer is None:
             return
+        self._latest_ms[process] = max(self._latest_ms[process], process.clock.wall_ms())
         reader = process.state.reader
         if not isinstance(reader, Noted):
             # The first step of a member, which writes no data.
@@ -166,7 +170,7 @@ class Writes:
         if operation in self._removals[process]:
             return  # a restart
         self._removals[process].append(operation)
-        wall_ms, evicted = process.clock.wall_ms(), {}
+        wall_ms, evicted = self._latest_ms[process], {}
         for key, record in rows:
             if record and is_data_row(key):
                 evicted[key] = self.history.removed(Removal(key, replaced[key], record, wall_ms))
