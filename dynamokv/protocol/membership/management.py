@@ -406,6 +406,8 @@ class Manager:
         is_called_for = request.id and request.state == MemberState.LEAVING
         if is_called_for and (is_here or self.state.features.supports(leader, Feature.RELEASE_0_9)):
             request = request._replace(state=m.LEAVING_SINCE + self._leave_began[request.node_id])
+        elif is_called_for and not self.state.features.lacks(leader, Feature.RELEASE_0_9):
+            return []  # The link is new, and the leader has yet to name its release.
         if is_here:
             return self._join_server.on_change_request(Origin(leader, request.id), request)
         return [Send(leader, request)]
