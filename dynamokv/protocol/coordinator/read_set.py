@@ -158,10 +158,14 @@ class ReadSet:
     def _without_deleted(
         self, state: NodeState, found: list[bytes], local: list[bytes]
     ) -> list[bytes]:
-        """The records ``found``, without the versions below the horizon that ``local`` lacks."""
-        believe = state.horizons.believe
-        rows = zip(self.keys, found, local, strict=False)
-        return [it if it is held else believe(key, it, held) for key, it, held in rows]
+        """The records ``found``, without the versions below the horizon that ``local`` lacks. That
+        says nothing of a key that has moved away, though its horizon may still be here."""
+        return [
+            state.horizons.believe(key, it, held)
+            if it is not held and is_replica(state.ring, state.node_id, key)
+            else it
+            for key, it, held in zip(self.keys, found, local, strict=False)
+        ]
 
 
 def seals_of(state: NodeState, keys: list[bytes], found: list[bytes]) -> list[bytes]:

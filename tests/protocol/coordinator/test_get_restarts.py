@@ -8,6 +8,7 @@ from itertools import combinations_with_replacement
 import pytest
 
 from dynamokv.records import record as records
+from dynamokv.records.keys import partition_of
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
@@ -154,6 +155,19 @@ def test_names_of_different_owners_are_read_from_the_owners_of_each() -> None:
         answered.add(peer)
         if min(len(answered & first), len(answered & second)) >= 2:
             break
+    assert reply(effects).records == [MINE, BESIDE]
+
+
+def test_the_horizon_of_a_partition_that_has_left_hides_nothing() -> None:
+    """The local copy does not count there, so every older value passed for deleted."""
+    lone = SingleNode(5)
+    names = [lone.name(mine=True), lone.name(mine=False)]
+    lone.hold(MINE, names[0])
+    key, second = lone.state.ring.locate(names[1])
+    lone.state.horizons.adopt(partition_of(key), NOW)
+    id = request_id(lone.get(*names, level=ALL))
+    for peer in {*lone.state.ring.locate(names[0])[1], *second} - {lone.me}:
+        effects = lone.receive(peer, m.Fetched(id, [MINE, BESIDE]))
     assert reply(effects).records == [MINE, BESIDE]
 
 

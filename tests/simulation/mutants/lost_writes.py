@@ -354,6 +354,16 @@ LOST_WRITES = (
         "protocol/repair/recovery/test_abstention.py::test_it_shows_and_coordinates_nothing",
     ),
     Mutant(
+        "a get trusts the horizon of a partition that has moved away",
+        Edit(
+            "dynamokv.protocol.coordinator.read_set:ReadSet._without_deleted",
+            " and is_replica(state.ring, state.node_id, key)",
+            "",
+        ),
+        "protocol/coordinator/test_get_restarts.py::"
+        "test_the_horizon_of_a_partition_that_has_left_hides_nothing",
+    ),
+    Mutant(
         "a copy in doubt ends a quarantine",
         Edit(
             "dynamokv.protocol.repair.anti_entropy.responder:ExchangeResponder._possibly_lost",
