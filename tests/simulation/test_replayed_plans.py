@@ -1,6 +1,6 @@
 """Plans of campaigns that once failed pass, each within a second or two.
 
-The first and the last plan found bugs of the product. The others found campaigns that asked more of
+Some plans found bugs of the product. Others found campaigns that asked more of
 a ring than it promises. Each plan fails again without its fix. When the faults of campaigns change,
 a seed may stop showing its failure, and another seed has to be found.
 """
@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import pytest
 
+from dynamokv.storage.lsm.options import Compression, LSMOptions
 from tests.simulation.campaign.plan import Plan
-from tests.simulation.campaign.run import replay
+from tests.simulation.campaign.run import play, replay
 
 pytestmark = pytest.mark.slow
 
@@ -32,6 +33,114 @@ def test_a_replaced_member_ends_its_reads_without_a_context() -> None:
             cold_keys=10,
             seconds=7.3,
             families=(("wiped disk", 1.0),),
+        )
+    )
+
+
+def test_a_range_that_all_owners_may_have_lost_waits_for_the_operator() -> None:
+    """Two owners have damaged tables, and the third a damaged log."""
+    outcome = play(
+        Plan(
+            seed=404842374,
+            newcomers=1,
+            partitions=4,
+            range_rows=4,
+            share_rest_ms=(200, 1000),
+            stream_block_bytes=1024,
+            notice_us=200000,
+            disk_us=50,
+            tombstone_grace=0.3,
+            floors_above=3,
+            store=LSMOptions(
+                memtable_bytes=16384,
+                cache_bytes=0,
+                compression=Compression.NONE,
+                table_bytes=32768,
+                level_bytes=65536,
+                level_ratio=2,
+                slow_tables=6,
+                stop_tables=22,
+                scrub_seconds=100.0,
+            ),
+            hot_keys=2,
+            cold_keys=8,
+            direct_calls=True,
+            read_loans=True,
+            begins_with_leases=True,
+            bounds=(120000,),
+            early_evictions=True,
+            values_bytes=600,
+            operations_per_second=10.0,
+            seconds=2.0,
+            families=(("bit rot", 3.0),),
+            applications={"cache": 3, "sets": 1, "locks": 2, "touches": 2},
+            aftermath=False,
+        )
+    )
+    assert outcome.findings == []
+    assert outcome.happened["lost ranges given up"]
+
+
+def test_both_paths_turn_to_the_same_coordinator_after_the_first() -> None:
+    """The fast path went on to another owner than the one that takes over."""
+    replay(
+        Plan(
+            seed=467359216,
+            members=4,
+            newcomers=3,
+            sibling_cap=4,
+            hint_bytes=300,
+            scan_page_items=16,
+            range_rows=7,
+            share_rest_ms=(200, 1000),
+            stream_block_bytes=64,
+            both_paths=True,
+            latency_us=(100, 20000),
+            notice_us=500,
+            disk_us=3000,
+            tombstone_grace=0.3,
+            floors_above=3,
+            tree_check_interval=0.1,
+            store=LSMOptions(
+                memtable_bytes=65536,
+                cache_bytes=4096,
+                block_bytes=128,
+                compression=Compression.NONE,
+                bloom_bits=0,
+                table_bytes=65536,
+                level_bytes=8192,
+                level_ratio=2,
+                merge_tables=2,
+                slow_tables=4,
+                stop_tables=42,
+                scrub_seconds=1.0,
+            ),
+            hot_keys=4,
+            cold_keys=10,
+            read_lease=0.25,
+            read_loans=True,
+            begins_with_leases=True,
+            release="0.4.0",
+            early_evictions=True,
+            values_bytes=16,
+            budget_ms=300,
+            operations_per_second=10.0,
+            families=(
+                ("power cut everywhere", 1.0),
+                ("copy behind fallbacks", 1.0),
+                ("full disk", 1.0),
+                ("clock freeze", 1.0),
+                ("power cut", 1.0),
+            ),
+            applications={
+                "sessions": 3,
+                "touches": 1,
+                "local reads": 2,
+                "indexes": 1,
+                "stored indexes": 2,
+                "atomic keys": 2,
+            },
+            aftermath=False,
         )
     )
 

@@ -67,12 +67,13 @@ class AtomicRouting:
 
         # An own request goes to the coordinator, unless it is a read and this member has a copy.
         if source == _OWN and not (is_read and state.node_id in owners):
-            first = state.ring.owners[partition_of(keys[0])][0]
+            ranked = state.ring.owners[partition_of(keys[0])]  # in their order as coordinators
+            first = ranked[0]
             if first != state.node_id:
                 if not self._is_best_route(first, owners, others):
                     return None
                 if not (others and self._support_submit(others)):
-                    return self._forward(origin, request, owners, first, size)
+                    return self._forward(origin, request, ranked, first, size)
                 submission = submitted.FastSubmission(state, origin, request, keys, owners, size)
                 return submission.start(pending, first)
 

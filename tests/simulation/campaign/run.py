@@ -48,6 +48,7 @@ from tests.simulation.campaign.faults.regrouping import founded_scattered
 from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.history import History
 from tests.simulation.campaign.inspection import dead_rows, remembered, stored, subscribed
+from tests.simulation.campaign.lost_ranges import give_up_lost_ranges
 from tests.simulation.campaign.outcome import Outcome
 from tests.simulation.campaign.pairs import CHANGES_OF_N
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS, Plan
@@ -400,6 +401,8 @@ class _Run:
         try:
             world.cluster.run_until(world.all_ready, READY_SECONDS)
         except TimeoutError:
+            if give_up_lost_ranges(world):
+                return self._all_ready()
             for machine in world.machines:
                 process = world.process_on(machine)
                 if process is None or not process.ready:
