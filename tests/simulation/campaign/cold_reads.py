@@ -8,6 +8,7 @@ from __future__ import annotations
 from random import Random
 from typing import TYPE_CHECKING, Final
 
+from dynamokv.runtime.working_set.rows import _OWN, _within
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.cold_disk import ColdDisk
 from dynamokv.testing.simulation.machine import Machine
@@ -24,9 +25,11 @@ def cold_disk(world: Machines, machine: Machine) -> ColdDisk:
     """A disk on which, during the chaos, any row may be cold at any time."""
     random = Random(f"{world.plan.seed} cold reads {world.happened['starts']}")
 
-    def is_cold(_: bytes) -> bool:
+    def is_cold(key: bytes) -> bool:
         if not world.chaos or random.random() >= world.plan.cold_share:
             return False
+        if _within(_OWN, key):
+            return False  # They are loaded before the start, which waits only for damaged ones.
         hangs = machine.read_hang.is_on
         world.happened.update({"cold reads": 1, "cold reads that hung": int(hangs)})
         return True

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from dynamokv.protocol.base.effects import Effect, Event, Ready
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
+from tests.simulation.campaign.applications.transactions import CALL_SECONDS_MAX
 from tests.simulation.campaign.checkers.lost_writes import LostWrites
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.direct_calls import WorkerCalls
@@ -51,6 +52,10 @@ class Workers:
         world.cluster.watchers += [self._on_step, LostWrites(world, self._machines).watch]
 
     def check(self) -> None:
+        # If its member has gone for good, each step of a worker's last transaction times out.
+        self.world.cluster.wait(
+            lambda: not any(worker.core._calls for worker in self._machines), CALL_SECONDS_MAX
+        )
         for worker, machine in self._machines.items():
             if worker.core._calls:
                 self._report(f"{worker.name} still remembers {len(worker.core._calls)} requests")
