@@ -97,6 +97,19 @@ def test_a_member_that_stays_may_be_lost_but_does_not_leave(state):
     assert bool(found) == (state is MemberState.LEAVING)
 
 
+@pytest.mark.parametrize("is_alive", [False, True])
+@pytest.mark.parametrize("leader", ["first", "second"])
+def test_only_another_leader_may_grant_an_interrupted_leave_after_a_stay(leader, is_alive):
+    wishes, (member,) = Wishes((found := []).append), ids(2)
+    wishes.adopt(RECORD, "first")
+    leave = wishes.begin(member, MemberState.LEAVING)
+    leave.is_waiting = lambda: False
+    leave.is_process_alive = lambda: is_alive
+    wishes.succeed(wishes.begin(member, MemberState.UP))
+    wishes.adopt(RECORD.marked(member, MemberState.LEAVING), leader)
+    assert bool(found) != (is_alive and leader == "second")
+
+
 # --- outages --------------------------------------------------------------------------------------
 
 
