@@ -17,10 +17,12 @@ import pytest
 
 from dynamokv.causality.vector_clock import FLOOR
 from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
+from dynamokv.types import Consistency
+from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import replay
 from tests.simulation.campaign.world import World
-from tests.simulation.histories import ROW, A, B, Story, made_up, token_of_read
+from tests.simulation.histories import ROW, A, B, Story, made_up, token_of_read, token_of_write
 
 SPLIT_WITH_WRONG_CLOCKS = Plan(
     seed=191487158,
@@ -277,3 +279,17 @@ def test_a_write_that_only_a_client_knew_is_not_erased_by_an_earlier_floor():
     story.minted(b"second", both, first, token)
     story.history.stored(ROW, None, first)
     assert story.broken == []
+
+
+@pytest.mark.parametrize(("has_arrived", "broken"), [(False, []), (True, [Rule.DELETES])])
+def test_a_floor_does_not_deliver_the_lost_write_of_a_receipt(has_arrived, broken):
+    """What that write had replaced stays at the owners, as it does without a floor."""
+    story = Story(durable=False)
+    old = story.put(B, 3, b"old")
+    story.told(b"old", receipt := token_of_write(b"", B, 3))
+    story.put(A, 5, b"lost", token=receipt)
+    story.told(b"lost", receipt := token_of_write(receipt, A, 5), Consistency.ONE)
+    held = made_up({A: 5, B: 3}, (B, 3, b"old")) if has_arrived else old
+    both = made_up({FLOOR: 10, B: 11}, (B, 3, b"old"), (B, 11, b"new"))
+    story.minted(b"new", both, held, receipt)
+    assert story.broken == broken

@@ -228,7 +228,9 @@ class History:
         entitled = history.known(here) | (history.known_by(token) if token else shown)
         saw = history.known_by(token) if token else entitled
         if FLOOR in state.context:
-            history.raise_floor(state.context[FLOOR], entitled, saw & ~history.known(here))
+            # Like a dot entry, it replaces a receipt's write without knowing what that one saw.
+            merged = entitled & (history.known(here) | history.known(told) | shown)
+            history.raise_floor(state.context[FLOOR], merged, saw & ~history.known(here))
         claimed = history.known(state.context)
         if first is not None:
             # Made again beside a concurrent write that had replaced the first one, it keeps that.
