@@ -208,6 +208,10 @@ def test_one_version_is_read_alike_whatever_number_of_members_wrote_before(
     assert records.are_lasting([records.encode(bare)]) is lasts
 
 
+def test_an_empty_row_of_an_earlier_release_has_nothing_to_collect() -> None:
+    assert not records.is_passing(b"")
+
+
 def test_one_record_with_siblings_or_none_keeps_a_page_from_lasting() -> None:
     usual = raw_record([(A, 1)], [(A, 1, 0, 0, 0)], b"")
     siblings = raw_record([(A, 1), (B, 2)], [(A, 1, 1, 0, 0), (B, 2, 0, 0, 0)], b"")
