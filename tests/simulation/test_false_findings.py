@@ -17,7 +17,7 @@ import pytest
 
 from dynamokv.causality.vector_clock import FLOOR
 from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
-from dynamokv.types import Consistency
+from dynamokv.types import Consistency, Durability
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import replay
@@ -293,3 +293,25 @@ def test_a_floor_does_not_deliver_the_lost_write_of_a_receipt(has_arrived, broke
     both = made_up({FLOOR: 10, B: 11}, (B, 3, b"old"), (B, 11, b"new"))
     story.minted(b"new", both, held, receipt)
     assert story.broken == broken
+
+
+@pytest.mark.slow
+def test_a_member_is_closed_if_a_new_leader_grants_its_interrupted_leave():
+    """The operator waited for it to come back, since its stay had succeeded."""
+    families = (("regrouping", 1.0), ("kill", 1.0), ("pause", 0.5), ("flapping fallback", 3.0))
+    replay(
+        Plan(
+            seed=459138478,
+            members=6,
+            n=2,
+            clients=0,
+            partitions=16,
+            durability=Durability.OS,
+            engine="memory",
+            hot_keys=1,
+            cold_keys=0,
+            operations_per_second=0.0,
+            seconds=4.0,
+            families=(*families, ("called-off leave", 1.0)),
+        )
+    )

@@ -72,6 +72,7 @@ class RingChanges(ProcessManager):
         destroyed: the ids of the members whose disks are gone.
         leaving: members that were told to leave.
         staying: those of them whose leave is called off.
+        stayed: members whose stay has succeeded.
         wishes: the management calls so far.
         may_recover: operators recover a ring that has lost most of its voters.
         visitors: members in memory.
@@ -87,6 +88,7 @@ class RingChanges(ProcessManager):
         self.destroyed: set[NodeId] = set()
         self.leaving: dict[Machine, Going] = {}
         self.staying: set[Machine] = set()
+        self.stayed: dict[Machine, Going] = {}
         self.wishes = Wishes(partial(self.history.report, Rule.WISHES, b""))
         self.may_recover = True
         self.visitors: dict[Machine, Process] = {}
@@ -315,6 +317,7 @@ class RingChanges(ProcessManager):
         record = self.record()
         if record is None:
             return
+        self._notice_late_leaves(record)
         for machine, (node_id, epoch, _) in list(self.leaving.items()):
             if record.epoch >= epoch and _is_out(record, node_id):
                 self._retire(machine)
@@ -322,7 +325,7 @@ class RingChanges(ProcessManager):
                 self._call(self.pick(self.random), Management.LEAVE, node_id)
             elif self.wishes.is_certain(node_id, MemberState.UP):
                 self.happened["leaves called off"] += 1
-                del self.leaving[machine]
+                self.stayed[machine] = self.leaving.pop(machine)
                 self.staying.remove(machine)
             else:
                 self._call(self.pick(self.random), Management.STAY, node_id)
@@ -342,6 +345,15 @@ class RingChanges(ProcessManager):
         if not self.chaos:
             for machine in list(self.visitors):
                 self._end_visit(machine, clean=True)
+
+    def _notice_late_leaves(self, record: RingRecord) -> None:
+        """A member may leave in spite of its stay. ``Wishes`` judges whether it was allowed to."""
+        for machine, going in list(self.stayed.items()):
+            is_out = record.epoch >= going.epoch and _is_out(record, going.node_id)
+            if self.ids.get(machine) != going.node_id or machine in self.lost:
+                del self.stayed[machine]
+            elif is_out and not self.wishes.is_certain(going.node_id, MemberState.UP):
+                self.leaving[machine] = self.stayed.pop(machine)
 
     def _set_data_aside(self) -> None:
         """Members that have found that they were removed start again, as new ones."""
@@ -376,6 +388,7 @@ class RingChanges(ProcessManager):
         self.happened["left"] += 1
         del self.leaving[machine]
         self.staying.discard(machine)
+        self.stayed.pop(machine, None)
         process = self.process_on(machine)
         if process is not None:
             if process.state.ring.topology is None:
