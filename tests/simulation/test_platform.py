@@ -8,7 +8,7 @@ from tests.platform.operations import Crash, Kind, Operation
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.platform import run
 from tests.simulation.platform.hosts import SimulatedHosts
-from tests.simulation.platform.plan import Plan
+from tests.simulation.platform.plan import Plan, draw
 from tests.simulation.platform.run import play
 from tests.simulation.platform.server import Server
 
@@ -102,3 +102,9 @@ def test_lost_sessions_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     result = play(Plan(0, (Operation(Kind.DRAIN, 1, True),), hosts=1))
     broken = {finding.rule for finding in result.findings}
     assert broken >= {Rule.MEMBERSHIP, Rule.LINEARIZABLE, Rule.ACKNOWLEDGED}
+
+
+def test_a_ring_that_has_moved_without_a_member_admits_hosts_once_that_is_removed() -> None:
+    result = play(draw(347557624))
+    assert result.happened["removals after a move of all hosts"]
+    assert not result.findings

@@ -58,6 +58,7 @@ class SimulatedHosts:
         self.cluster.watchers.append(self._count_loans)
         self._wanted: deque[bytes] = deque(maxlen=WANTED_KEYS)
         self._former_rings: dict[Machine, FormerRing] = {}
+        self._gone: set[str] = set()  # the addresses of discarded disks
 
     def now(self) -> float:
         return self.cluster.now_ns / SECOND
@@ -88,7 +89,8 @@ class SimulatedHosts:
         return self._server(name).runs
 
     def discard(self, name: str) -> None:
-        self._server(name).machine.wipe()
+        (machine := self._server(name).machine).wipe()
+        self._gone.add(machine.address)
 
     def probe(self, name: str, probe: Probe) -> bool:
         if probe is not self.manifest.readiness:
@@ -98,7 +100,21 @@ class SimulatedHosts:
         if why and why != self._why_not_ready.get(name):
             self.trace.note(f"{name}: fails {probe.path}: {why}")
         self._why_not_ready[name] = why
+        if self.plan.new_addresses:
+            self._remove_if_awaited(status)
         return not why
+
+    def _remove_if_awaited(self, status: str) -> None:
+        """A ring that has moved as a whole cannot tell a discarded member from its own original. So
+        it admits nobody, until an operator follows its advice."""
+        for address in sorted(self._gone):
+            if f"may be a copy of the one at {address}," in status:
+                self.happened["removals after a move of all hosts"] += 1
+                request = m.ManageRequest(0, 0, NO_TIMEOUT_MS, m.Management.REMOVE, [address])
+                for server in self.servers.values():
+                    if server.runs and server.member and not server.why_not_ready():
+                        server.member.request(request, together=True)
+                        return
 
     def recycle(self, name: str) -> None:
         if self.plan.one_worker:
