@@ -315,3 +315,32 @@ def test_a_member_is_closed_if_a_new_leader_grants_its_interrupted_leave():
             families=(*families, ("called-off leave", 1.0)),
         )
     )
+
+
+@pytest.mark.slow
+def test_a_removed_member_may_drop_its_own_hint_below_the_floor_of_the_ring():
+    """Its write was lost with it, and the owners were blamed for erasing that."""
+    replay(
+        Plan(
+            seed=686750202,
+            members=5,
+            partitions=4,
+            notice_us=200000,
+            disk_us=3000,
+            tombstone_grace=0.3,
+            floors_above=3,
+            hot_keys=1,
+            cold_keys=0,
+            operations_per_second=0.0,
+            seconds=3.7,
+            families=(("removal behind a cut", 3.0),),
+            applications={"sloppy levels": 3},
+        )
+    )
+
+
+@pytest.mark.slow
+def test_an_owner_may_draw_an_actor_that_looks_like_that_of_a_fallback_member():
+    """Its reissued write was not noted, so the receipt seemed to name none."""
+    idle = {"clients": 0, "hot_keys": 1, "cold_keys": 0, "operations_per_second": 0.0}
+    replay(Plan(seed=885039431, seconds=0.17, families=(("write beside deletes", 2.0),), **idle))

@@ -230,7 +230,8 @@ class History:
         if FLOOR in state.context:
             # Like a dot entry, it replaces a receipt's write without knowing what that one saw.
             merged = entitled & (history.known(here) | history.known(told) | shown)
-            history.raise_floor(state.context[FLOOR], merged, saw & ~history.known(here))
+            lost = merged if by in self.former else 0
+            history.raise_floor(state.context[FLOOR], merged, lost | saw & ~history.known(here))
         claimed = history.known(state.context)
         if first is not None:
             # Made again beside a concurrent write that had replaced the first one, it keeps that.

@@ -216,12 +216,12 @@ class Writes:
             if first is not None and record == there:
                 # A concurrent write covers all, and its record is what the owners are sent.
                 continue
-            if first is not None and first.version.dot.actor.startswith(FALLBACK_PREFIX):
-                continue  # Its coordinator has become an owner, and stores the same version.
             history = self.history.of(key)
-            is_collected = first is not None and first.bit & history.collected
-            if is_collected and history.by_dot.keys() >= {*records.dots_of(record)}:
-                continue  # It starts again with a backdated version (``checkers/custody.py``).
+            if first is not None and history.by_dot.keys() >= {*records.dots_of(record)}:
+                if first.version.dot.actor.startswith(FALLBACK_PREFIX):
+                    continue  # Its coordinator has become an owner, and stores the same version.
+                if first.bit & history.collected:
+                    continue  # It starts again with a backdated version (``checkers/custody.py``).
             shown, wall_ms, by = 0, process.clock.wall_ms(), process.state.node_id
             if first is None and put.request.names.count(key[ROW_PREFIX_BYTES:]) > 1:
                 self._made_in_turn(put, key, record, there, wall_ms, by)
