@@ -228,7 +228,8 @@ class History:
         entitled = history.known(here) | (history.known_by(token) if token else shown)
         saw = history.known_by(token) if token else entitled
         if FLOOR in state.context:
-            # Like a dot entry, it replaces a receipt's write without knowing what that one saw.
+            # The floor stands for the merged version vectors, and not for the dot of a receipt. The
+            # coordinator may never have got that write, nor learnt which versions it replaced.
             merged = entitled & (history.known(here) | history.known(told) | shown)
             lost = merged if by in self.former else 0
             history.raise_floor(state.context[FLOOR], merged, lost | saw & ~history.known(here))

@@ -144,9 +144,9 @@ class KeyHistory:
     def raise_floor(self, floor: int, known: int, told_only: int) -> None:
         """A write has this floor, and its makers knew these writes.
 
-        A client, or a removed member itself, may know one that was lost with that member, and so is
-        news to an older floor. Its write replaces that one, and the earlier records with that floor
-        have not erased it.
+        A write that was lost with a removed member may still be known to that member, or a client.
+        If either writes with an existing floor above the lost write, that write counts as replaced.
+        Otherwise the checker would blame earlier records with the same floor for erasing it.
         """
         below = sum(it.bit for it in self.minted if it.version.dot.time <= floor)
         self._below_later |= told_only & below & ~self.floors.get(floor, -1)
