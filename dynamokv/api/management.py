@@ -90,20 +90,16 @@ class AsyncManagement(AsyncStore):
 
     async def finish_upgrade(self, *, timeout: Duration | None = None) -> bool:
         """Enable all features of this release, once every member runs it. Afterwards the ring
-        refuses members of earlier releases, so it cannot go back. Earlier clients keep working.
-        In a new ring, or after a finished upgrade, this changes nothing.
+        refuses members of the previous release, so it cannot go back. In a new ring, or after a
+        finished upgrade, this changes nothing.
 
         Args:
             timeout: seconds to wait; None means the timeout of other calls.
 
         Returns:
-            Whether the upgrade is finished. A ring that has the features of 0.7 logs the obstacle
-            and returns False in place of the errors below, so each start may make this call.
-
-        Raises:
-            UpgradeRequired: a member runs an earlier release, or has the setting ``rollback_to``.
-            Unavailable: most voters are down, or a member whose release is unknown. If the timeout
-                has passed, the members may still agree. It is safe to repeat the call.
+            Whether the upgrade is finished. If not, the obstacle is logged: a member runs the
+                previous release or has the setting ``rollback_to``, or too many members are down.
+                It is safe to repeat the call, so each start may make it.
         """
         scope = self._scope._replace(budget_ms=self._scope.budget_of(timeout))
         return await self._run(ring_level.finish_upgrade(self._session, scope))

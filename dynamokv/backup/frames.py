@@ -51,16 +51,13 @@ class BackupFileKind(IntEnum):
     MANIFEST = 18
 
 
-VERSIONS: Final = {BackupFileKind.DATA: 1, BackupFileKind.LIST: 1, BackupFileKind.MANIFEST: 2}
-"""The version that is usually written of each kind."""
-
-NEWEST: Final = VERSIONS | {BackupFileKind.MANIFEST: 5}
-"""The versions up to which files are read."""
+VERSIONS: Final = {BackupFileKind.DATA: 1, BackupFileKind.LIST: 1, BackupFileKind.MANIFEST: 5}
+"""The version that is written of each kind. All lower ones are read too."""
 
 
-def header(kind: BackupFileKind, version: int | None = None) -> bytes:
+def header(kind: BackupFileKind) -> bytes:
     """The start of a file."""
-    return _HEADER.pack(MAGIC, version or VERSIONS[kind], kind)
+    return _HEADER.pack(MAGIC, VERSIONS[kind], kind)
 
 
 def frame(item: Any) -> bytes:
@@ -106,10 +103,10 @@ def check_header(data: bytes, kind: BackupFileKind) -> None:
     magic, version, found = _HEADER.unpack_from(data)
     if magic != MAGIC or found != kind:
         raise ValueError(f"the file is not a {kind.name.lower()} file of a dynamokv backup")
-    if not 0 < version <= NEWEST[kind]:
+    if not 0 < version <= VERSIONS[kind]:
         raise ValueError(
             f"the backup file has format version {version}, but this library reads up to version "
-            f"{NEWEST[kind]}: upgrade dynamokv"
+            f"{VERSIONS[kind]}: upgrade dynamokv"
         )
 
 

@@ -2,7 +2,7 @@
 
 A *frame* is a compressed, checksummed block of a file. A *data file* has frames of records. A
 *list* has frames of keys, each with the place of its record, which may be in an earlier backup. The
-*manifest* is written last, and names all files and the feature level that a restore needs.
+*manifest* is written last, and names all files.
 
 For each partition, the manifest has its *extents*, the byte ranges of the lists that have its keys,
 and its *fingerprint*, a keyed hash of its Merkle root. The next backup knows by the fingerprint
@@ -14,8 +14,8 @@ Rules:
       that a list never refers to bytes that a disk or a network has lost.
     - A list frame has keys of one partition only. So the next backup can copy the frames of an
       unchanged partition without decoding them.
-    - Copied frames are searched for keys that need a feature level too, such as counters. The
-      earlier manifest may lack that level, because an earlier release may have written it.
+    - Copied frames are searched for catalogs of indexes too, because the earlier manifest does not
+      say in which partitions they are.
     - A piece is stored while the next one is filled. Memory holds these two at most,
       whatever the size of the ring.
 """
@@ -37,11 +37,9 @@ from dynamokv.backup.partitions import Extent, Partition, table_of
 from dynamokv.backup.targets import Target
 from dynamokv.bulk.background import in_background
 from dynamokv.bulk.definitions import CATALOGS
-from dynamokv.bulk.ring_rows import level_for
 from dynamokv.errors import BackupDamaged
 from dynamokv.limits import KiB, MiB
 from dynamokv.records import record as records
-from dynamokv.records.key_kinds import SEPARATOR
 from dynamokv.records.keys import ROW_PREFIX_BYTES, partition_of
 from dynamokv.wire import codec
 
@@ -82,7 +80,7 @@ class BackupWriter:
         self._sizes: dict[str, int] = {}  # of the written files
         self._storing: list[Future[None]] = []  # the piece that is being stored, if any
         self._partitions: dict[int, Partition] = defaultdict(Partition)
-        self._level = 0
+        self._has_catalogs = False
 
     def close(self) -> None:
         """Wait until no file is being written any more, also after an error."""
@@ -156,7 +154,6 @@ class BackupWriter:
                 )
         data = [[name, known[name], round(size)] for name, size in needed.items()]
         table = table_of(partitions, [name for name, _ in self._lists], list(needed))
-        # The flag is stored as a last row, which earlier releases take for an empty partition.
         table.append(MARKS[consistent])
         manifest = BackupManifest(
             *ring,
@@ -165,7 +162,7 @@ class BackupWriter:
             lists=self._lists,
             data=data,
             table=table,
-            level=self._level,
+            has_catalogs=self._has_catalogs,
         )
         self._write(f"{self._backup}/{MANIFEST}", manifest.encoded())
         return manifest
@@ -214,7 +211,7 @@ class BackupWriter:
     def _add_to_list(self, number: int, part: bytes) -> None:
         self._partitions[number].extend(Extent(self._name("list"), len(self._list), len(part)))
         self._list += part
-        self._level = max([self._level, *map(_level_of, frames.split(part))])
+        self._has_catalogs = self._has_catalogs or any(map(_has_catalog, frames.split(part)))
 
     def _end_piece(self) -> None:
         """Begin to write the data file and its list, once the piece before is stored."""
@@ -251,18 +248,13 @@ class BackupWriter:
         self.copied += len(content)
 
 
-def _level_of(frame: bytes) -> int:
-    """The level that a ring needs for the keys in a frame of a list. Only catalogs of indexes, and
-    ordered items and counters, whose names have the separator, need one. Of the latter, the last
-    decides, because a partition ends with its atomic keys, which need the higher level."""
+def _has_catalog(frame: bytes) -> bool:
+    """Whether a frame of a list has the key of a catalog of indexes."""
     encoded = frames.decompressed(frame)
-    if SEPARATOR not in encoded and CATALOGS not in encoded:
-        return 0
+    if CATALOGS not in encoded:  # most frames need no decoding
+        return False
     _, keys, *_ = codec.decode(encoded)
-    if CATALOGS in encoded and any(key.startswith(CATALOGS, ROW_PREFIX_BYTES) for key in keys):
-        return level_for(CATALOGS)
-    levels = (level_for(key[ROW_PREFIX_BYTES:]) for key in reversed(keys) if SEPARATOR in key)
-    return next(filter(None, levels), 0)
+    return any(key.startswith(CATALOGS, ROW_PREFIX_BYTES) for key in keys)
 
 
 def _end_of(record: bytes) -> int:

@@ -299,11 +299,11 @@ def finish_upgrade_arguments(parser: argparse.ArgumentParser) -> None:
 def finish_upgrade(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, [arguments.address]) as client:
         is_finished = client.finish_upgrade(timeout=arguments.timeout)
-    done = f"the ring has all features of {dynamokv.__version__}, and refuses earlier members"
+    done = f"the ring has all features of {dynamokv.__version__}, and cannot go back"
     if not is_finished:
-        done = "the ring has all features of 0.7.0, but its upgrade is not finished"
+        done = "the upgrade is not finished"
     show(arguments, done, {"done": done, "finished": is_finished})
-    return 0
+    return 0 if is_finished else 1
 
 
 def _lost_members(store: connection.Store) -> dict[str, str]:

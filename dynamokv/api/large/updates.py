@@ -64,7 +64,7 @@ def _content(bucket: LargeBucket, value: Any) -> bytes:
     try:
         return calls.encode(bucket._scope, value)
     except ValueTooLarge:
-        if not bucket._may_split():
+        if not bucket._may_split:
             raise
     return VALUE + encode_value(value, bucket._scope.serializer, heads.BYTES_MAX)
 

@@ -19,7 +19,7 @@ Rules:
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
@@ -161,25 +161,6 @@ class Until(Wait):
         self._begin(future := self._scheduler.new_future())
         with self._timing_out:
             return await self._scheduler.wait_async(future, self._seconds)
-
-
-class InTurn(Wait):
-    """A wait for a call, after which the tasks of one lane go on in the order of their arrival.
-    ``lane`` names a separate queue in the session's turnstile."""
-
-    def __init__(self, session: Access, call: Call[None], lane: Hashable) -> None:
-        self._session = session
-        self._call = call
-        self._lane = lane
-
-    def wait(self) -> None:
-        """``Wait.wait``. The calls of one thread cannot overtake each other."""
-        run(self._session, self._call)
-
-    async def wait_async(self) -> None:
-        """``Wait.wait_async``."""
-        opening = partial(run_async, self._session, self._call, has_turn=True)
-        await self._session.turnstile.wait(opening, self._lane)
 
 
 def seconds_to_wait(timeout: Duration | None) -> float | None:

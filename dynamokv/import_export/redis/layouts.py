@@ -53,9 +53,6 @@ class Layout(ABC):
     HAS_LARGE_ENTRIES: ClassVar[bool] = False
     """Whether an import writes large entries: values over 1 MiB, stored in several parts."""
 
-    NEEDS_UPGRADE: ClassVar[bool] = False
-    """Whether the adapter of earlier releases fails on a large entry."""
-
     IS_LASTING: ClassVar[bool] = False
     """Whether large entries without an expiry stay even if they are not read."""
 
@@ -111,7 +108,7 @@ class Django(Layout):
     """Django's ``RedisCache`` and django-redis: ``PREFIX:VERSION:KEY`` on both sides. With a bucket
     given, a key may have any form, as under a ``KEY_FUNCTION``."""
 
-    HAS_LARGE_ENTRIES = NEEDS_UPGRADE = True
+    HAS_LARGE_ENTRIES = True
     _VERSION: Final = re.compile(rb"(?=:-?\d+:)")
     _SESSION: Final = re.compile(rb"(.*?):-?\d+:django\.contrib\.sessions\.cache", re.DOTALL)
 

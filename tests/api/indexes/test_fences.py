@@ -5,20 +5,19 @@ import pytest
 import dynamokv
 from dynamokv import limits
 from dynamokv.api.atomic import calls
-from dynamokv.api.plumbing.ring_level import lift_fence, raise_fence
+from dynamokv.api.indexes.fences import lift_fence, raise_fence
 from dynamokv.api.transactions.commit import run_step
 from dynamokv.api.transactions.workspace import KeyCopy
 from dynamokv.testing import Ring
 from dynamokv.wire.messages import Cause
-from tests.support.handles import runtime_of, scope_of, session_of
-from tests.support.upgraded import founded_earlier
+from tests.support.handles import runtime_of, scope_of
 
 pytestmark = pytest.mark.slow
 
 
 def change(step, kv, version, bucket="users"):
     users = kv.atomic(bucket)
-    users._run(step(session_of(kv), scope_of(users), version))
+    users._run(step(scope_of(users), version))
 
 
 def write_knowing(kv, version, value):
@@ -34,7 +33,7 @@ def write_knowing(kv, version, value):
 
 
 def test_a_transaction_needs_the_version_of_the_fence_and_leaves_nothing_held():
-    with founded_earlier(), Ring(3, partitions=4) as ring:
+    with Ring(3, partitions=4) as ring:
         client = ring.client()
         change(raise_fence, client, 2)
         assert runtime_of(client).state.ring.version == max(

@@ -3,9 +3,8 @@
 import pytest
 
 from dynamokv import Index, IndexNotReady, UniqueViolation, UsageError
-from dynamokv.api.indexes import index_catalog
+from dynamokv.api.indexes import fences, index_catalog
 from dynamokv.api.indexes.index_catalog import IndexCatalog
-from dynamokv.api.plumbing import ring_level
 from dynamokv.records.keys import partition_of
 from dynamokv.testing import Ring
 from tests.api.indexes.test_indexed_writes import Operator
@@ -113,7 +112,7 @@ def test_a_handle_forgets_the_catalog_of_another_ring(ring):
 def test_a_ready_index_without_a_fence_is_built_again(ring):
     users, operator = ring.client().atomic("users"), Operator(ring, "users")
     users.create_index(EMAIL)
-    operator.fence(users.indexes()[0].created, ring_level.lift_fence)
+    operator.fence(users.indexes()[0].created, fences.lift_fence)
     users["unkept"] = {"email": "a@x"}
     assert users.create_index(EMAIL).missing == 1
     with pytest.raises(UniqueViolation):

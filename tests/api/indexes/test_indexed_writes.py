@@ -10,13 +10,12 @@ import pytest
 
 from dynamokv import REPLACE_NOTHING, Index, SiblingsError, UniqueViolation, UsageError, limits
 from dynamokv.api.atomic import calls
-from dynamokv.api.indexes import index_catalog
+from dynamokv.api.indexes import fences, index_catalog
 from dynamokv.api.indexes.index_entries import place_of_entries
 from dynamokv.api.indexes.index_upkeep import REFRESH_SECONDS
 from dynamokv.api.indexes.indexed_writes import IndexedWrite
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.api.listings.listing import Pages
-from dynamokv.api.plumbing import ring_level
 from dynamokv.api.plumbing.atomic_request import ask
 from dynamokv.api.plumbing.drivers import run
 from dynamokv.api.plumbing.held_keys import HeldKeys
@@ -36,8 +35,8 @@ class Operator:
     def change(self, step):
         return run(self._session, index_catalog.change(self._scope, step))
 
-    def fence(self, version, change=ring_level.raise_fence):
-        run(self._session, change(self._session, self._scope, version))
+    def fence(self, version, change=fences.raise_fence):
+        run(self._session, change(self._scope, version))
 
     def create(self, *indexes, is_ready=True):
         for index in indexes:
@@ -51,7 +50,7 @@ class Operator:
     def drop(self, name, lifts=True):
         self.fence(version := self.change(lambda it: it.with_dropping(name)).version)
         if not self.change(lambda it: it.with_dropped(it.named(name))).stored and lifts:
-            self.fence(version, ring_level.lift_fence)
+            self.fence(version, fences.lift_fence)
 
     def entries(self, name):
         pages = Pages(*place_of_entries(self._scope, name), of_items=True)
@@ -146,7 +145,7 @@ def test_writes_go_on_after_each_step_at_which_an_operator_may_die(users, operat
     users["n"] = 0
     operator.drop("tag", lifts=False)
     assert users.incr("n") == 1
-    operator.fence(2, ring_level.lift_fence)
+    operator.fence(2, fences.lift_fence)
     operator.change(lambda it: it.with_index(EMAIL))
     assert users.incr("n") == 2
     monkeypatch.delattr(IndexedWrite, "run")

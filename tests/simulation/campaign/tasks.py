@@ -54,7 +54,7 @@ class VirtualForTurn(Wait):
 class NoQueue(Turnstile):
     """A session with one task has nobody to wait for."""
 
-    async def wait(self, opening, lane=None):
+    async def wait(self, opening):
         await opening()
 
 

@@ -193,13 +193,4 @@ TRANSACTION_RULES = (
         Edit("dynamokv.runtime.process.rate_limits:_is_exempt", "call.action >= COMMIT or ", ""),
         _RULE + "a_rate_limit_admits_commits_and_releases",
     ),
-    Mutant(
-        "a transaction leaves the level of the ring",
-        Edit(
-            "dynamokv.api.plumbing.ring_level:require_transactions",
-            "not has_transactions(session)",
-            "False",
-        ),
-        "api/atomic/test_items.py::test_items_and_transactions_keep_the_way_back_open",
-    ),
 )

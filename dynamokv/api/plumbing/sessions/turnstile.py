@@ -5,8 +5,8 @@ waiting tasks wake in any order, and a new task may find the handle open before 
 
 Rules:
     - While any task is in the turnstile, a new call enters it too, even if the handle is open.
-    - Each task itself awaits the *opening*, the call that connects the handle or prepares the ring.
-      So it keeps its own timeout and error.
+    - Each task itself awaits the *opening*, the call that connects the handle. So it keeps its own
+      timeout and error.
     - Each event loop has its own line, because a loop may stop at any time.
     - All tasks that may go on are woken at once. With one in each round of the loop, the line of a
       busy server would only grow.
@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Hashable
+from collections.abc import Awaitable, Callable
 from itertools import takewhile
 from typing import TypeAlias
 
@@ -24,16 +24,13 @@ _Line: TypeAlias = OrderedDict[asyncio.Future[None], bool]
 """For each task, the future of its turn, and whether it is past its opening."""
 
 
-class Turnstile(dict[Hashable, _Line]):
+class Turnstile(dict[asyncio.AbstractEventLoop, _Line]):
     """The lines of one connection. It is a ``dict``, so that a call tests it at no cost."""
 
-    async def wait(
-        self, opening: Callable[[], Awaitable[object]] | None, lane: Hashable = None
-    ) -> None:
-        """Await the opening, if there is one, and then the earlier tasks of this lane. A *lane* is
-        a separate line, for calls whose opening must not delay the others."""
+    async def wait(self, opening: Callable[[], Awaitable[object]] | None) -> None:
+        """Await the opening, if there is one, and then the earlier tasks."""
         loop = asyncio.get_running_loop()
-        line = self.setdefault((loop, lane), OrderedDict())
+        line = self.setdefault(loop, OrderedDict())
         turn = loop.create_future()
         line[turn] = False
         try:
@@ -45,7 +42,7 @@ class Turnstile(dict[Hashable, _Line]):
         finally:
             del line[turn]
             if not line:
-                del self[loop, lane]
+                del self[loop]
             # Unless the first task is woken already, wake all up to one that is still opening.
             elif not (next(iter(line)).done() or loop.is_closed()):
                 for following in takewhile(line.__getitem__, line):

@@ -1,0 +1,56 @@
+"""Raises and lifts the fence of a bucket with stored indexes.
+
+A *fence* is a number in the ring record, which keeps out the writers that do not know the bucket's
+indexes (``protocol/membership/agreeing/fences.py``).
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.replies import error_of
+from dynamokv.errors import Unavailable
+from dynamokv.records.keys import split_name
+from dynamokv.wire.messages import Failed, FailedCode
+from dynamokv.wire.messages.fences import FenceReply, FenceRequest
+
+PAUSE_SECONDS: Final = 0.02
+"""Time between two questions, in which the voters usually agree."""
+
+
+def raise_fence(scope: Scope, catalog_version: int) -> Call[None]:
+    """Have the scope's bucket refuse writers that know only earlier versions of its catalog.
+
+    It returns once the ring record has that fence, or a higher one. Owners serve the later requests
+    of this process only under that record, so they take no write of an earlier ballot afterwards.
+
+    Raises:
+        UsageError: too many buckets have stored indexes.
+        Unavailable: the voters have not agreed within the scope's timeout. They still may.
+    """
+    return _change_fence(scope, catalog_version, lifts=False)
+
+
+def lift_fence(scope: Scope, catalog_version: int) -> Call[None]:
+    """Let the scope's bucket take plain writes again, unless its fence is above this version. It
+    returns and raises like ``raise_fence``."""
+    return _change_fence(scope, catalog_version, lifts=True)
+
+
+def _change_fence(scope: Scope, version: int, *, lifts: bool) -> Call[None]:
+    now = scope.clock.monotonic
+    bucket = split_name(scope.prefix)[0]
+    deadline = now() + scope.budget_ms / 1000
+    while (left_ms := round((deadline - now()) * 1000)) > 0:
+        reply = yield FenceRequest(
+            id=0, version=0, budget_ms=left_ms, bucket=bucket, catalog_version=version, lifts=lifts
+        )
+        if type(reply) is FenceReply and reply.is_done:
+            return
+        # Only a lack of room for the fence lasts. Other faults pass, so the request is repeated.
+        if type(reply) is Failed and reply.code == FailedCode.USAGE:
+            raise error_of(reply)
+        yield PAUSE_SECONDS
+    text = "the voters have not agreed on the bucket's indexes in time: start those that are down"
+    raise Unavailable(1, 0, (), f"{text}, and repeat the call")
