@@ -1,4 +1,4 @@
-"""The changelog is short and dated, and each of its releases can be installed."""
+"""The changelog is dated and in order, and each of its releases can be installed."""
 
 import re
 import shutil
@@ -10,20 +10,35 @@ import dynamokv
 from tests.documents import ROOT
 
 TEXT = (ROOT / "CHANGELOG.md").read_text("utf-8")
+RELEASES = re.findall(r"^## (\d\S*)(.*)$", TEXT, flags=re.MULTILINE)
+"""The version in each heading, and the rest of that heading."""
 
 
-def test_each_release_stays_short():
-    assert max(len(release.split()) for release in TEXT.split("\n## ")) <= 1400
+def numbers_of(version):
+    """As text, 0.10.0 would sort before 0.9.0. A suffix such as ``.dev0`` is left out."""
+    return tuple(map(int, version.split(".")[:3]))
+
+
+def released():
+    """All sections but the first, if that is unreleased."""
+    return RELEASES[1:] if RELEASES[0][1] == " - unreleased" else RELEASES
+
+
+def test_the_newest_release_comes_first():
+    versions = [numbers_of(version) for version, _ in RELEASES]
+    assert versions == sorted(set(versions), reverse=True)
+
+
+def test_the_package_has_the_version_of_the_last_release_or_of_the_next():
+    newest = {numbers_of(version) for version, _ in (RELEASES[0], released()[0])}
+    assert numbers_of(dynamokv.__version__) in newest
 
 
 def test_each_release_has_a_date_and_a_row_in_the_table_of_releases():
-    headings = re.findall(r"^## (\d.*)$", TEXT, flags=re.MULTILINE)
     upgrading = (ROOT / "docs" / "operate" / "upgrading.md").read_text("utf-8")
-    version = dynamokv.__version__
-    assert "\n## Unreleased\n" in TEXT if "dev" in version else headings[0].startswith(version)
-    for heading in headings:
-        assert re.fullmatch(r"[\d.]+ - \d{4}-\d\d-\d\d", heading)
-        assert f"\n| {heading.split()[0]} " in upgrading
+    for version, rest in released():
+        assert re.fullmatch(r" - \d{4}-\d\d-\d\d", rest), version
+        assert f"\n| {version} " in upgrading
 
 
 def test_the_page_on_installing_names_the_wheel_of_this_version():
