@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from math import ceil
 from pathlib import Path
 from types import FrameType
-from typing import Any, NamedTuple
+from typing import Any
 
 import dynamokv
 
@@ -15,26 +14,12 @@ _OURS = (str(Path(dynamokv.__file__).parent), "<")
 """Files of the package, and code that was generated for it: named tuples, dataclasses."""
 
 
-class Cost(NamedTuple):
-    """Python functions called, and bytecodes executed in them."""
-
-    calls: int
-    bytecodes: int
-
-
-def cost_of(work: Callable[[], object], operations: int = 1) -> Cost:
-    """Of one of the operations that ``work`` does, rounded up. It is done until caches are warm,
-    and once for each figure."""
-    work()
-    work()
-    return Cost(ceil(calls_of(work) / operations), ceil(_bytecodes(work) / operations))
-
-
 def _is_ours(frame: FrameType) -> bool:
     return frame.f_code.co_filename.startswith(_OURS)
 
 
 def calls_of(work: Callable[[], object]) -> int:
+    """How many Python functions of the package ``work`` calls."""
     count = 0
 
     def profile(frame: FrameType, event: str, _: Any) -> None:
@@ -50,7 +35,8 @@ def calls_of(work: Callable[[], object]) -> int:
     return count
 
 
-def _bytecodes(work: Callable[[], object]) -> int:
+def bytecodes_of(work: Callable[[], object]) -> int:
+    """How many bytecodes ``work`` executes in the package."""
     count = 0
 
     def trace(frame: FrameType, event: str, _: Any) -> Any:

@@ -1,54 +1,56 @@
-"""Many concurrent callers on three members, with YCSB's workload A: Zipf's keys, and half writes.
+"""A whole ring on one event loop, whose clock stands still, for any number of concurrent callers.
 
-All share one event loop, whose clock stands still. Frames and fsyncs take a drawn number of its
-rounds, so writes of hot keys meet as in a real ring, but in the same way in each run.
-``python -m tests.cost.crowd`` prints the cost of a call, by the number of callers.
+Frames and fsyncs take a drawn number of the loop's rounds. So writes of hot keys meet as in a real
+ring, but in the same way in each run.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
-import math
 import random
-import sys
 from collections import defaultdict, deque
+from dataclasses import replace
 from functools import partial
 from itertools import cycle, islice
-from typing import NamedTuple
 
 from benchmarks.micro import samples
-from dynamokv.api.plumbing.sessions import waiters
-from dynamokv.bench.ycsb import RANKS, RECORD_BYTES, zipfian
+from dynamokv.ring.planner import PlannedMember, plan
+from dynamokv.ring.record import RingMember
+from dynamokv.runtime.commits.commit_queue import CommitQueue
 from dynamokv.runtime.commits.heads import reads_of
 from dynamokv.runtime.working_set.rows import DiskWorkingSet
 from dynamokv.storage.memory import MemoryEngine
+from dynamokv.types import Durability
 from dynamokv.wire.messages.features import FEATURE_LEVEL
-from tests.cost.counting import calls_of
 from tests.cost.member import Loop, Peers, Still, Store, bare_member
-from tests.cost.ring import Disk
 
-CALLERS = 48, 384
-CALLS = 4000
-RECORDS = 30_000
 FRAME_ROUNDS, FSYNC_ROUNDS = (1, 2), (1, 4)
-VALUE = bytes(RECORD_BYTES)
 
 
-class CrowdCost(NamedTuple):
-    """Of one call, in all three members together."""
+def grown_ring(size):
+    """Its members have joined one by one, and then regrouped."""
+    three, ids = samples.topology(samples.NODES), [bytes([at + 1]) * 16 for at in range(size)]
+    owners = [()] * three.partitions
+    for count in range(1, size + 1):
+        joined = [*map(PlannedMember, ids[:count])]
+        while moves := plan(joined, owners, three.n, moves_max=len(owners), regroup=count == size):
+            for move in moves:
+                owners[move.partition] = move.owners
+    members = tuple(RingMember(it, f"127.0.0.1:{7500 + at}", "", 1) for at, it in enumerate(ids))
+    return replace(three, members=members, owners=tuple(owners), level=FEATURE_LEVEL)
 
-    calls: float
-    look_ups: float
-    frames: float
 
+class Disk(CommitQueue):
+    def __init__(self, crowd):
+        super().__init__(MemoryEngine(), Durability.FSYNC)
+        self.crowd = crowd
 
-class CountingEngine(MemoryEngine):
-    look_ups = 0
+    def _start(self, job):
+        self.crowd.soon(self._finish, *job)
 
-    def get(self, key):
-        self.look_ups += 1
-        return super().get(key)
+    def _finish(self, work, on_result):
+        on_result(work())
+        self.on_job_done()
 
 
 class Socket(Peers):
@@ -74,19 +76,19 @@ class Socket(Peers):
 
 
 class Crowd:
-    """The members of ``ring``, by default three, and the rounds of their loop."""
+    """The members of a ring, and the rounds of their loop."""
 
-    def __init__(self, ring=None):
-        self.ring = ring or samples.topology(samples.NODES)
+    def __init__(self, size):
+        self.ring = grown_ring(size)
         self.ids = [it.node_id for it in self.ring.members]
         self.loop, self.clock, self.round = Loop(), Still(), 0
-        self._fsyncs, self.engines = defaultdict(list), [CountingEngine() for _ in self.ids]
+        self._fsyncs = defaultdict(list)
         self.members = [*map(self._member, range(len(self.ids)))]
         self.stores = [Store(self.loop, it, self.clock) for it in self.members]
         self._poll()
 
     def _member(self, number):
-        disk = Disk(self, self.engines[number])
+        disk = Disk(self)
         disk.read_through(DiskWorkingSet(reads_of(disk.engine), None, None))
         state = (core := samples.node(number, disk, self.clock, ring=self.ring)[0]).state
         state.peers.returned.clear()
@@ -121,35 +123,3 @@ class Crowd:
 
         tasks = [self.loop.create_task(caller(it)) for it in islice(cycle(self.stores), callers)]
         self.loop.run_until_complete(asyncio.gather(*tasks))
-
-    def totals(self):
-        frames = sum(it.executor.frames_sent for it in self.members)
-        return sum(it.look_ups for it in self.engines), frames
-
-
-def _get(key, store):
-    return store.get(key)
-
-
-def _put(key, store):
-    return store.put(key, VALUE)
-
-
-def crowd_cost(callers: int) -> CrowdCost:
-    random.seed(callers)
-    rank, crowd = zipfian(RANKS), Crowd()
-    keys = [f"user{rank() % RECORDS}" for _ in range(CALLS)]
-    calls = [partial(random.choice((_get, _put)), key) for key in keys]
-    crowd.play([partial(_put, key) for key in sorted({*keys})], max(CALLERS))
-    for member in crowd.members:
-        member.committer.working_set.trim()
-    before = crowd.totals()
-    counts = [calls_of(partial(crowd.play, calls, callers))]
-    counts += [after - first for first, after in zip(before, crowd.totals(), strict=True)]
-    crowd.loop.close()
-    return CrowdCost(*[round(count / CALLS, 2) for count in counts])
-
-
-if __name__ == "__main__":
-    waiters.SLOW_SECONDS = math.inf  # Counting slows a call down.
-    sys.stdout.write(json.dumps({it: crowd_cost(it)._asdict() for it in CALLERS}, indent=2))

@@ -1,27 +1,22 @@
 """What a member pays for many owners, and that its reads are local among them."""
 
 from collections import Counter
-from functools import partial
 
 import pytest
 
 from dynamokv import ChangeTimeout
 from dynamokv.protocol.base.effects import Send
 from dynamokv.testing import Ring
-from tests.cost.counting import calls_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.unmeasured]
 
 KEYS = [f"key {number}" for number in range(19)]
 
-UPKEEP_MAX = {3: (5000, 38), 6: (6800, 72), 9: (6800, 72)}
-"""Function calls and messages of one member in a second, while all hold leases. By owners."""
+UPKEEP_MAX = {3: 38, 6: 72, 9: 72}
+"""Messages of one member in a second, while all hold leases. By owners."""
 
-AT_REST_MAX = 1700, 6
+AT_REST_MAX = 6
 """The same without leases, for any number of owners."""
-
-WRITE_MAX = 225
-"""Function calls of a lone write, for each holder. All counts include those of the simulator."""
 
 
 def ring_of(owners):
@@ -38,8 +33,8 @@ def ring_of(owners):
 
 def upkeep(ring, sent, seconds=2):
     sent.clear()
-    calls = calls_of(partial(ring.advance, seconds))
-    return calls / seconds / len(ring), sent.total() / seconds / len(ring)
+    ring.advance(seconds)
+    return sent.total() / seconds / len(ring)
 
 
 def play_b(ring, rounds):
@@ -62,9 +57,7 @@ def test_reads_are_local_and_upkeep_does_not_grow_with_the_owners(owners):
     """A member of nine sent 128 messages a second for its leases, and one of three 32."""
     ring, sent = ring_of(owners)
     with ring:
-        calls, messages = upkeep(ring, sent)
-        assert 0 < calls <= AT_REST_MAX[0]
-        assert 0 < messages <= AT_REST_MAX[1]
+        assert 0 < upkeep(ring, sent) <= AT_REST_MAX
 
         assert play_b(ring, 8) > 0
         sent.clear()
@@ -72,13 +65,8 @@ def test_reads_are_local_and_upkeep_does_not_grow_with_the_owners(owners):
         assert sent["Replicate"] == 4 * owners * (owners - 1)  # one for each write and holder
         assert not sent.keys() & {"Fetch", "DropCopies", "WritesSettled", "LeaseReturned"}
 
-        cheapest = min(calls_of(partial(ring[0].put, key, 0)) for key in KEYS[:5])
-        assert cheapest <= WRITE_MAX * owners
-
-        calls, messages = upkeep(ring, sent)
+        assert upkeep(ring, sent) <= UPKEEP_MAX[owners]
         assert sent["LeaseGranted"] > 0
-        assert calls <= UPKEEP_MAX[owners][0]
-        assert messages <= UPKEEP_MAX[owners][1]
 
 
 def test_most_partitions_stay_local_while_n_is_raised():

@@ -16,7 +16,7 @@ from dynamokv.storage.memory import MemoryEngine
 from dynamokv.testing.conformance import check_walks
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.types import Durability
-from tests.cost.counting import cost_of
+from tests.cost.counting import bytecodes_of
 from tests.storage.lsm.stores import closed_store, open_store
 from tests.storage.lsm.workload import STORE
 
@@ -76,7 +76,9 @@ def test_a_page_after_a_put_costs_no_more_in_a_wide_range(store, reverse):
             engine.apply([(next(rows)[0] + b"+", b"")], sync=False)
             assert len(page(engine, reverse)) == 20
 
-        return cost_of(work).bytecodes
+        work()  # warms the caches
+        work()
+        return bytecodes_of(work)
 
     assert cost(3000) < 1.5 * cost(100)
 

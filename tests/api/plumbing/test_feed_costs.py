@@ -7,7 +7,7 @@ import pytest
 
 from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.testing import Ring
-from tests.cost.counting import _bytecodes
+from tests.cost.counting import bytecodes_of
 
 
 def watches_of_one_key(kv, count, stack):
@@ -70,7 +70,7 @@ def work_for_each(opening, count):
         kv.put("k", 1)
         kv.atomic().put("k", 1)
         opening(kv, 1, stack)
-        return _bytecodes(lambda: (opening(kv, count, stack), stack.close())) / count
+        return bytecodes_of(lambda: (opening(kv, count, stack), stack.close())) / count
 
 
 @pytest.mark.slow
