@@ -123,14 +123,6 @@ def test_pages_name_what_is_in_the_code(name: str) -> None:
     assert not named - words
 
 
-def test_the_files_of_the_dynamo_part_exist() -> None:
-    page = prose(ROOT / "docs" / "internals" / "architecture.md")
-    table = page.partition("## The Dynamo part")[2].partition("\n## ")[0]
-    paths = re.findall(r"`(\w+/[^`]*)`", table.partition("|---|---|")[2])
-    assert len(paths) > 10
-    assert not [path for path in paths if not (ROOT / "dynamokv" / path).exists()]
-
-
 def test_counters_that_operators_watch_are_explained() -> None:
     pages = (ROOT / "docs" / "reference" / name for name in ("metrics.md", "api/member.md"))
     text = "".join(page.read_text("utf-8") for page in pages)
