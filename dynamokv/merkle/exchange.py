@@ -120,7 +120,6 @@ class Exchange:
         new_id: returns the id for another question.
         settles: False if this side has no rows: then no write in progress can look like a
             difference, and there is nothing to wait for.
-        narrows: the peer's release knows ``CompareRanges``, so long pages may be narrowed down.
 
     Attributes:
         next: the step that the caller has to perform.
@@ -137,10 +136,9 @@ class Exchange:
         digest_of: Callable[[bytes], int],
         *,
         settles: bool = True,
-        narrows: bool = False,
     ) -> None:
         self._settles = settles
-        self._narrows = narrows
+        self._narrows = True  # Long pages are narrowed down, until too many ranges differ.
         self._tree = tree
         self._partition = partition
         self._version = version
@@ -372,11 +370,6 @@ class Listing:
             return self._answer(end)
         self.start = following
         return None
-
-    def so_far(self) -> Compared | None:
-        """A partial answer, for the rows that have been read; None if there are none. It is sent if
-        reading takes long, and the asker's release cannot be told to wait."""
-        return self._answer(self.start) if self.start > self._question.start else None
 
     def _answer(self, end: bytes) -> Compared:
         missing = [index for index, found in enumerate(self._found) if not found]

@@ -125,7 +125,7 @@ class Compared(NamedTuple):
 class CompareRanges(NamedTuple):
     """Asks in which key ranges these leaves differ (``merkle.ranges``). Each ``prefix + cut``
     divides the keys from ``start`` up to ``end``, and ``sums`` has the hash of each range. Answered
-    by ``DifferingRanges``. It needs ``Feature.KEY_RANGES``."""
+    by ``DifferingRanges``."""
 
     id: int
     version: int
@@ -150,7 +150,7 @@ class DifferingRanges(NamedTuple):
 @message(146)
 class StillReading(NamedTuple):
     """The store is still being read for this question. Its answer, or another such message, follows
-    within ``wait_ms``. It needs ``Feature.KEY_RANGES``."""
+    within ``wait_ms``."""
 
     id: int
     wait_ms: int
@@ -160,7 +160,7 @@ class StillReading(NamedTuple):
 class DamagedCopy(NamedTuple):
     """Answers the ``CompareRoot`` of a damaged copy, if the answering side's is damaged too, or in
     doubt. All branches differ, and its listings may leave out the keys from each of ``starts`` up
-    to its end (exclusive). It needs ``Feature.LOST_RANGES``."""
+    to its end (exclusive)."""
 
     id: int
     starts: list[Position]

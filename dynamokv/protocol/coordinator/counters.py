@@ -41,8 +41,8 @@ Rules:
     - A share with earlier increments is not reissued. They were promised the expiry that they have.
 
 The right expiry has to be stored, and cannot be worked out at each read: a share does not tell
-which ``ttl`` came first after a delete, and listings, tombstone collection and older clients go by
-the stored expiries.
+which ``ttl`` came first after a delete, and listings and tombstone collection go by the stored
+expiries.
 """
 
 from __future__ import annotations

@@ -171,10 +171,10 @@ def first_reachable(
     ``extra`` is how many further members are asked."""
     listed = state.preference_list(level, owners)
     replicas = replicas_of(owners)
-    # A member whose release is not known yet might not understand what a fallback member is asked.
-    of_unknown_release = state.features.awaited.difference(replicas)
+    # A member that has not answered on its new connection may be unable to reach this one.
+    unanswered = state.features.awaited.difference(replicas)
     stalled = state.peers.withdrawn - {state.node_id}
-    unfit = {*passed_over, *of_unknown_release, *stalled}
+    unfit = {*passed_over, *unanswered, *stalled}
     able = [it for it in listed if it in state.peers.up and it not in unfit]
     # N is the number of owners in the list. It may be below the ring's ``n``, and is 0 in a region
     # that owns nothing.

@@ -8,10 +8,10 @@ listed with siblings, and that read decides it (``api/listings/listing.py``). St
 the same read, because their ballots rank them, and a listing shows no ballots.
 
 Rules:
-    - Clients up to 0.6.0 make no such read for a listing of keys. There, the mark is the oldest
-      sibling and has expired, so they show no deleted key, and their ``clear()`` misses none.
-    - For a backup, the mark is alive, so every release reads the key. It has the present time, or
-      the next backup could take the row for unchanged after another proposal has won.
+    - A listing that deletes its keys makes no such read. So in a listing of keys, the mark is the
+      oldest sibling and has expired: it neither shows a deleted key nor hides a live one.
+    - For a backup, the mark is alive, so that the key is read. It has the present time, or the next
+      backup could take the row for unchanged after another proposal has won.
     - A deleted key equals a missing one. Otherwise a read could renew a tombstone that some owners
       have collected.
 """

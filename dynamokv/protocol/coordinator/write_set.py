@@ -48,7 +48,7 @@ from dynamokv.wire.messages import FailedCode, PutError, PutRequest
 
 SPLIT_BATCH: Final = FailedCode.NO_COPY
 """The failure of a batch that is not applied, but whose keys may succeed one by one. It has no code
-of its own, because senders of all releases react to ``NO_COPY`` by sending each key alone."""
+of its own, because senders react to ``NO_COPY`` by sending each key alone."""
 
 
 class WriteSet:
@@ -159,7 +159,7 @@ class WriteSet:
             return
         if (token := self._token(at)) == INCREMENT:
             known = self.counters.get(key := self.keys[at], self.records[at])
-            with suppress(ValueError):  # An owner of release 0.6 reports only a context.
+            with suppress(ValueError):  # If the expiry stands, the owner reports only a context.
                 self.counters[key] = records.join_records(known, siblings)
         elif not token:  # A writer that gave a context replaces only what it has seen.
             context = records.decode_context(siblings)

@@ -54,7 +54,7 @@ class DotSource:
         """Return a Paxos ballot counter above all that were used so far. An acceptor that may have
         lost its promises refuses all ballots up to it, which covers whatever it had promised.
 
-        Each such bound is a hybrid time, a fixed lead ahead of the clock, and all releases use the
+        Each such bound is a hybrid time, a fixed lead ahead of the clock, and all members use the
         same lead. So a later bound exceeds the earlier ones of this member, and those of other
         members as far as their wall clocks agree with this one.
         """

@@ -267,8 +267,7 @@ class WriteOrder:
             request = first._replace(budget_ms=budget_ms)
         else:
             calls = [atomic.encode_call(it.request) for it in writes]
-            # ``id`` and ``version`` are filled in when it is sent. Only earlier releases use
-            # ``confirmed``.
+            # ``id`` and ``version`` are filled in when it is sent. Receivers ignore ``confirmed``.
             request = m.AtomicBatch(
                 id=0,
                 version=0,

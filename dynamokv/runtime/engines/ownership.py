@@ -4,8 +4,8 @@ member would serve as a new, empty one.
 Rules:
     - A directory with a *mark*, a file that names its engine, refuses an engine of another name.
     - An engine that finds no member is refused if other files in the directory hold one. This
-      protects directories of earlier releases, which have no mark, and tells apart two engines of
-      one name. It also makes it safe to delete the mark after a class was renamed.
+      protects directories that have no mark, and tells apart two engines of one name. It also makes
+      it safe to delete the mark after a class was renamed.
     - Unknown files alone are no reason to refuse: applications keep their own in the directory.
     - Both checks come before the engine opens, if they can. Otherwise a refused engine may leave
       the files of an empty store, but never its mark.

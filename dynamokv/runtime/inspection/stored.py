@@ -90,7 +90,7 @@ def serve(
 def reply_to(state: NodeState, known: Topics, id: int, request: Inspect) -> m.Message:
     """The answer to a question, or why there is none."""
     if request.topic not in known:
-        return m.Failed.because(id, m.FailedCode.UNSUPPORTED, "runs an earlier release")
+        return m.Failed.because(id, m.FailedCode.UNSUPPORTED, "does not know this question")
     if state.ring.topology is None or request.member != state.node_id:
         return m.Failed.because(id, m.FailedCode.READ_FAILED, "is not in the ring")
     try:
@@ -280,7 +280,7 @@ def _row_kind(state: NodeState, key: bytes, record: bytes, now_ms: int) -> tuple
 
 def _bytes_of_parts(record: bytes) -> int:
     """The size of the parts of a large value; 0 for any other. It is read from their names, or
-    estimated if an earlier release has named them."""
+    estimated if those have no sizes."""
     parts = parts_of(record)
     # ``parts_beside`` gives the sizes of all parts from the name of one, or else nothing.
     return (sum(parts_beside(parts[0]).values()) or len(parts) * PART_BYTES) if parts else 0

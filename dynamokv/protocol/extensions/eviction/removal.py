@@ -85,7 +85,7 @@ def conditional_delete(state: NodeState, name: bytes, *, expected: int) -> Atomi
 
 def batch_of(requests: list[AtomicRequest]) -> AtomicBatch:
     """These requests as one. Their keys need the same owners and the same coordinator."""
-    # Receivers ignore ``confirmed``, which only earlier releases fill in.
+    # Receivers ignore ``confirmed``.
     return AtomicBatch(
         id=0,
         version=0,

@@ -29,8 +29,8 @@ TIMERS_MAX: Final = 65_536
 """Timers that a node keeps, at about 300 bytes each. A released lease needs none."""
 
 _UNTIMED_MS: Final = 1
-"""Earlier releases store this value in place of the ``ttl``. Such a lease gets no timer, and ends
-at its stored wall time."""
+"""A stored lease may have this value in place of its ``ttl``. It then gets no timer, and ends at
+its stored wall time."""
 
 
 class _Timer(NamedTuple):

@@ -25,7 +25,7 @@ such a key can safely skip its Prepare:
       the promises come from a majority of each.
 
 If the partition-wide Prepare fails, writes go on with their own Prepares, and one of them begins it
-again. Members of all releases understand these messages.
+again.
 """
 
 from __future__ import annotations

@@ -179,7 +179,7 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint | m.Renewal) -> li
 
 def _may_stand_in(state: NodeState, key: bytes) -> bool:
     """Whether a copy here is as durable as an owner's. The receiver of a hint has to check that,
-    because a coordinator of an earlier release may choose any member as a fallback."""
+    because the coordinator may have chosen it by another topology."""
     owners = state.ring.requested[row_keys.partition_of(key)]
     return state.settings.durable or state.node_id in state.ring.stand_ins(owners)
 

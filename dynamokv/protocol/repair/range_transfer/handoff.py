@@ -8,7 +8,7 @@ The rows go to all owners that are up, one page at a time. A *receipt* is one ow
 has stored a page, or knows its records to be deleted. After the receipt for its last page, a
 partition is *released*: its rows may be deleted.
 
-A page is an ordinary repair, so owners of every release take it.
+A page is an ordinary repair, so owners need no further handler for it.
 
 Source: Riak's ownership handoff, after which a virtual node deletes its data.
 """

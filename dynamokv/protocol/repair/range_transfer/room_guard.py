@@ -1,8 +1,8 @@
 """Admission control at the receiver of a move: it stops copying before its store is full.
 
-The ring's leader plans moves by the average size of a partition, and a leader of an earlier release
-does not plan for room at all. So each member also guards its own *reserve*, the last part of its
-size limit, which is kept for puts. A copy that would reach the reserve goes through two stages:
+The ring's leader plans moves by the average size of a partition, but partitions differ in size. So
+each member also guards its own *reserve*, the last part of its size limit, which is kept for puts.
+A copy that would reach the reserve goes through two stages:
 
     - It is *held back*: nothing more is fetched for it. That is all while the member deletes
       partitions that have moved away, because those will make room.

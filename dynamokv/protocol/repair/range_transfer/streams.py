@@ -159,7 +159,7 @@ class StreamReceiver(Mechanism):
         # Which owners can stream which partitions.
         self._offers = Offers(state.ring, state.features, state.calls, state.new_id)
         # How many blocks may be requested at a time.
-        self._window = StreamWindow(state.round_trips, state.features, self._rate)
+        self._window = StreamWindow(state.round_trips, self._rate)
         # The open requests for blocks, by stream.
         self._calls = RpcCaller(state.calls, self._on_block)
         self._fetch_at = 0.0  # no block is requested before this time

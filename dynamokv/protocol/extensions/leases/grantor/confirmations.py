@@ -6,8 +6,8 @@ Usually the coordinator waits for the holders of read leases. But it does not kn
   while the replica's disk writes.
 - Holders that have no lease from this coordinator, because it seemed to be away (it is *left out*).
   Each quorum of that coordinator includes such a holder or an owner that has granted it a lease,
-  and that owner waits for it. So the coordinator needs no rule, and may be slow, cut off from the
-  holder, or of an earlier release.
+  and that owner waits for it. So the coordinator needs no rule, and may be slow, or cut off from
+  the holder.
 
 For example, the holder H cannot reach the owner C, and so has a lease only from this member, which
 notes C in ``grants.left_out``. C coordinates a put, and does not wait for H. If this member

@@ -63,8 +63,6 @@ class GrantedLease(StallBudget):
     Attributes:
         run, number: of the last request that was granted.
         until: when it runs out, unless it is renewed.
-        takes_notices: its holder's release understands notices. Such a holder sends 0 in the field
-            ``stamp`` of its requests, and earlier releases another number.
         without: the owners whose leases the holder goes without.
         behind_writes: the number of the last request that has added to ``without``, while its grant
             waits for earlier writes; else 0.
@@ -80,7 +78,6 @@ class GrantedLease(StallBudget):
         self.until = until
         self.number = self.strikes = self.behind_writes = 0
         self.without: frozenset[bytes] = frozenset()
-        self.takes_notices = False
         self.waits: list[float] = []
         self.excused: dict[int, float] = {}
 
@@ -156,7 +153,6 @@ class Grants:
         lease.number = request.number
         # The grantor counts longer by ``MARGIN``, because the holder's clock may run slower.
         lease.until = max(lease.until, now + term_ms / 1000 * MARGIN)
-        lease.takes_notices = not request.stamp
         if self.answered:
             self.make_notices()
         self.outdated.discard(holder)
@@ -198,7 +194,7 @@ class Grants:
             news = (
                 (key, digest)
                 for keys, digests in self.answered
-                if lease.takes_notices
+                if not lease.is_assumed
                 for key, digest in zip(keys, digests, strict=True)
                 if holder in owners[partition_of(key)]
             )

@@ -68,8 +68,8 @@ ENDED_MAX: Final = 1024
 
 _NO_VALUE: Final = encode_outcome(applied=False, version=0, content=b"", expires_ms=0)
 _HELD: Final = encode_outcome(applied=False, version=0, content=b"", expires_ms=records.LONG_AGO_MS)
-"""The copy of a key that a transaction holds. It looks long expired, and a reader of any release
-shows no expired copy, but asks the owners."""
+"""The copy of a key that a transaction holds. It looks long expired, and a reader shows no
+expired copy, but asks the owners."""
 
 
 class LeasedCopies:
