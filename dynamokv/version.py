@@ -2,9 +2,9 @@
 
 import sys
 
-VERSION = "0.9.0"
+VERSION = "0.10.0"
 
-ROLLBACK_RELEASES = ("0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0")
+ROLLBACK_RELEASES = ("0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0")
 """The releases to which a ring can go back, the oldest first. ``wire/messages/features.py`` has
 their feature levels."""
 

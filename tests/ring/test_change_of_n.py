@@ -7,11 +7,10 @@ from itertools import chain
 import pytest
 
 from dynamokv.ring import planner
-from dynamokv.ring.record import CHANGE_OF_N_LEVEL, MemberState
+from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_codec import decode, encode
 from dynamokv.ring.record_plan import candidate, due_regions, plan_moves
 from dynamokv.ring.regions import without_regions
-from dynamokv.wire.messages.features import Feature
 from tests.ring.records import ids, newcomer, settled_record
 
 
@@ -19,7 +18,7 @@ def founded(count, n, zones="", partitions=32):
     record = settled_record(count, n=n, partitions=partitions, zones=zones)
     members = [candidate(it, durable=True) for it in record.members]
     moves = sorted(planner.plan(members, [()] * partitions, n, moves_max=partitions))
-    return replace(record, owners=tuple(it.owners for it in moves), level=CHANGE_OF_N_LEVEL)
+    return replace(record, owners=tuple(it.owners for it in moves))
 
 
 def in_regions(n, *names, size=4):
@@ -48,10 +47,6 @@ def finished(record, at_a_time=None):
     return record, copied
 
 
-def test_the_level_is_that_of_the_feature():
-    assert CHANGE_OF_N_LEVEL == Feature.CHANGE_OF_N
-
-
 def test_a_change_is_one_record_in_which_the_same_owners_count():
     before = founded(6, 6)
     after = before.with_n(3)
@@ -70,13 +65,6 @@ def test_all_regions_together_have_nine_copies_at_most():
         in_regions(3, "eu", "us").with_n(5)
 
 
-def test_a_ring_that_admits_earlier_releases_keeps_its_n():
-    with pytest.raises(ValueError, match="rollback_to"):
-        replace(founded(6, 3), level=17).with_n(6)
-    with pytest.raises(ValueError, match="1 to 3 owners"):
-        replace(founded(6, 6).with_n(3), level=17)
-
-
 @pytest.mark.parametrize(("n", "other"), [(3, 6), (6, 3)])
 def test_the_opposite_change_ends_the_moves_of_both_phases(n, other):
     before = founded(6, n)
@@ -90,7 +78,7 @@ def test_the_opposite_change_ends_the_moves_of_both_phases(n, other):
 
 @pytest.mark.parametrize("n", [3, 5])
 def test_a_move_that_suits_the_new_n_goes_on(n):
-    moving = replace(settled_record(6), n=4, level=CHANGE_OF_N_LEVEL).begun({0: ids(0, 1, 5)})
+    moving = replace(settled_record(6), n=4).begun({0: ids(0, 1, 5)})
     assert moving.with_n(n).moves == moving.moves
 
 

@@ -6,7 +6,7 @@ from itertools import combinations, combinations_with_replacement
 import pytest
 
 from dynamokv.ring.extra_copies import caveats, placed_by_region
-from dynamokv.ring.record import MORE_VOTERS_LEVEL, MemberState
+from dynamokv.ring.record import MemberState
 from dynamokv.ring.replanning import Presence
 from dynamokv.ring.zones import fatal_zone
 from tests.ring.plans import replan
@@ -18,7 +18,7 @@ def ring(zones, *, n=9, copies=3, visitors=0):
     record = settled_record(len(zones), n=copies, zones=zones)
     durable = len(zones) - visitors
     members = [replace(it, durable=at < durable) for at, it in enumerate(record.members)]
-    return replace(record, n=n, members=tuple(members), level=MORE_VOTERS_LEVEL)
+    return replace(record, n=n, members=tuple(members))
 
 
 def presence_of(record, down=()):
@@ -150,7 +150,6 @@ def test_the_voters_survive_as_many_crashes_as_the_owners(size, voters):
     assert len(record.voters) == voters
     crashes = (len(record.owners[0]) - 1) // 2
     assert all(has_majority(record.voters, it) for it in combinations(record.region_of, crashes))
-    assert len(replace(record, voters=ids(0), level=18).with_voters(record.region_of).voters) == 5
 
 
 def test_a_leaving_owner_votes_until_its_copies_have_moved():

@@ -16,8 +16,15 @@ import pytest
 from dynamokv import limits
 from dynamokv.ring.legacy.conversion import ConversionError, convert, read_stored
 from dynamokv.ring.legacy.placement import place
-from dynamokv.ring.record import MemberState, MovePhase, PartitionMove, RingMember, RingRecord
-from dynamokv.ring.record_codec import decode, encode, has_secret, is_known
+from dynamokv.ring.record import (
+    BASE_LEVEL,
+    MemberState,
+    MovePhase,
+    PartitionMove,
+    RingMember,
+    RingRecord,
+)
+from dynamokv.ring.record_codec import decode, encode, has_secret, is_known, needs_lift
 from dynamokv.types import ClusterId, NodeId
 from dynamokv.wire import codec
 from tests.ring.records import ids, newcomer, random_step, settled_record
@@ -55,47 +62,75 @@ EXAMPLE = RingRecord(
 # --- the format -----------------------------------------------------------------------------------
 
 
-def test_a_record_has_the_golden_bytes() -> None:
-    """A change here is a change of wire and disk: it needs a new format number."""
-    assert codec.encode(encode(EXAMPLE)) == GOLDEN
-
-
-def test_the_golden_bytes_are_read() -> None:
-    assert decode(codec.decode(GOLDEN)) == EXAMPLE
-
-
 CLEARED = EXAMPLE.cleared([(b"\x81cpage:", (16, 32))], [C])
-
-
-def test_a_record_has_the_second_format_only_while_it_has_clear_marks() -> None:
-    golden = (ROOT / "tests" / "golden" / "record-ring-v2.bin").read_bytes()
-    assert codec.encode(encode(CLEARED)) == golden
-    assert decode(codec.decode(golden)) == CLEARED
-    assert is_known(encode(CLEARED), CLEARED)
-    assert encode(CLEARED.swept())[0] == 1
-
-
 IN_REGIONS = EXAMPLE.renamed("eu").with_member(
     RingMember(NodeId(b"d" * 16), "d:7401", "", 1, region="us")
 )
+RAISED = EXAMPLE.needing(BASE_LEVEL)
+MORE = tuple(RingMember(bytes([it]) * 16, f"{it}:7401", "", 1) for it in range(7))
+WITH_MORE_VOTERS = replace(
+    RAISED, members=EXAMPLE.members + MORE, voters=tuple(member.node_id for member in MORE)
+)
 
 
-def test_a_record_has_the_third_format_only_while_it_has_regions() -> None:
-    golden = (ROOT / "tests" / "golden" / "record-ring-v3.bin").read_bytes()
-    assert codec.encode(encode(IN_REGIONS)) == golden
-    assert decode(codec.decode(golden)) == IN_REGIONS
-    assert is_known(encode(IN_REGIONS), IN_REGIONS)
-    cleared = IN_REGIONS.cleared([CLEARED.clears[0].selection], [])
-    assert decode(encode(cleared)) == cleared
-    misspelt = EXAMPLE.with_member(IN_REGIONS.members[-1])
-    assert encode(misspelt)[0] == 3
-    assert encode(misspelt.without_member(NodeId(b"d" * 16)))[0] == 1
+def golden(number: int) -> bytes:
+    return (ROOT / "tests" / "golden" / f"record-ring-v{number}.bin").read_bytes()
+
+
+def held(record: RingRecord) -> RingRecord:
+    return replace(record, regrouping_held=True)
+
+
+def test_a_record_has_the_golden_bytes() -> None:
+    """A change here is a change of wire and disk: it needs a new format number."""
+    assert codec.encode(encode(WITH_MORE_VOTERS)) == golden(8)
+
+
+@pytest.mark.parametrize(
+    ("number", "record"),
+    [
+        (1, held(EXAMPLE)),
+        (2, held(CLEARED)),
+        (3, held(IN_REGIONS)),
+        (4, held(RAISED)),
+        (5, held(RAISED)),
+        (6, held(RAISED)),
+        (7, replace(held(RAISED), fences=((b"users", 3),))),
+        (8, WITH_MORE_VOTERS),
+    ],
+)
+def test_each_format_is_read_with_the_base_level_in_its_own_epoch(number, record) -> None:
+    fields = codec.decode(golden(number))
+    assert (fields[0], decode(fields)) == (number, record)
+    assert record.level == BASE_LEVEL
+    assert needs_lift(fields) == (number < 8)
+    assert is_known(fields, record)
+    assert decode(encode(record)) == record
+    assert not needs_lift(encode(record))
+
+
+def test_a_ring_that_regrouped_before_its_lift_goes_on_doing_so() -> None:
+    assert not decode([*codec.decode(golden(6))[:-1], 17]).regrouping_held
+    assert not decode([*codec.decode(golden(7))[:-2], False, []]).regrouping_held
+
+
+@pytest.mark.parametrize(("number", "level"), [(4, 0), (4, 15), (5, 14), (6, 15), (7, 19), (8, 18)])
+def test_a_level_that_no_release_has_written_in_a_format_is_refused(number, level) -> None:
+    fields = codec.decode(golden(number))
+    fields[16] = level
+    with pytest.raises(ValueError, match="level"):
+        decode(fields)
+
+
+def test_no_record_has_a_level_below_the_base() -> None:
+    with pytest.raises(ValueError, match="level"):
+        replace(EXAMPLE, level=BASE_LEVEL - 1)
 
 
 @pytest.mark.parametrize("regions", [[], ["ap"], ["eu", "eu"], [1], "eu", ["us"], ["eu"] * 5])
 def test_regions_that_contradict_the_members_are_refused(regions: Any) -> None:
     with pytest.raises(ValueError, match=r"region|voter|owner"):
-        decode([*encode(IN_REGIONS)[:15], regions])
+        decode(put(15, regions)(encode(IN_REGIONS)))
 
 
 def test_a_clear_mark_replaces_the_last_one_and_keeps_its_absent_members() -> None:
@@ -181,7 +216,7 @@ def test_a_known_record_is_recognised_without_decoding_it() -> None:
     other[1] = bytes(16)
     assert is_known(fields, record)
     assert is_known(tuple(fields), record.with_voters(record.voters))
-    for unknown in (newer, other, fields[:-1], None, [*fields[:3], "1", *fields[4:]]):
+    for unknown in (newer, other, fields[:13], None, [*fields[:3], "1", *fields[4:]]):
         assert not is_known(unknown, record)
 
 
@@ -205,8 +240,9 @@ def test_a_truncated_record_is_refused() -> None:
 def test_an_altered_record_is_refused_or_is_another_valid_one() -> None:
     """Whatever is read is written in the same way again, so no part of it was ignored."""
     refused = others = 0
-    for bit in range(8 * len(GOLDEN)):
-        altered = bytearray(GOLDEN)
+    sound = codec.encode(encode(EXAMPLE))
+    for bit in range(8 * len(sound)):
+        altered = bytearray(sound)
         altered[bit // 8] ^= 1 << bit % 8
         try:
             fields = codec.decode(bytes(altered))
@@ -244,14 +280,15 @@ REFUSED: list[tuple[str, Damage, str]] = [
     ("endless", lambda fields: fields * 9, "ring record must be a list of 1 to 64 items"),
     ("a newer format", put(0, 9), "reads ring records of format 1 to 8, not 9"),
     ("format is true", put(0, True), "reads ring records of format 1 to 8, not True"),
-    ("a field more", lambda fields: [*fields, 0], "a list of 14 to 14 items, not list of length"),
+    ("a field more", lambda fields: [*fields, 0], "a list of 19 to 19 items, not list of length"),
     ("a newer one with more", lambda fields: [9, *fields], "format 1 to 8, not 9"),
     ("cluster id", put(1, b"short"), "cluster_id must have 16 bytes"),
+    ("held is a number", put(17, 1), "regrouping_held must be bool"),
     ("epoch", put(3, "1"), "epoch must be an integer from 1 to .* not str"),
     ("partitions", put(4, 2**32), "partitions must be an integer from 1 to 32768"),
     ("members", put(9, {}), "members must be a list of 1 to 1024 items"),
     ("too many members", put(9, [[]] * 1025), "members must be a list of 1 to 1024 items"),
-    ("a member is short", put(9, 1, [A]), "member must be a list of 6 to 6 items"),
+    ("a member is short", put(9, 1, [A]), "member must be a list of 7 to 7 items"),
     ("state is newer", put(9, 1, 4, 3), "state must be an integer from 0 to 2, not 3"),
     ("state is true", put(9, 1, 4, True), "state must be an integer from 0 to 2, not True"),
     ("durable is a number", put(9, 1, 5, 1), "durable must be bool, not 1"),
@@ -329,75 +366,13 @@ def test_a_topology_with_a_change_under_way_is_refused_with_a_hint() -> None:
 def test_a_data_directory_of_either_release_is_read() -> None:
     topology = ring(3)
     assert read_stored(codec.decode(codec.encode(stored(topology)))) == convert(topology)
-    assert read_stored(codec.decode(GOLDEN)) == EXAMPLE
+    assert read_stored(codec.decode(GOLDEN)) == held(EXAMPLE)
 
 
 @pytest.mark.parametrize("fields", [None, [], [b"short"], [1], (b"no", b"list"), [True]])
 def test_a_damaged_row_of_either_release_is_refused(fields: object) -> None:
     with pytest.raises(ValueError, match=r"must be|this release reads"):
         read_stored(fields)
-
-
-def test_a_record_has_the_fourth_format_only_with_a_level() -> None:
-    golden = (ROOT / "tests" / "golden" / "record-ring-v4.bin").read_bytes()
-    assert codec.encode(encode(EXAMPLE.needing(13))) == golden
-    for record in (EXAMPLE.needing(13), CLEARED.needing(13), IN_REGIONS.needing(13)):
-        assert decode(encode(record)) == record
-        assert is_known(encode(record), record)
-        with pytest.raises(ValueError, match="level"):
-            decode([*encode(record)[:-1], 0])
-
-
-def test_a_level_that_0_5_would_ignore_has_the_fifth_format() -> None:
-    golden = (ROOT / "tests" / "golden" / "record-ring-v5.bin").read_bytes()
-    assert codec.encode(encode(EXAMPLE.needing(15))) == golden
-    for record in (EXAMPLE.needing(15), CLEARED.needing(15), IN_REGIONS.needing(15)):
-        number, *fields, _ = encode(record)
-        assert number == 5
-        assert decode(encode(record)) == record
-        for wrong in ([4, *fields, 15], [5, *fields, 14]):
-            with pytest.raises(ValueError, match="level"):
-                decode(wrong)
-
-
-def test_a_level_with_transactions_has_the_sixth_format() -> None:
-    golden = (ROOT / "tests" / "golden" / "record-ring-v6.bin").read_bytes()
-    assert codec.encode(encode(EXAMPLE.needing(16))) == golden
-    for record in (EXAMPLE.needing(16), CLEARED.needing(17), IN_REGIONS.needing(16)):
-        number, *fields = encode(record)
-        assert number == 6
-        assert decode([6, *fields]) == decode([5, *fields]) == record
-        with pytest.raises(ValueError, match="level"):
-            decode([6, *fields[:-1], 15])
-
-
-def test_a_level_at_which_n_can_change_has_the_seventh_format() -> None:
-    held = replace(EXAMPLE.needing(18), regrouping_held=True, fences=((b"users", 3),))
-    golden = (ROOT / "tests" / "golden" / "record-ring-v7.bin").read_bytes()
-    assert codec.encode(encode(held)) == golden
-    for record in (held, CLEARED.needing(18), IN_REGIONS.needing(18)):
-        number, *fields, level, is_held, fences = encode(record)
-        assert number == 7
-        assert decode(encode(record)) == record
-        assert is_known(encode(record), record)
-        assert decode([6, *fields, level]) == replace(record, regrouping_held=False, fences=())
-        for added, wrong in (([17, is_held], "level"), ([level, 1], "held"), ([level], "list")):
-            with pytest.raises(ValueError, match=wrong):
-                decode([7, *fields, *added, fences])
-
-
-def test_a_level_with_more_voters_has_the_eighth_format() -> None:
-    members = tuple(RingMember(bytes([it]) * 16, f"{it}:7401", "", 1) for it in range(7))
-    voters = tuple(member.node_id for member in members)
-    record = replace(EXAMPLE.needing(19), members=EXAMPLE.members + members, voters=voters)
-    golden = (ROOT / "tests" / "golden" / "record-ring-v8.bin").read_bytes()
-    assert codec.encode(encode(record)) == golden
-    number, *fields = codec.decode(golden)
-    assert (number, decode([number, *fields])) == (8, record)
-    with pytest.raises(ValueError, match="level"):
-        decode([7, *fields])
-    with pytest.raises(ValueError, match="voters"):
-        replace(record, level=18)
 
 
 @pytest.mark.parametrize(
@@ -416,13 +391,11 @@ def test_a_level_with_more_voters_has_the_eighth_format() -> None:
 )
 def test_malformed_fences_are_refused(fences) -> None:
     with pytest.raises(ValueError, match=r"fence|bucket"):
-        decode([*encode(EXAMPLE.needing(18))[:-1], fences])
+        decode([*encode(EXAMPLE)[:-1], fences])
 
 
-def test_a_fence_needs_its_level_ends_all_ballots_and_outlives_a_recovery() -> None:
-    with pytest.raises(ValueError, match="fences"):
-        EXAMPLE.needing(17).fenced({b"users": 1})
-    record = EXAMPLE.needing(18).fenced({b"users": 1, b"": 2})
+def test_a_fence_ends_all_ballots_and_outlives_a_recovery() -> None:
+    record = EXAMPLE.fenced({b"users": 1, b"": 2})
     assert set(record.versions) == {record.epoch}
     assert record.recovered(5, record.voters).fences == ((b"", 2), (b"users", 1))
 

@@ -195,7 +195,7 @@ def test_the_first_region_cannot_take_the_name_of_another():
         TWO.renamed("us")
 
 
-def test_no_region_has_more_than_n_owners():
-    record = joined(TWO, "eu", 3)
+def test_no_region_has_more_than_its_share_of_the_nine_owners():
+    record = joined(TWO, "eu", 3, 4)
     with pytest.raises(ValueError, match="in one region"):
-        replace(record, owners=(ids(0, 1, 2, 3),) * record.partitions)
+        replace(record, owners=(ids(0, 1, 2, 3, 4),) * record.partitions)

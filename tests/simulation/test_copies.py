@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 from itertools import product
-from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
@@ -12,7 +11,6 @@ import pytest
 from dynamokv.protocol.base.effects import Send
 from dynamokv.types import Consistency
 from dynamokv.wire.messages import Fetched, Replicate
-from dynamokv.wire.messages.features import Feature
 from tests.simulation.__main__ import SEEDS_FOR_PAIRS
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.outcome import Outcome
@@ -101,20 +99,6 @@ def test_the_copies_of_a_lost_member_fill_no_other():
     assert outcome.findings == []
     assert begun == [False], "a move began that cannot fit"
     assert outcome.happened["changes that waited for room"]
-
-
-@pytest.mark.slow
-def test_n_changes_only_after_the_last_member_is_upgraded(monkeypatch):
-    layout = {"members": 4, "earlier_releases": 4, "release": "0.7.0"}
-    outcome = played(raise_to_five, **layout)
-    assert outcome.findings == []
-    assert outcome.happened["n kept for an earlier release"]
-    assert outcome.happened["n raised"]
-    monkeypatch.setattr("dynamokv.ring.record.CHANGE_OF_N_LEVEL", 0)
-    monkeypatch.setattr("dynamokv.protocol.membership.change_of_n._LEVEL", 0)
-    in_all_releases = SimpleNamespace(CHANGE_OF_N=min(Feature))
-    monkeypatch.setattr("dynamokv.protocol.membership.change_of_n.Feature", in_all_releases)
-    assert any("n has become 5" in it.text for it in played(raise_to_five, **layout).findings)
 
 
 @pytest.mark.slow

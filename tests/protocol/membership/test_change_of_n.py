@@ -6,7 +6,6 @@ import pytest
 
 from dynamokv.limits import UPKEEP_SECONDS
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.membership.plans import with_level
 from dynamokv.ring.record_codec import encode
 from dynamokv.ring.room import MemberRoom
 from dynamokv.wire import codec
@@ -16,8 +15,7 @@ from tests.protocol.single_node import SingleNode, no_reply, only, reply, sent
 from tests.ring import rings
 from tests.ring.records import ring_record, with_all_voters
 
-EARLIER = with_all_voters(ring_record(5, partitions=8))
-RING = with_level(EARLIER)
+RING = with_all_voters(ring_record(5, partitions=8))
 LEADER = RING.voters[0]
 TICKET = 5
 VERDICTS = RING.with_n(2), RING.batched(), RING.needing(RING.level).needing(RING.level)
@@ -77,25 +75,15 @@ def test_it_asks_until_the_leader_grants_n_and_waits_until_the_owners_match():
     assert type(reply(learn(lone, everywhere))) is m.StatusReply
 
 
-@pytest.mark.parametrize("record", [EARLIER, RING])
-def test_the_present_n_needs_the_leaders_grant_but_no_level(record):
-    lone = member(record=record)
+def test_the_present_n_needs_the_leaders_grant():
+    lone = member()
     asked = call(lone, 3)
-    assert no_reply(asked + learn(lone, record.batched())), "that record may be outdated too"
-    assert codec.decode(reply(grant(lone, asked, record.batched())).document) == {}
-
-
-def test_another_n_needs_the_level():
-    assert codec.decode(reply(call(member(record=EARLIER), 4)).document) == {"needs_level": 18}
-
-
-def test_n_cannot_change_under_a_leader_that_would_not_understand_the_request():
-    lone = member(record=EARLIER, peer_level=17)
-    assert type(reply(call(lone, 3))) is m.StatusReply
+    assert no_reply(asked + learn(lone, RING.batched())), "that record may be outdated too"
+    assert codec.decode(reply(grant(lone, asked, RING.batched())).document) == {}
 
 
 def test_a_leader_is_asked_only_once_its_release_is_known():
-    lone = member(record=EARLIER)
+    lone = member()
     level = lone.state.features.levels.pop(LEADER)
     assert not sent(m.WantN, call(lone, 3))
     lone.state.features.levels[LEADER] = level
@@ -218,12 +206,12 @@ def test_a_raise_or_a_leave_that_cannot_fit_is_refused_and_planned_so():
     def manage(action, *words):
         return lone.step(e.Manage(TICKET, m.ManageRequest(0, 0, 0, action, [*words])))
 
-    fill(lone := member(record=EARLIER))
-    assert "lacks about" in reply(call(lone, 5)).detail, "before the level rises"
+    fill(lone := member())
+    assert "lacks about" in reply(call(lone, 5)).detail
     assert "lacks about" in reply(manage(m.Management.LEAVE, lone.me.hex())).detail
     plan = codec.decode(reply(manage(m.Management.PLAN_WITH_OPTIONS, "", "", "=5")).document)
     assert (plan["bytes"], plan["fits"], len(plan["lacking_bytes"])) == (16_000, False, 5)
-    assert "needs_level" in codec.decode(reply(call(lone, 2)).document)
+    assert sent(m.WantN, call(lone, 2))
     assert sent(m.ChangeRequest, manage(m.Management.LEAVE_IF_SPARE, lone.me.hex()))
 
 

@@ -1,7 +1,5 @@
 """A ring whose n changes: who is admitted, what clients are told, and that answers stay right."""
 
-from dataclasses import replace
-
 import pytest
 
 from dynamokv.protocol.base import effects as e
@@ -12,43 +10,36 @@ from dynamokv.protocol.membership.joining.verdicts import FOLLOW, meet
 from dynamokv.protocol.membership.leaving.lost_owners import without_lost_owners
 from dynamokv.protocol.membership.replies import as_newcomer, join_request
 from dynamokv.ring.record import MemberState, MovePhase
-from dynamokv.ring.record_codec import decode
 from dynamokv.testing import Ring
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import ASKS_FEATURES, RELEASES, Feature
 from dynamokv.wire.messages.introductions import Reach, Stake
 from tests.protocol.joining import LINK, ROUTE, TICK, found_at_its_address, request, seeking
 from tests.protocol.single_node import SingleNode, of, only
 from tests.ring.records import ids, settled_record
 
-LEVEL = Feature.CHANGE_OF_N.value
-LOWERED = replace(settled_record(6, n=6), level=LEVEL).with_n(3)
+LOWERED = settled_record(6, n=6).with_n(3)
 
 # --- the ring's n wins over the setting -----------------------------------------------------------
 
 
-@pytest.mark.parametrize(
-    ("ring_level", "asker_level", "is_admitted"), [(18, 0, True), (16, 18, True), (16, 17, False)]
-)
-def test_another_n_is_admitted_unless_the_asker_may_be_old(ring_level, asker_level, is_admitted):
-    lone = SingleNode(topology=replace(settled_record(3), level=ring_level))
-    known = request(1, id=ASKS_FEATURES + asker_level, n=5, zone="new")
-    answers = [it.message for it in of(e.Send, lone.receive(ROUTE, known))]
-    is_refused = any(getattr(it, "reason", None) == m.JoinReason.MISMATCH for it in answers)
-    assert is_refused != is_admitted
+def test_a_member_with_another_n_is_admitted():
+    known = request(1, n=5, zone="new")
+    answers = [it.message for it in of(e.Send, SingleNode().receive(ROUTE, known))]
+    assert answers
+    assert m.JoinReason.MISMATCH not in [getattr(it, "reason", None) for it in answers]
 
 
 def test_a_newcomer_with_another_n_gets_a_place():
-    lone = SingleNode(topology=replace(settled_record(3), level=LEVEL))
-    asked = request(7, id=ASKS_FEATURES + LEVEL, n=5)
+    lone = SingleNode(topology=settled_record(3))
+    asked = request(7, n=5)
     lone.receive(ROUTE, asked)
     found_at_its_address(lone, asked)
     assert asked.node_id in lone.node.life.changes.wanted
 
 
 def test_founders_have_to_agree():
-    asked = request(7, id=ASKS_FEATURES + LEVEL, n=5)
+    asked = request(7, n=5)
     refusal = only(m.JoinAnswer, seeking(expect_members=2).receive(ROUTE, asked))
     assert refusal.reason == m.JoinReason.MISMATCH
 
@@ -91,13 +82,6 @@ def test_the_log_names_an_overruled_setting_once_and_each_change():
 # --- more owners than n ---------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("level", [0, *RELEASES.values()])
-def test_a_client_of_any_release_reads_the_record_during_a_lowering(level):
-    copy = decode(SingleNode(topology=LOWERED).node.life.gossip.topology_for(b"client", level))
-    assert (copy.owners, copy.versions) == (LOWERED.owners, LOWERED.versions)
-    assert copy.n == (3 if level >= LEVEL else 6)
-
-
 @pytest.mark.parametrize(
     ("level", "needed"), [(Consistency.SLOPPY_QUORUM, 4), (Consistency.ANY, 1)]
 )
@@ -108,7 +92,7 @@ def test_a_sloppy_quorum_is_a_majority_of_the_present_owners(level, needed):
 
 def test_a_recovery_keeps_every_surviving_owner():
     """Each may have the last copy of a write."""
-    record = replace(settled_record(9, n=9), level=LEVEL).with_n(3)
+    record = settled_record(9, n=9).with_n(3)
     for node_id in ids(4, 5, 6, 7, 8):
         record = record.marked(node_id, MemberState.LOST)
     assert without_lost_owners(record, [0]).owners[0] == ids(0, 1, 2, 3)
