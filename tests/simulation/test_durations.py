@@ -1,19 +1,19 @@
 """The durations that the manual states, measured in virtual time with the default settings.
 
-Each case quotes its pages, with the figure in brackets, and returns the seconds that it measured.
-It fails if a page no longer says so, or if the figure is missed.
+A page marks such a duration, as in ``<!-- lease-wait -->0.6 s<!-- end -->``, and is otherwise free
+in its wording. Each case names its mark, and returns the seconds that it measured.
 """
 
 from __future__ import annotations
 
 import re
-from functools import partial
-from pathlib import Path
+from functools import cache, partial
 
 import pytest
 
 from dynamokv import NodeConfig, ReadFailed, Unavailable
 from dynamokv.protocol.base.effects import Send
+from dynamokv.protocol.membership.leaving.attendance import REJOIN_SECONDS
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.schedule import MILLISECOND, SECOND
@@ -21,32 +21,43 @@ from dynamokv.transport.sockets import HEARTBEAT_MS, HEARTBEAT_TIMEOUT_MS
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import probes
 from dynamokv.wire.messages.read_leases import LeaseReturned
+from tests.documents import ROOT
 from tests.protocol.extensions.eviction.caching import BYTES_MAX
 from tests.protocol.extensions.eviction.test_backpressure import stuck
 from tests.protocol.membership.leaving import test_hand_over as hand_over
 from tests.simulation.leased_ring import LeasedRing
 
-DOCS = Path(__file__).resolve().parents[2] / "docs"
 DEFAULTS = NodeConfig()
 
 TRIPS = 0.01
 """A few round trips, which no page counts."""
 
-UNITS = {"ms": 0.001, "s": 1, "second": 1, "seconds": 1, "minute": 60}
-NUMBERS = {"a": 1, "two": 2, "three": 3, "a quarter of a": 1 / 4, "an eighth of a": 1 / 8}
-NO_TIME = ("at once", "as soon as", "nothing", "When the owner is back")
+AT_ONCE = 0
+
+UNITS = {"ms": 0.001, "s": 1, "second": 1, "seconds": 1, "minute": 60, "minutes": 60}
+NUMBERS = {"a": 1, "one": 1, "two": 2, "three": 3, "a quarter of a": 1 / 4, "an eighth of a": 1 / 8}
 CASES = []
 
 
-def figure_in(quote):
-    [figure] = re.findall(r"\[(.*?)]", quote)
-    if figure in NO_TIME:
-        return 0
-    number, _, unit = figure.rpartition(" ")
-    return float(NUMBERS.get(number, number)) * UNITS[unit]
+@cache
+def manual():
+    return " ".join(page.read_text("utf-8") for page in (ROOT / "docs").rglob("*.md"))
 
 
-def documented(*quotes, shares, each=(None,), slow=False):
+def seconds_of(figure):
+    """The duration that all marks of this name state. A number stands for itself."""
+    if not isinstance(figure, str):
+        return figure
+    stated = set()
+    for text in re.findall(rf"<!-- {figure} -->(.*?)<!-- end -->", manual(), re.DOTALL):
+        *words, unit = text.split()
+        number = " ".join(words)
+        stated.add(float(NUMBERS.get(number, number)) * UNITS[unit])
+    assert len(stated) == 1, f"the marks {figure} of the manual state {stated or 'nothing'}"
+    return stated.pop()
+
+
+def documented(figure, *, shares, each=(None,), slow=False):
     """Add a case, for ``each`` argument. It must measure between two ``shares`` of the figure."""
 
     def add(measure):
@@ -54,7 +65,7 @@ def documented(*quotes, shares, each=(None,), slow=False):
             name = measure.__name__ + (f"-{one}" if one else "")
             case = partial(measure, one) if one else measure
             marks = [pytest.mark.slow] * slow
-            CASES.append(pytest.param(quotes, shares, case, id=name, marks=marks))
+            CASES.append(pytest.param(figure, shares, case, id=name, marks=marks))
         return measure
 
     return add
@@ -125,22 +136,22 @@ def write_after(fault, **settings):
     return seconds
 
 
-@nearly("local-reads: writes wait once for its lease, up to [0.6 s]", each=FAULTS)
+@nearly("lease-wait", each=FAULTS)
 def a_write_beside_a_lost_holder(fault):
     return write_after(FAULTS[fault])
 
 
-@nearly("local-reads: writes wait once for its lease, up to [0.6 s]", each=FAULTS)
+@nearly("lease-wait", each=FAULTS)
 def an_atomic_write_beside_a_lost_holder(fault):
     return write_after(FAULTS[fault], is_atomic=True)
 
 
-@within("local-reads: A member or client that closes delays [nothing]")
+@within(AT_ONCE)
 def a_write_beside_a_closed_holder():
     return write_after(Cluster.stop)
 
 
-@exactly("local-reads: It waits only [20 ms] for a holder's disk", each=("ordinary", "atomic"))
+@exactly("holder-disk", each=("ordinary", "atomic"))
 def a_write_beside_a_stalled_disk(kind):
     ring, first, _, holder = ring_of(is_atomic=kind == "atomic")
     ring.make_copy(holder)
@@ -148,7 +159,7 @@ def a_write_beside_a_stalled_disk(kind):
     return call(first, ring.put_request())
 
 
-@within("local-reads: next renewal at the latest, within [an eighth of a second]")
+@within("lease-renewal")
 def a_copy_after_a_write():
     ring, first, _, holder = ring_of(is_atomic=True)
     ring.make_copy(holder)
@@ -157,7 +168,7 @@ def a_copy_after_a_write():
     return until(ring.cluster, lambda: ring.read_table(holder))
 
 
-@about("local-reads: gives its leases up [a minute] after its last read", slow=True)
+@about("idle-leases", slow=True)
 def idle_leases():
     ring, holder, *_ = ring_of()
     ring.make_copy(holder)
@@ -174,24 +185,24 @@ def noticed(fault):
     return until(ring.cluster, lambda: all(lost not in it.state.peers.up for it in others))
 
 
-@within("operations: a process is killed | noticed [at once]")
+@within(AT_ONCE)
 def noticing_a_kill():
     return noticed(Cluster.kill)
 
 
-@within("operations: frozen or cut off | noticed within [two seconds]")
+@within("notice-of-a-cut")
 def noticing_a_cut():
     return noticed(cut_off)
 
 
-@exactly("protocol: Each member probes one peer every [0.5 s]")
+@exactly("probe-interval")
 def between_probes():
     _, first, *_ = ring_of()
     until_sent(first, probes.Probe)
     return until_sent(first, probes.Probe)
 
 
-@exactly("protocol: Without an answer in [0.3 s], it asks three others")
+@exactly("probe-timeout")
 def an_unanswered_probe():
     ring, first, *others = ring_of()
     for other in others:
@@ -200,7 +211,7 @@ def an_unanswered_probe():
     return until_sent(first, probes.ProbeFor)
 
 
-@within("atomic-keys: the second takes over [as soon as] the failure detector notices", each=FAULTS)
+@within(AT_ONCE, each=FAULTS)
 def failover_of_an_atomic_key(fault):
     ring, first, _, third = ring_of(is_atomic=True)
     FAULTS[fault](ring.cluster, first)
@@ -208,10 +219,7 @@ def failover_of_an_atomic_key(fault):
     return call(third, ring.put_request())
 
 
-@within(
-    "operations: Reads ask other owners after [30 ms]",
-    each=("ordinary", "atomic"),
-)
+@within("hedge", each=("ordinary", "atomic"))
 def a_hedged_read(kind):
     def read_without(owner):
         ring, *owners = ring_of(is_atomic=kind == "atomic")
@@ -221,7 +229,7 @@ def a_hedged_read(kind):
     return max(read_without(1), read_without(2))
 
 
-@about("protocol: They avoid an owner that has not answered a request for [0.25 s]")
+@about("silent-owner")
 def a_client_beside_a_silent_owner():
     ring, first, *_ = ring_of()
     client = ring.cluster.client("client", first.address)
@@ -241,13 +249,13 @@ def without_majority():
     return ring, first
 
 
-@about("consistency: until [a quarter of a second] before its timeout")
+@about("last-attempt")
 def the_last_attempt():
     ring, first = without_majority()
     return 1 - call(first, ring.put_request(budget_ms=1000), fails=True)
 
 
-@about("consistency: have been away for [10 seconds], new calls raise `Unavailable` at once")
+@about("fail-fast")
 def until_calls_fail_at_once():
     ring, first = without_majority()
     waits = [call(first, ring.put_request(budget_ms=750), fails=True) for _ in range(30)]
@@ -261,7 +269,7 @@ def until_repaired(ring, owner):
     return until(ring.cluster, lambda: owner.state.reader.newest(key) == source.reader.newest(key))
 
 
-@within("protocol: [When the owner is back], it gets the row's current version")
+@within(AT_ONCE)
 def delivery_of_a_hint():
     ring, first, second, third = ring_of()
     ring.hold(first, third, but=(m.Replicate,))
@@ -274,7 +282,7 @@ def delivery_of_a_hint():
     return until_repaired(ring, third)
 
 
-@within("protocol: compares each partition with each other owner once [a minute]", slow=True)
+@within("anti-entropy", slow=True)
 def repair_without_a_hint():
     ring, first, _, third = ring_of()
     ring.cluster.run(10)
@@ -284,7 +292,7 @@ def repair_without_a_hint():
     return until_repaired(ring, third)
 
 
-@exactly("caching: for half of its timeout and [two seconds] at most")
+@exactly("wait-for-room")
 def a_wait_for_room():
     cache = stuck(bounds=(BYTES_MAX,), n=1)
     return call(cache.first, cache.writing("large", BYTES_MAX // 4))
@@ -293,7 +301,7 @@ def a_wait_for_room():
 # --- membership -----------------------------------------------------------------------------------
 
 
-@about("protocol: as soon as it stops, or after [10 seconds] of silence")
+@about("lost-in-memory")
 def removal_of_a_member_in_memory():
     ring, first, _, third = ring_of(4, durable=False)
     version = first.state.ring.version
@@ -301,7 +309,7 @@ def removal_of_a_member_in_memory():
     return until(ring.cluster, lambda: first.state.ring.version != version)
 
 
-@about("operations: A member logs one warning when a fault has lasted for [10 seconds]")
+@about("fault-warning")
 def the_warning_of_a_dead_member():
     ring, first, _, third = ring_of()
     ring.cluster.kill(third)
@@ -310,14 +318,14 @@ def the_warning_of_a_dead_member():
     return 1 + until(ring.cluster, lambda: any(third.address in it for it in first.reports))
 
 
-@about("protocol: alone after [a second], also if no other seed runs")
+@about("founding-alone")
 def founding_alone():
     cluster = Cluster(memory=True)
     member = cluster.member("n1", seeds=("n1:1", "n2:1"), expect_members=1)
     return until(cluster, lambda: member.ready)
 
 
-@nearly("hand_over.py: So they wait up to [12 seconds] for it")
+@nearly(REJOIN_SECONDS)
 def a_hand_over_without_an_heir():
     ring, last, recycled = hand_over.ring_of(2)
     hand_over.stop(ring, hand_over.ON_GUESS, recycled)
@@ -328,7 +336,7 @@ def a_hand_over_without_an_heir():
 # --- locks, watches and channels ------------------------------------------------------------------
 
 
-@documented("locks: The `ttl` is [30 seconds] by default", shares=(0.95, 1.01), slow=True)
+@documented("lock-ttl", shares=(0.95, 1.01), slow=True)
 def the_lock_of_a_dead_holder():
     with Ring(3) as ring:
         ring[0].lock("job").acquire()
@@ -338,7 +346,7 @@ def the_lock_of_a_dead_holder():
         return ring.seconds - began
 
 
-@nearly("locks: Even with a shorter timeout, it waits up to [a second] for a reply")
+@nearly("lock-reply")
 def a_short_acquire_without_a_majority():
     with Ring(3) as ring:
         ring.partition([0])
@@ -357,36 +365,24 @@ def beyond_the_timeout(subscribe, error):
         return ring.seconds - began - DEFAULTS.request_timeout
 
 
-@within("changes: after the store's timeout and up to [three seconds] more", slow=True)
+@within("feed-timeout", slow=True)
 def a_watch_without_a_majority():
     return beyond_the_timeout(lambda node: node.watch("key"), ReadFailed)
 
 
-@within("changes: after the store's timeout and up to [three seconds] more", slow=True)
+@within("feed-timeout", slow=True)
 def a_subscription_without_a_ring():
     return beyond_the_timeout(lambda node: node.subscribe("news"), Unavailable)
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize(("quotes", "shares", "measure"), CASES)
-def test_it_takes_as_long_as_the_manual_says(quotes, shares, measure):
-    seconds, (least, most) = measure(), shares
-    for quote in quotes:
-        assert least * figure_in(quote) - TRIPS <= seconds <= most * figure_in(quote) + TRIPS, quote
+@pytest.mark.parametrize(("figure", "shares", "measure"), CASES)
+def test_it_takes_as_long_as_the_manual_says(figure, shares, measure):
+    least, most = (share * seconds_of(figure) for share in shares)
+    assert least - TRIPS <= measure() <= most + TRIPS
 
 
-def test_the_manual_still_has_each_quote():
-    """Apart from the measurements, which are sampled, so that a rewritten page fails at once."""
-    assert [quote for case in CASES for quote in case.values[0] if not is_said(quote)] == []
-
-
-def is_said(quote):
-    """By the page of the manual that it names, or by the module."""
-    name, _, words = quote.partition(": ")
-    is_module = name.endswith(".py")
-    files = (DOCS.parent / "dynamokv").rglob(name) if is_module else DOCS.rglob(f"{name}.md")
-    return any(plain(words) in plain(file.read_text("utf-8")) for file in files)
-
-
-def plain(text):
-    return " ".join(re.sub(r"[][*]", "", text).split())
+def test_the_manual_has_each_mark():
+    """Apart from the measurements, which are sampled, so that a lost mark fails at once."""
+    figures = {case.values[0] for case in CASES} - {AT_ONCE}
+    assert min(map(seconds_of, figures)) > 0
