@@ -6,13 +6,14 @@
 - An empty variable counts as unset, because deployments often leave unused variables empty. An
   empty ``data_dir`` is an error instead, because a member without a directory loses its data.
 - A *remark*, a ``# comment`` that an env file has left in a variable, is refused. In the name of a
-  ring, zone or region, it would put a new member into another one. But an earlier release may have
-  founded a ring with that name. So there it is only logged, unless this is a member without data.
+  ring, zone or region, it would put a new member into another one. But an existing ring may have
+  that name, and must still open. So there it is only logged, unless this is a member without data.
 """
 
 from __future__ import annotations
 
-import codecs
+import io
+import json
 import os
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -49,16 +50,6 @@ _SERVICE_URL: Final = ("tcp://", "udp://", "sctp://")
 
 _FILES_OF_A_RING: Final = ("CURRENT", "ENGINE", "LOCK")
 """A data directory that was ever opened has one of these."""
-
-_ENCODINGS: Final = (
-    (codecs.BOM_UTF8, "utf-8-sig"),
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
-"""Encodings by the first bytes. UTF-32 comes before UTF-16, because its mark begins with that of
-UTF-16."""
 
 
 class Given(NamedTuple):
@@ -197,13 +188,8 @@ def refuse_unknown(
 
 
 def decoded(data: bytes) -> str:
-    """The text of a file. It is UTF-8 unless a byte order mark says otherwise, and may have any
-    line ends."""
-    encoding = next((name for mark, name in _ENCODINGS if data.startswith(mark)), "utf-8")
-    if encoding == "utf-8" and b"\0" in data[:2]:
-        # TOML begins with an ASCII character and has no NUL, so this is UTF-16 without its mark.
-        encoding = "utf-16-be" if data[:1] == b"\0" else "utf-16-le"
-    return data.decode(encoding).replace("\r\n", "\n").replace("\r", "\n")
+    """The text of a file in UTF-8, UTF-16 or UTF-32, with any line ends."""
+    return io.TextIOWrapper(io.BytesIO(data), json.detect_encoding(data)).read()
 
 
 def _line_of(name: str, lines: list[str]) -> int:

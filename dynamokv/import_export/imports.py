@@ -435,8 +435,8 @@ def _refusal(error: InvalidEntry, imported: int, format: str, head: bytes) -> Us
 
 def _other_format(head: bytes, format: str) -> tuple[str, str] | None:
     """What a file with these first bytes is, and its format, if that is clearly not this one."""
-    # Without its byte order mark and its zero bytes, ASCII in UTF-16 is ASCII.
-    start = head.lstrip(b"\xef\xbb\xbf\xfe\xff").replace(b"\0", b"").lstrip()
+    # Without its byte order mark and its zero bytes, ASCII in UTF-16 or UTF-32 is ASCII.
+    start = head.replace(b"\0", b"").lstrip(b"\xef\xbb\xbf\xfe\xff").lstrip()
     for pattern, what, formats in _BEGINNINGS:
         if re.match(pattern, start):
             return None if format in formats else (what, formats[0])

@@ -17,6 +17,7 @@ import cbor2
 import pytest
 
 from dynamokv import BackupError, UsageError
+from dynamokv.config.sources import decoded
 from dynamokv.import_export import imports
 from dynamokv.import_export.entries import Foreign
 from dynamokv.import_export.readers import cbor_reader, csv_reader, file_input
@@ -50,8 +51,11 @@ def dripping(random: Random, data: bytes) -> Pipe:
     return Pipe(data[at : at + step] for at in range(0, len(data), step))
 
 
+ENCODINGS = "utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"
+
+
 def saved(random: Random, text: str) -> Pipe:
-    encoding = random.choice(["utf-8", "utf-8", "utf-16-le", "utf-16-be"])
+    encoding = random.choice(["utf-8", *ENCODINGS])
     has_mark = encoding != "utf-8" or random.random() < 0.5
     data = ("\ufeff" * has_mark + text).encode(encoding)
     if random.random() < 0.3:
@@ -293,6 +297,29 @@ def test_damage_is_not_taken_for_the_end(data: bytes, named: str) -> None:
         read("jsonl", data)
 
 
+@pytest.mark.parametrize("mark", ["", "\ufeff"], ids=["no mark", "mark"])
+@pytest.mark.parametrize("encoding", ENCODINGS)
+def test_an_import_reads_the_encodings_of_a_settings_file(encoding: str, mark: str) -> None:
+    """Imports refused UTF-32, and UTF-16 without a byte order mark."""
+    text = '{"key": "süd", "value": "😀"}\n'
+    data = (mark + text).encode(encoding)
+    assert decoded(data) == text
+    assert read("jsonl", data) == [json.loads(text)]
+
+
+@pytest.mark.parametrize("lines", [1, 9])
+@pytest.mark.parametrize("mark", ["", "\ufeff"], ids=["no mark", "mark"])
+@pytest.mark.parametrize("encoding", ENCODINGS)
+def test_all_entries_before_damaged_text_are_read(encoding: str, mark: str, lines: int) -> None:
+    text = mark + '{"key":"😀"}\n' * lines + "\ud800 and more"
+    data = text.encode(encoding, "surrogatepass")
+    for file in io.BytesIO(data), *(dripping(Random(seed), data) for seed in range(9)):
+        entries = imports._READERS["jsonl"](content_of(file))
+        assert [next(entries)[1] for _ in range(lines)] == [{"key": "😀"}] * lines
+        with pytest.raises(InvalidEntry, match=f"^line {lines + 1}: .*{encoding[:6].upper()}:"):
+            next(entries)
+
+
 @pytest.mark.parametrize("format", imports._READERS)
 @pytest.mark.parametrize(
     ("error", "raised"), [(OSError(5, "I/O error"), BackupError), (KeyboardInterrupt(), None)]
@@ -315,9 +342,6 @@ def test_a_failed_read_is_no_fault_of_an_entry(format: str, error: Any, raised: 
         (b"file appendonly.aof.1.base.rdb seq 1 type b\n", "append-only file"),
         (b"PK\x03\x04\x14", "save the sheet as CSV"),
         (b"\xd0\xcf\x11\xe0\xa1", "save the sheet as CSV"),
-        ("key,value".encode("utf-32"), "UTF-32.*save it as UTF-8"),
-        ("key,value".encode("utf-16-le"), "without a byte order mark"),
-        ("key,value".encode("utf-16-be"), "without a byte order mark"),
         (b"\x28\xb5\x2f\xfd\0", "decompress it first"),
     ],
 )

@@ -1,8 +1,9 @@
 """The bytes and the text of a file to import, read piece by piece with bounded memory.
 
 Rules:
-    - gzip and UTF-16 are recognised by their first bytes, so that they also work in a pipe. So are
-      files that cannot be imported, such as a Redis dump, and the error says what to do instead.
+    - gzip and the encoding (UTF-8, UTF-16 or UTF-32) are recognised by the first bytes, so that
+      they also work in a pipe. So are files that cannot be imported, such as a Redis dump, and the
+      error says what to do instead.
     - An entry has a maximum size, which includes the blank space before it. So an endless or
       highly compressed file is refused after a few megabytes. The indentation of JSON does not
       count: it is dropped once an entry would not fit otherwise.
@@ -16,6 +17,7 @@ from __future__ import annotations
 import codecs
 import gzip
 import io
+import json
 import re
 import zlib
 from collections.abc import Callable, Iterator
@@ -51,7 +53,6 @@ Entries: TypeAlias = Iterator[tuple[str, Any]]
 
 _HEAD_BYTES: Final = 64
 _GZIP: Final = b"\x1f\x8b"
-_UTF_16: Final = {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
 _SPACE: Final = re.compile(r"\s*")
 _INDENTATION: Final = re.compile(r"\n[ \t]+")
 _LINE_END: Final = re.compile(r"\r\n?|\n")
@@ -68,9 +69,6 @@ _OTHER_FILES: Final = {
     rb"dynamokv[\x00-\x08]": "part of a backup: pass the backup's location to `dynamokv restore`",
     rb"PK\x03\x04": "a ZIP archive or a spreadsheet: unpack it, or save the sheet as CSV",
     rb"\xd0\xcf\x11\xe0": "an Office document: save the sheet as CSV",
-    rb"\xff\xfe\0\0|\0\0\xfe\xff|(?:[\s!-~]\0){4}|(?:\0[\s!-~]){4}": (
-        "UTF-32, or UTF-16 without a byte order mark: save it as UTF-8"
-    ),
     rb"\x28\xb5\x2f\xfd|\xfd7zXZ|BZh\d1AY": "compressed, but not with gzip: decompress it first",
 }
 
@@ -345,16 +343,20 @@ class Text:
 
 def _decoded(content: PeekableFile) -> Iterator[str]:
     """The text in pieces, none of which ends between a CR and its LF."""
-    encoding = _UTF_16.get(content.head[:2], "utf-8")
-    if content.head.startswith(mark := "\ufeff".encode(encoding)):
-        content.read(len(mark))
+    encoding = json.detect_encoding(content.head)
     decoder = codecs.getincrementaldecoder(encoding)()
     whole_ends = io.IncrementalNewlineDecoder(None, translate=False)
-    try:
-        while data := content.read(CHUNK_BYTES):
-            yield whole_ends.decode(decoder.decode(data))
-        yield whole_ends.decode(decoder.decode(b"", final=True), final=True)
-    except UnicodeDecodeError as error:
-        yield whole_ends.decode(error.object[: error.start].decode(encoding), final=True)
-        name = encoding.upper()[:6]
-        raise ValueError(f"the text is not valid {name}: save the file as UTF-8") from None
+    while True:
+        data, state = content.read(CHUNK_BYTES), decoder.getstate()
+        try:
+            text = decoder.decode(data, final=not data)
+        except UnicodeDecodeError as error:
+            # Decode again, up to the damage. It may begin in bytes that the decoder had kept.
+            decoder.setstate(state)
+            intact = data[: error.start - len(error.object)]
+            yield whole_ends.decode(decoder.decode(intact), final=True)
+            name = "-".join(encoding.upper().split("-")[:2])
+            raise ValueError(f"the text is not valid {name}: save the file as UTF-8") from None
+        yield whole_ends.decode(text, final=not data)
+        if not data:
+            return
