@@ -99,7 +99,10 @@ def is_auto(address: str) -> bool:
 
 def is_loopback(host: str) -> bool:
     """Whether the host is reachable from this machine only."""
-    return host in ("localhost", "::1") or re.fullmatch(r"127(\.\d+){3}", host) is not None
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == LOCALHOST
 
 
 def is_only_for_binding(host: str) -> bool:

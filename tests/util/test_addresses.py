@@ -63,7 +63,7 @@ def test_canonical_addresses_are_stable_and_can_be_split() -> None:
 def test_loopback() -> None:
     for host in ("127.0.0.1", "127.9.9.9", "::1", "localhost"):
         assert is_loopback(host)
-    for host in ("10.0.0.1", "127.example", "0.0.0.0", "::", "h", "127.a.example.org"):
+    for host in ("10.0.0.1", "127.999.0.1", "0.0.0.0", "::", "h", "127.a.example.org"):
         assert not is_loopback(host)
 
 
