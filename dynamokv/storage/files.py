@@ -29,6 +29,7 @@ from dynamokv.errors import DataDirLocked, DiskFull, StorageError
 from dynamokv.ports import WouldBlock
 from dynamokv.storage.page_cache import IN_MEMORY, LOCAL, open_cached, read_cached, this_thread
 from dynamokv.util import forks
+from dynamokv.util.flock import try_flock
 from dynamokv.util.libc import write_through
 from dynamokv.util.resources import NO_DESCRIPTOR
 from dynamokv.util.system import fcntl, pwd
@@ -360,28 +361,28 @@ class DirectoryLock:
 
     def _acquire(self, directory: Path) -> None:
         try:
-            fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            held = self._holder()
-            has_own_pid = held[:1] == [str(os.getpid())]
-            if has_own_pid and os.path.realpath(directory) in [*_held.values()]:
-                raise DataDirLocked(
-                    f"data directory {directory} is already open in this process: use the member "
-                    "that has it, or close() that first (in a notebook, also by restarting the "
-                    "kernel); every member needs its own data directory"
-                ) from None
-            process = f"process {held[0]}" if held else "another process"
-            # Another boot id: another machine, or container, on a shared file system.
-            elsewhere = " on another machine" if held[1:] not in ([], [boot_id()]) else ""
-            raise DataDirLocked(
-                f"data directory {directory} is in use by {process}{elsewhere}; every member "
-                "needs its own data directory: stop that process, or choose another data_dir"
-            ) from None
+            if try_flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB):
+                return
         except OSError as error:
             raise StorageError(
                 f"data directory {directory} cannot be locked: {error.strerror}; use a file "
                 "system that supports flock, such as a local disk"
             ) from error
+        held = self._holder()
+        has_own_pid = held[:1] == [str(os.getpid())]
+        if has_own_pid and os.path.realpath(directory) in [*_held.values()]:
+            raise DataDirLocked(
+                f"data directory {directory} is already open in this process: use the member "
+                "that has it, or close() that first (in a notebook, also by restarting the "
+                "kernel); every member needs its own data directory"
+            )
+        process = f"process {held[0]}" if held else "another process"
+        # Another boot id: another machine, or container, on a shared file system.
+        elsewhere = " on another machine" if held[1:] not in ([], [boot_id()]) else ""
+        raise DataDirLocked(
+            f"data directory {directory} is in use by {process}{elsewhere}; every member "
+            "needs its own data directory: stop that process, or choose another data_dir"
+        )
 
     def _holder(self) -> list[str]:
         """The pid and boot id in the label. Empty if it cannot be read, as on SMB, whose locks are

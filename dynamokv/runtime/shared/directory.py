@@ -73,6 +73,7 @@ from dynamokv.runtime.system.user_folder import IN_MEMORY, folder_of_user
 from dynamokv.storage.files import FULL, LOCK_NAME, RealFiles, open_private, owner_of, whose
 from dynamokv.types import Durability
 from dynamokv.util.classes import NamedTuple
+from dynamokv.util.flock import try_flock
 from dynamokv.util.real_time import monotonic
 from dynamokv.util.system import fcntl, require_posix
 
@@ -596,12 +597,10 @@ def _is_locked(path: Path, kind: int) -> bool:
 
 def _lock_on(descriptor: int, kind: int) -> _Lock | None:
     lock = _Lock(descriptor)  # before the call, during which another thread may fork
-    try:
-        fcntl.flock(descriptor, kind)
-    except BlockingIOError:
-        lock.release()
-        return None
-    return lock
+    if try_flock(descriptor, kind):
+        return lock
+    lock.release()
+    return None
 
 
 def _cannot_open(path: Path, error: OSError) -> StorageError:

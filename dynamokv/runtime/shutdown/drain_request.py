@@ -21,6 +21,7 @@ from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.storage.files import open_private, owner_of, whose
+from dynamokv.util.flock import try_flock
 from dynamokv.util.system import IS_POSIX, fcntl
 
 DRAIN: Final = "DRAIN.lock"
@@ -52,7 +53,8 @@ class DrainRequest:
         is_awaited = False
         with suppress(OSError), os.fdopen(os.open(self._path, flags), "r+b", 0) as file:
             # A command waits if it holds its lock, and no result has been written since its ``?``.
-            is_awaited = not _lock(file.fileno()) and not file.read().endswith(b"\n")
+            has_command = not try_flock(file.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
+            is_awaited = has_command and not file.read().endswith(b"\n")
             if is_awaited:
                 # If this fails on a full disk, the result stays true, so the member still drains.
                 file.write(text.encode())
@@ -77,7 +79,7 @@ class DrainRequest:
                 os.write(descriptor, b"?")
                 return await _answer_in(descriptor, patience)
             finally:
-                if _lock(descriptor):  # no other command waits
+                if try_flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB):  # no other command waits
                     path.unlink(missing_ok=True)
                 os.close(descriptor)
         except OSError as error:
@@ -97,12 +99,3 @@ async def _answer_in(descriptor: int, patience: float) -> str | None:
             said += more
             until = clock() + patience
     return said.partition(b"\n")[0].lstrip(b".?").decode(errors="replace")
-
-
-def _lock(descriptor: int) -> bool:
-    """Lock the file exclusively, unless another process has a lock."""
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True

@@ -40,6 +40,7 @@ from dynamokv.storage.files import LOCK_NAME, open_private
 from dynamokv.transport import host_names
 from dynamokv.util import real_time
 from dynamokv.util.addresses import split_address
+from dynamokv.util.flock import try_flock
 from dynamokv.util.system import fcntl
 from dynamokv.wire import codec
 from dynamokv.wire.messages import StatusReply, StatusRequest
@@ -147,10 +148,9 @@ def _is_open(directory: Path) -> bool:
     """Whether some process may have the store of this directory open."""
     try:
         with (directory / LOCK_NAME).open() as file:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            return not try_flock(file.fileno(), fcntl.LOCK_SH | fcntl.LOCK_NB)
     except OSError as error:
         return not isinstance(error, FileNotFoundError)
-    return False
 
 
 def _note(config: NodeConfig, own: OwnAddress) -> bytes:
