@@ -42,9 +42,10 @@ FIGURES: Final = {
     "stdlib.client": Figure(GROUP, "event loop: a client's put", "x"),
     "stdlib.client.busy": Figure(GROUP, "event loop: a client's put while a thread computes", "x"),
 }
-TARGETS: Final = dict.fromkeys(
-    ("stdlib.import", "stdlib.member.busy"), Target("ours must be worth its upkeep", at_least=1.1)
-)
+TARGETS: Final = {
+    "stdlib.import": Target("our named tuples must be worth their upkeep", at_least=1.1),
+    "stdlib.member": Target("our event loop must be worth its upkeep", at_least=1.03),
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
