@@ -15,9 +15,9 @@ from typing import Any, Final
 
 from benchmarks import published
 from benchmarks.harness import against, report, revisions, stores
-from benchmarks.harness.figures import Results, Row, progress
+from benchmarks.harness.figures import Results, Row
 from benchmarks.harness.machine import OtherProcesses
-from benchmarks.workloads import ALIASES, DEFAULT, MODULES, NEEDS, SUMMARIES, with_parts
+from benchmarks.workloads import DEFAULT, MODULES, NEEDS, SUMMARIES, with_parts
 from dynamokv import ConfigError
 
 LATEST: Final = Path(__file__).parent / "results" / "latest.json"
@@ -90,14 +90,11 @@ def _published(document: Mapping[str, Any], rows: Sequence[Row]) -> dict[Path, s
 
 
 def _named(given: Sequence[str]) -> tuple[str, list[str]]:
-    """The name of what is to run, and the arguments with that name for a part or an alias."""
+    """The name of what is to run, and the arguments with that name for a part."""
     for at, word in enumerate(given):
         before, after = given[:at], given[at + 1 :]
-        if word in ALIASES:
-            progress(f"{word} runs as: {ALIASES[word]}")
-            return _named([*before, *ALIASES[word].split(), *after])
         if word in MODULES:
-            if after and ALIASES.get(after[0], after[0]).partition(" ")[0] in with_parts(word):
+            if after and after[0] in with_parts(word):
                 return _named([*before, *after])
             return word, list(given)
     return "all", list(given)

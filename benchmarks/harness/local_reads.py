@@ -16,9 +16,9 @@ SHARES: Final = {
 
 
 def of_member(member: Any) -> Counter[str]:
-    """A member's reads and lease pauses so far. Early releases count neither."""
+    """A member's reads and lease pauses so far."""
     metrics = member.metrics()
-    reads = metrics.get("local_reads") or {"hits": 0, "misses": {}}
+    reads = metrics["local_reads"]
     return Counter(
         local=reads["hits"],
         remote=sum(reads["misses"].values()),

@@ -10,7 +10,7 @@ from benchmarks.harness.calls import VALUE
 from dynamokv.causality.hlc import HybridClock, time_at
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS
-from dynamokv.ports import Clock, CopyTable, Reader, Staged, WholeStore, WorkingSet
+from dynamokv.ports import BatchExtender, Clock, CopyTable, Reader, Staged, WholeStore, WorkingSet
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.process_state import Settings
 from dynamokv.protocol.extensions.state import ExtendedState
@@ -143,7 +143,7 @@ class Rows:
     can_stream = False
     queued_bytes = 0
     on_stage: Callable[[Staged], None] | None = None
-    extender: Any = None  # Release 0.4, which also runs this file, lacks its type.
+    extender: BatchExtender | None = None
 
     def backlog_bytes(self) -> int:
         return 0

@@ -53,24 +53,6 @@ WORKLOADS: Final = tuple(path for path in SUMMARIES if "." not in path)
 MODULES: Final = {path.rpartition(".")[2]: f"{__name__}.{path}" for path in SUMMARIES}
 """The module that each name on the command line runs."""
 
-ALIASES: Final = {
-    "peers": "ycsb --parts peers",
-    "latency": "ycsb --parts latency",
-    "sustained": "ycsb --parts sustained",
-    "raised": "ycsb --parts raised",
-    "life": "storage --parts life",
-    "spike": "overload",
-    "many": "ycsb --parts sustained",
-    "copies": "leases --parts copies",
-    "trees": "micro",
-    "synced": "writes --against durability=os --networks loopback --kinds ordinary concurrent",
-    "listing": "bulk",
-    "backup": "bulk",
-    "elastic": "joining",
-    "newcomer": "joining",
-}
-"""Further names, with the arguments that each stands for."""
-
 NEEDS: Final = {
     "micro": (
         "test",

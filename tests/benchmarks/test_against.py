@@ -57,5 +57,5 @@ def test_a_run_waits_until_the_other_gives_up_its_turn(tmp_path_factory):
 )
 def test_a_wrong_setting_is_refused_before_the_first_run(setting, message, capsys):
     with pytest.raises(SystemExit, match="2"):
-        main(["sustained", f"--against={setting}"])
+        main(["ycsb", "--parts=sustained", f"--against={setting}"])
     assert message in capsys.readouterr().err.splitlines()[-1]

@@ -68,7 +68,7 @@ def test_options_override_the_counts_of_the_chosen_size(faked):
 
 @pytest.mark.parametrize(
     "line",
-    ["ring --rows 5", "ring --short", "ring --write-docs", "peers --quick --write-docs", "x"],
+    ["ring --rows 5", "ring --short", "ring --write-docs", "ycsb --quick --write-docs", "x"],
 )
 def test_an_option_that_does_not_apply_is_refused(line):
     with pytest.raises(SystemExit, match="2"):

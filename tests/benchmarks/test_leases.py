@@ -35,7 +35,7 @@ def test_a_warm_get_is_compared_with_redis(quick):
 
 
 def test_each_reader_is_timed_on_local_copies(quick):
-    found = quick("copies")
+    found = quick("leases", "--parts", "copies")
     assert all(found[name] > 0 for name in leases.GETS["copies"])
 
 

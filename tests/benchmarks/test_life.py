@@ -30,7 +30,7 @@ def test_the_model_divides_constants_that_exist(name):
 
 @pytest.mark.program
 def test_a_life_reports_every_story_and_target(tmp_path):
-    found = quick(tmp_path, "life")
+    found = quick(tmp_path, "storage --parts life")
     assert {f"target.{name}" for name in life.BOUNDS} <= found.keys()
     for engine in life.ENGINES:
         assert all(found[f"{story}.peak.{engine}"] >= 1 for story in life.STORIES)
@@ -40,7 +40,7 @@ def test_a_life_reports_every_story_and_target(tmp_path):
 @pytest.mark.program
 def test_a_ring_without_scaling_reports_the_bytes_of_one_member(tmp_path):
     size = "--scale 1 --members 3 --gigabytes 0.005 --value-bytes 50000"
-    found = quick(tmp_path, f"life {size} --engines lsm --stories queue")
+    found = quick(tmp_path, f"storage --parts life {size} --engines lsm --stories queue")
     assert 1 <= found["load.written.lsm"] < 2
     assert found["queue.poll.lsm"] > 0
 

@@ -1,13 +1,12 @@
-"""The command line of the benchmarks: parts, aliases and missing packages."""
+"""The command line of the benchmarks: parts and missing packages."""
 
-import importlib
 import sys
 from unittest.mock import AsyncMock
 
 import pytest
 
-from benchmarks.__main__ import _named, _parse, main
-from benchmarks.workloads import ALIASES, MODULES, NEEDS
+from benchmarks.__main__ import main
+from benchmarks.workloads import MODULES, NEEDS
 
 
 @pytest.mark.parametrize("name", NEEDS)
@@ -43,10 +42,3 @@ def test_a_part_runs_by_its_name_or_with_its_workload(line, expected, tmp_path, 
         monkeypatch.setattr(f"{MODULES[name]}.measure", measure)
     assert main([*line.split(), f"--output={tmp_path / 'latest.json'}"]) == 0
     assert [name for name, measure in measures.items() if measure.called] == expected
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("alias", ALIASES)
-def test_an_alias_stands_for_valid_arguments(alias):
-    what, given = _named([alias])
-    assert _parse(given, importlib.import_module(MODULES[what])).what == what

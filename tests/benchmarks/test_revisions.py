@@ -17,9 +17,7 @@ from benchmarks.harness.machine import HAS_PROC
 from benchmarks.workloads import pages, services, writes
 from dynamokv.bench.child import Processes
 
-RELEASE = "eddd5240"
-RELEASE_0_4 = "a8c0bafc"
-RELEASE_0_7 = "39f6115b"
+RELEASE = "72fed590"
 
 pytestmark = [pytest.mark.program, pytest.mark.timeout(240)]
 
@@ -45,14 +43,12 @@ def against(release, tmp_path, monkeypatch):
     return run
 
 
-@pytest.mark.parametrize("revision", [RELEASE_0_4, RELEASE_0_7])
-def test_every_workload_imports_with_the_modules_of_a_release(revision):
+def test_every_workload_imports_with_the_modules_of_the_release(release):
     """Five workloads failed there, because the modules that they import had moved."""
-    if not revisions.exists(revision):
-        pytest.skip(f"the commit {revision} is not in this checkout's history")
-    program = f"import {', '.join(workloads.MODULES.values())}"
-    with revisions.unpacked(revision) as root:
-        subprocess.run([sys.executable, "-Ec", program], cwd=root, check=True)
+    micro = [f"benchmarks.micro.{it.stem}" for it in release.glob("benchmarks/micro/test_*.py")]
+    assert micro
+    program = f"import {', '.join([*workloads.MODULES.values(), *micro])}"
+    subprocess.run([sys.executable, "-Ec", program], cwd=release, check=True)
 
 
 def test_children_import_the_package_of_the_revision(release, monkeypatch):
@@ -108,11 +104,3 @@ def test_a_wrong_revision_is_refused_before_the_first_run(release, others, messa
     with pytest.raises(SystemExit, match="2"):
         main(["writes", *(f"--against={other}" for other in others)])
     assert message in capsys.readouterr().err.splitlines()[-1]
-
-
-def test_the_micro_benchmarks_find_their_names_in_0_4():
-    if not revisions.exists(RELEASE_0_4):
-        pytest.skip(f"the commit {RELEASE_0_4} is not in this checkout's history")
-    program = "from benchmarks.micro import test_frame, test_schema, test_step, test_trees"
-    with revisions.unpacked(RELEASE_0_4) as root:
-        subprocess.run([sys.executable, "-Ec", program], cwd=root, check=True)

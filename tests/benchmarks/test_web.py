@@ -11,7 +11,7 @@ from benchmarks.harness import revisions, servers
 from benchmarks.workloads.overload import web
 from benchmarks.workloads.overload.web.proxy import BadStatus, Proxy, Refused
 
-RELEASE = "39f6115b"
+RELEASE = "72fed590"
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 

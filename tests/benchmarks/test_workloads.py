@@ -13,7 +13,7 @@ import pytest
 from benchmarks.__main__ import main
 from benchmarks.harness import report, servers
 from benchmarks.harness.machine import HAS_PROC
-from benchmarks.workloads import ALIASES, MODULES, NEEDS, WORKLOADS, ring
+from benchmarks.workloads import MODULES, NEEDS, WORKLOADS, ring
 from dynamokv.bench.child import ROOT
 
 pytestmark = pytest.mark.program
@@ -61,7 +61,7 @@ def test_every_workload_is_listed():
     modules = {it.name for it in pkgutil.iter_modules([ROOT / "benchmarks" / "workloads"])}
     assert modules == set(WORKLOADS)
     readme = (ROOT / "benchmarks" / "README.md").read_text("utf-8")
-    assert [name for name in MODULES | ALIASES if f"`{name}`" not in readme] == []
+    assert [name for name in MODULES if f"`{name}`" not in readme] == []
 
 
 @pytest.mark.parametrize("name", MODULES)

@@ -152,15 +152,15 @@ def test_a_missing_peer_is_named_with_its_install_command(monkeypatch):
         ("ycsb --parts rings", "rings.F.six"),
         ("ycsb --parts latency sustained", "sustained.A.redis"),
         ("ycsb --parts steady", "steady.A.redis.reads.p99"),
-        ("ycsb --against=a8c0bafc", "peers.F.revision"),
+        ("ycsb --against=72fed590", "peers.F.revision"),
     ],
 )
 def test_a_store_returns_what_was_written_and_is_compared(command, figure, tmp_path):
     store, output = figure.split(".")[2], tmp_path / "latest.json"
     if store in ycsb.PEERS and (how := servers.missing(store)):
         pytest.skip(how)
-    if store == "revision" and not revisions.exists("a8c0bafc"):
-        pytest.skip("release 0.4.0 is not in this checkout's history")
+    if store == "revision" and not revisions.exists("72fed590"):
+        pytest.skip("release 0.9.0 is not in this checkout's history")
     assert main([*command.split(), "--quick", "--cases", "E", "F", f"--output={output}"]) == 0
     found = {row["name"]: row["median"] for row in json.loads(output.read_bytes())["rows"]}
     assert found[f"ycsb.{figure}.ratio"] > 0

@@ -31,6 +31,7 @@ from benchmarks.harness.cluster import Cluster, cluster, free_ports
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from dynamokv import DistributedKVStore, DynamoKVError, backup
 from dynamokv.bench.child import ROOT, Child, ChildFailed, Processes
+from dynamokv.wire.messages import snapshots
 
 MB: Final = 1_000_000
 LARGE_BYTES: Final = MB // 4
@@ -261,12 +262,11 @@ async def _fill(store: stores.Store, counts: Counts) -> None:
 
 def _create(kv: Any, target: Path) -> None:
     """A backup that fell back to reading without a snapshot would give the wrong figures."""
-    calls.check(getattr(backup.create(kv, target), "consistent", True), True)  # 0.7.0 takes none
+    calls.check(backup.create(kv, target).consistent, True)
 
 
 def _die_in_pause(kv: Any, target: Path, paused: Path) -> None:
     """Begin a backup, and kill this process when it is about to resume the first member."""
-    from dynamokv.wire.messages import snapshots  # here, because 0.7.0 lacks it
 
     def request_or_die(*fields: Any, **named: Any) -> snapshots.SnapshotRequest:
         request = snapshots.SnapshotRequest(*fields, **named)

@@ -31,6 +31,7 @@ from dynamokv.bench.child import ChildFailed
 from dynamokv.limits import MiB
 
 BUCKET: Final = "users"
+INDEX: Final[dynamokv.Index[Any]] = dynamokv.Index("city", field="city", sort_by="age")
 CITIES: Final = 100
 BATCH_ITEMS: Final = 1000
 
@@ -130,11 +131,6 @@ async def _fill(store: Store, items: int) -> float:
     return seconds
 
 
-def _index() -> dynamokv.Index[Any]:
-    """No constant, because --against imports this module with releases that lack such indexes."""
-    return dynamokv.Index("city", field="city", sort_by="age")
-
-
 async def _build_half(store: Store, items: int, log: Path) -> None:
     """Note this process's memory in a file, and have it killed within the step after the half."""
     marks = [items / 10, items / 2]
@@ -147,12 +143,12 @@ async def _build_half(store: Store, items: int, log: Path) -> None:
             if not marks:
                 asyncio.get_running_loop().call_later(0.1, signal.raise_signal, signal.SIGKILL)
 
-    await store.handle.atomic(BUCKET).create_index(_index(), progress=on_step)
+    await store.handle.atomic(BUCKET).create_index(INDEX, progress=on_step)
     await asyncio.Event().wait()  # a small build may end before the signal
 
 
 async def _build(store: Store) -> None:
-    await store.handle.atomic(BUCKET).create_index(_index())
+    await store.handle.atomic(BUCKET).create_index(INDEX)
 
 
 async def _compare(store: Store) -> tuple[int, int]:

@@ -245,9 +245,6 @@ async def _throughput(part: str, stores: Stores, counts: Counts, results: Result
             continue  # Beside the peers it takes many minutes, so it has to be named.
         progress(GROUPS[group := f"ycsb.{part}.{case}"])
         if case == "E":
-            if counts.revision and not await stores["revision"].has_ordered_buckets():
-                results.notes.append(f"skipped: E, as {counts.revision} has no ordered buckets")
-                continue
             for store in stores.values():
                 await store.load(ordered=True)
         play = partial(play_round, case[0], int(case[1:] or counts.callers))

@@ -52,10 +52,6 @@ class Deployment:
     records: int
     failures: Outcomes
 
-    async def has_ordered_buckets(self) -> bool:
-        """Whether the release of this ring can run workload E."""
-        return await self.instances[0].run(MemberBinding.has_ordered_buckets)
-
     async def load(self, *, ordered: bool = False) -> None:
         """Write all records, or the ``ordered`` ones of workload E, a share from each instance."""
         job, count = _load_ordered if ordered else _load, len(self.instances)
@@ -109,12 +105,8 @@ class MemberBinding(RingBinding):
         super().__init__(node)
         self.handle = node
 
-    def has_ordered_buckets(self) -> bool:
-        return hasattr(self.handle, "ordered")
-
     async def regroup(self) -> None:
-        if hasattr(self.handle, "regroup"):  # Release 0.6 does not have it.
-            await self.handle.regroup()
+        await self.handle.regroup()
 
     async def insert_all(self, records: Mapping[str, bytes]) -> None:
         (await self.handle.batch_put(records)).raise_for_errors()

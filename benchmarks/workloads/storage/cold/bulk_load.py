@@ -148,7 +148,7 @@ class Dataset:
                     options = rocksdict.IngestExternalFileOptions()
                     options.set_move_files(True)
                     engine._db.ingest_external_file(list(map(str, links)), options)
-            # Version 2 of docs/formats/trees.md, which all compared revisions read.
+            # Version 2 of docs/formats/trees.md, which needs no seal and no journal.
             actor = remembered(engine, random.Random()).identity.actor
             saved = engine.scan(row_keys.TREE_ROWS, row_keys.END_OF_TREES)
             batch: dict[bytes, bytes | None] = {key: None for key, _ in saved}
