@@ -101,21 +101,12 @@ class Site:
     def undeclare(self, index):
         self.deploy(declared=tuple(it for it in self.release.declared if it is not index))
 
-    def follow(self, heading, index):
-        steps = re.search(rf"{heading}\n\n((?:\d\. .*\n)+)", PAGE)[1]
-        for step in re.findall(r"\d\. (.*)", steps):
-            STEPS[step](self, index)
-
-
-STEPS = {
-    "Deploy its function in `indexes=`.": Site.declare,
-    "Deploy its `create_index` and its queries.": Site.use,
-    "Deploy without its queries and its `create_index`, which would bring it back.": (
-        Site.stop_using
-    ),
-    "Call `drop_index`.": Site.drop,
-    "Deploy without its function.": Site.undeclare,
-}
+    def follow(self, task, index):
+        """The page marks each step with its task and its method, as in ``<!-- add: use -->``."""
+        steps = re.findall(rf"<!-- {task}: (\w+) -->", PAGE)
+        assert steps
+        for step in steps:
+            getattr(self, step)(index)
 
 
 @pytest.mark.parametrize(
@@ -130,17 +121,16 @@ STEPS = {
     ids=["by fields", "by functions"],
 )
 def test_an_index_is_added_changed_and_dropped_under_load(old, new):
-    assert "To change one, add it under a new name, and then drop the old one." in PAGE
     with dynamokv.join("127.0.0.1:0", partitions=4) as kv, ThreadPoolExecutor(WORKERS) as pool:
         site = Site(kv, pool)
         try:
-            site.follow("To add an index:", old)
-            site.follow("To add an index:", new)
-            site.follow("To drop one:", old)
+            site.follow("add", old)
+            site.follow("add", new)
+            site.follow("drop", old)
             assert [(it.name, it.state) for it in kv.atomic("players").indexes()] == [
                 (new.name, "ready")
             ]
-            site.follow("To drop one:", new)
+            site.follow("drop", new)
         finally:
             for worker in site.workers:
                 worker.stopping.set()

@@ -89,7 +89,7 @@ DOCUMENTED_PATHS: Final = """
     storage.lsm.options.Compaction storage.lsm.options.LSMOptions storage.rocksdb.RocksDBEngine
     testing.Ring testing.RingFactory testing.SimulatedNode testing.disk
 """
-"""The import paths that the pages and examples of earlier releases show."""
+"""The import paths that the pages and examples show."""
 
 
 def test_documented_import_paths_keep_working() -> None:

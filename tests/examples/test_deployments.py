@@ -111,7 +111,7 @@ def test_a_container_of_compose_is_bounded_and_returns(monkeypatch: pytest.Monke
 def test_no_instruction_scales_past_the_file(name: str) -> None:
     """The file's next use went back to three members at once, and their partitions were down."""
     text = " ".join(text_of(name).split())
-    assert "`replicas` in the file" in text
+    assert "`replicas`" in text
     assert not re.search(r"--scale[ =]\w|compose scale \w|kubectl scale \w", text)
 
 

@@ -16,7 +16,7 @@ PAGES = "".join(
 )
 RECIPE = dict(re.findall(r"<!-- recipe: (.+?) -->\n```\w+\n(.+?)```", PAGES, re.S))
 # The README gives this recipe in words, as options to append to the URL of fixed hosts.
-_OPTIONS = re.search(r"append\s`(&.+?)`", PAGES)[1]
+_OPTIONS = re.search(r"`(&remove_after=.+?)`", PAGES)[1]
 RECIPE["replaced hosts"] = RECIPE["hosts"].replace("'\n", f"{_OPTIONS}'\n")
 
 DJANGO_SETTINGS = f"""
