@@ -98,7 +98,6 @@ class ExchangeSession:
         weather: Weather = CALM,
         meanwhile: Callable[[], None] = lambda: None,
         slice_rows: int = 5,
-        narrows: bool = True,
         ids: Iterator[int] | None = None,
     ) -> None:
         self.asker = asker
@@ -107,7 +106,7 @@ class ExchangeSession:
         self.meanwhile = meanwhile
         self.slice_rows = slice_rows
         new_id = (ids or count(1)).__next__
-        self.exchange = Exchange(asker.tree, PARTITION, EPOCH, new_id, digest_of, narrows=narrows)
+        self.exchange = Exchange(asker.tree, PARTITION, EPOCH, new_id, digest_of)
         self.under_way: list[Question | Answer] = []
         self.messages = self.bytes_sent = self.largest = self.lists = 0
         self.repaired: tuple[list[bytes], list[bytes]] = ([], [])

@@ -5,7 +5,7 @@ Grouping is pure and runs in the caller's process, where the topology is known. 
 or fails on its own, and one invalid key fails alone.
 
 A process that does not own a key forwards its puts to an owner. If write quorums overlap, any owner
-will do (``any_owner_levels``). At lower levels it has to be each key's first owner, or a later put
+will do (``OVERLAPPING``). At lower levels it has to be each key's first owner, or a later put
 could miss an earlier one. So those puts are also grouped by their first owner.
 """
 
@@ -19,7 +19,7 @@ from itertools import accumulate
 from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.records import keys as row_keys
-from dynamokv.types import NodeId
+from dynamokv.types import OVERLAPPING, NodeId
 
 
 def first_owner(state: ProcessState, name: bytes) -> NodeId:
@@ -31,7 +31,7 @@ def first_owner(state: ProcessState, name: bytes) -> NodeId:
 def common_owners(state: ProcessState, name: bytes, put_level: int | None = None) -> Hashable:
     """The grouping key that ``group`` uses: two names can share a request if it is equal for
     both. It is ``None`` if all names can."""
-    any_owner_will_do = put_level is None or put_level in state.requests.any_owner_levels
+    any_owner_will_do = put_level is None or put_level in OVERLAPPING
     # ``shared_owners`` is set if all partitions have the same owners. ``owns_all``: this member is
     # one of those, so it coordinates all puts itself, and the first owner does not matter.
     if state.ring.owns_all or (any_owner_will_do and state.ring.shared_owners is not None):
@@ -57,7 +57,7 @@ def group(
     by_owners: defaultdict[object, list[int]] = defaultdict(list)
     if names and common_owners(state, names[0], put_level) is None:
         by_owners[None] += range(len(names))
-    elif put_level is None or put_level in state.requests.any_owner_levels:
+    elif put_level is None or put_level in OVERLAPPING:
         # As ``common_owners``, but quicker: ``requested[partition]`` is ``locate(name)[1]``.
         for position, partition in enumerate(state.ring.partitions_of(names)):
             by_owners[state.ring.requested[partition]].append(position)

@@ -15,8 +15,8 @@ journal, equal to the store:
   also deleted when the tree in memory is dropped.
 - The rows count only with the *seal*, a row that names their random *generation*. A refused batch
   ends the generation, so nothing has to be undone, and rows that are left of it do no harm.
-- The seal has a copy of the member's identity row, which every release changes when it starts. So
-  it shows whether a release that keeps no journal has used the store.
+- The seal has a copy of the member's identity row, which every start changes. So it shows whether a
+  process that keeps no journal has used the store.
 - Nothing is loaded from a store that has lost unknown rows, or for a quarantined partition.
 
 This module writes nothing itself: ``rows_for`` adds its rows to each batch of the store's writes.

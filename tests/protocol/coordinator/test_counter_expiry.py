@@ -96,7 +96,7 @@ def test_the_reply_waits_until_a_quorum_has_the_corrected_expiry(fast_path):
 
 
 @pytest.mark.parametrize("report", [LASTING, records.context_bytes(EXPIRING)])
-def test_the_same_expiry_and_the_report_of_an_earlier_release_cost_no_round(report):
+def test_the_same_expiry_and_a_report_of_only_the_context_cost_no_round(report):
     assert type(reply(reported(SingleNode(), report))) is m.PutDone
 
 

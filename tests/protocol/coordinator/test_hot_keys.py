@@ -14,7 +14,6 @@ from dynamokv.records.keys import name_of
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode, PutError
-from dynamokv.wire.messages.features import FEATURE_LEVEL, RELEASES, Feature
 from tests.protocol.coordinator.test_put_reissue import ELSEWHERE, shown, siblings
 from tests.protocol.coordinator.test_sloppy_levels import Listed
 from tests.protocol.extensions.leases.leasing import Leasing
@@ -40,7 +39,7 @@ NAMES = A, HOT, C = [name_of(b"", it) for it in (b"a", b"hot", b"c")]
 OLD, NEW = record((ELSE, NOW, b"old")), record((ELSE, NOW + 1, b"new"))
 CONCURRENT = record((OTHER, NOW, b"concurrent"))
 TWICE = {"names": [NAME] * 2, "values": [b"1", b"2"], "contexts": [NOTHING_SEEN] * 2}
-SHARED, SAME, EARLIER = -2, records.SAME, RELEASES["0.5.0"]
+SHARED, SAME = -2, records.SAME
 
 on_both_paths = pytest.mark.parametrize("fast_path", [True, False])
 
@@ -175,16 +174,11 @@ def test_the_fast_path_takes_siblings_and_waits_for_its_own_disk():
     assert reply(lone.durable()).replicas == [*lone.peers, lone.me]
 
 
-@pytest.mark.parametrize("level", [EARLIER, FEATURE_LEVEL])
-def test_an_earlier_release_is_sent_no_name_twice(level):
+def test_a_put_that_names_a_key_twice_is_forwarded_whole():
     member = Listed(3)
-    member.connect(0, level)
-    assert member.state.features.all_had(Feature.HOT_KEYS) == (level > EARLIER)
-    for effects in member.put(**TWICE), Worker(level=level).ask(put_request(**TWICE)):
-        if level == EARLIER:
-            assert (failed(effects), sent(m.PutRequest, effects)) == (FailedCode.REGROUP, {})
-        else:
-            assert only(m.PutRequest, effects).names == [NAME] * 2
+    member.connect(0)
+    for effects in member.put(**TWICE), Worker().ask(put_request(**TWICE)):
+        assert only(m.PutRequest, effects).names == [NAME] * 2
 
 
 def test_a_fallback_coordinator_takes_no_name_twice():
@@ -230,20 +224,18 @@ def test_a_record_that_comes_twice_is_not_confirmed_by_a_disk_that_fails():
 # --- Digest reads ---------------------------------------------------------------------------------
 
 
-def fetched(lone, level):
-    lone.peer_up(lone.peers[0], level)
+def fetched(lone):
     fetch = m.Fetch(9, 1, 5000, lone.rows, records.digests([OLD] * 3))
     return only(m.Fetched, lone.receive(lone.peers[0], fetch)).records
 
 
-def test_only_differing_records_are_sent_to_a_reader_that_understands_it():
-    assert fetched(holding(OLD, NEW), FEATURE_LEVEL) == [SAME, NEW, b""]
-    assert fetched(holding(OLD, NEW), EARLIER) == [OLD, NEW, b""]
+def test_only_differing_records_are_sent_to_a_reader():
+    assert fetched(holding(OLD, NEW)) == [SAME, NEW, b""]
 
 
 def test_a_record_that_does_not_fit_is_not_called_the_same(monkeypatch):
     monkeypatch.setattr(records, "fitting", lambda found: [next(found)])
-    assert fetched(holding(NEW, OLD, NEW), FEATURE_LEVEL) == [NEW, SAME]
+    assert fetched(holding(NEW, OLD, NEW)) == [NEW, SAME]
 
 
 def read(lone, *found):

@@ -5,7 +5,6 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.worker import MEMBER
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.inspection import Inspect, InspectTopic, ReadSample, SampleReads
 from dynamokv.wire.messages.snapshots import SnapshotReply
 from tests.protocol.single_client import MEMBERS, RING, Asking
@@ -19,36 +18,26 @@ def question(member=TARGET):
     return Inspect(0, 0, 1000, member, 0, InspectTopic.KEY, NAME, 0, 0)
 
 
-def asked(level):
-    client = Asking(level=level)
+def asked():
+    client = Asking()
     return client, client.step(e.Request(7, question()))
 
 
 def test_only_the_named_member_is_asked():
-    client, effects = asked(Feature.INSPECTION)
+    client, effects = asked()
     [(peer, request)] = sent(Inspect, effects).items()
     assert peer == TARGET
     assert reply(client.receive(peer, m.StatusReply(request.id, b"x"))) == (7, b"x")
 
 
-def test_an_earlier_release_is_not_sent_what_it_would_drop():
-    _, effects = asked(Feature.LOANS)
-    assert not sent(Inspect, effects)
-    assert reply(effects).code == m.FailedCode.UNSUPPORTED
-
-
-@pytest.mark.parametrize("level", [Feature.SNAPSHOTS - 1, Feature.SNAPSHOTS])
-def test_the_step_of_a_snapshot_goes_only_to_a_member_of_its_level(level):
+def test_the_step_of_a_snapshot_goes_only_to_the_named_member():
     step = m.SnapshotRequest(0, 0, 1000, TARGET, 0, 1, b"", 250, [], b"", [])
-    effects = Asking(level=level).step(e.Request(7, step))
-    if level < Feature.SNAPSHOTS:
-        assert reply(effects).code == m.FailedCode.UNSUPPORTED
-    assert [*sent(m.SnapshotRequest, effects)] == [TARGET] * (level == Feature.SNAPSHOTS)
+    assert [*sent(m.SnapshotRequest, Asking().step(e.Request(7, step)))] == [TARGET]
 
 
 @pytest.mark.parametrize("is_silent", [True, False])
 def test_nobody_answers_for_a_member_that_fails(is_silent):
-    client, _ = asked(Feature.INSPECTION)
+    client, _ = asked()
     effects = client.after(1) if is_silent else client.step(e.PeerDown(TARGET))
     assert reply(effects).code == m.FailedCode.READ_FAILED
     assert not sent(Inspect, effects)
@@ -81,12 +70,6 @@ def test_so_do_clients_and_workers():
     assert Worker().receive(order) == [e.Observe(e.Origin(MEMBER, 0), order)]
 
 
-def test_a_worker_does_not_ask_a_member_of_an_earlier_release():
-    effects = Worker(level=Feature.LOANS).ask(question())
-    assert not sent(Inspect, effects)
-    assert reply(effects).code == m.FailedCode.UNSUPPORTED
-
-
 def test_asking_whether_a_key_is_borrowed_is_no_hit():
     client = Asking(read_loans=True)
     client.table.open_until(1e18, 1 << 62)
@@ -98,7 +81,7 @@ def test_asking_whether_a_key_is_borrowed_is_no_hit():
 
 @pytest.mark.parametrize("ahead", [0, 1])
 def test_a_client_or_worker_fetches_the_later_topology_of_a_snapshot(ahead):
-    client, worker = Asking(level=Feature.SNAPSHOTS), Worker()
+    client, worker = Asking(), Worker()
     step = m.SnapshotRequest(0, 0, 1000, TARGET, 0, 1, b"", 250, [], b"", [])
     paused = SnapshotReply(0, 0, b"id", RING.epoch + ahead, False, [], b"", [], [])
     asked = sent(m.SnapshotRequest, client.step(e.Request(7, step)))[TARGET]

@@ -14,7 +14,6 @@ from dynamokv.records.keys import HINTS, name_of, partition_of, split_hint_row
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.messages.features import FEATURE_LEVEL, RELEASES
 from dynamokv.wire.messages.read_leases import Invalidate
 from tests.protocol.single_node import (
     ELSE,
@@ -32,7 +31,6 @@ from tests.protocol.single_node import (
 from tests.ring.records import ids, joint_with, owned_by, renewed
 from tests.ring.rings import node_id
 
-WITHOUT_INVALIDATION = RELEASES["0.2.0"]
 ELSEWHERE = record((ELSE, NOW + time_at(2_000), b"acknowledged before"))
 NAMES = [name_of(b"", b"%d" % number) for number in range(20)]
 
@@ -137,11 +135,10 @@ def invalidated(lone: SingleNode, effects: list[e.Effect]) -> list[e.Effect]:
     return [it for owner, request in asked.items() for it in acknowledge(lone, owner, request.id)]
 
 
-@pytest.mark.parametrize("level", [FEATURE_LEVEL, WITHOUT_INVALIDATION])
-def test_a_write_that_moved_away_from_its_coordinator_goes_on(level: int) -> None:
+def test_a_write_that_moved_away_from_its_coordinator_goes_on() -> None:
     """Its record is minted, so the new owners get it. This node does not know which ones hold read
-    leases. So a quorum of them has to invalidate copies, or else all have to store the write."""
-    lone = SingleNode(5, peer_level=level)
+    leases. So a quorum of them has to invalidate copies."""
+    lone = SingleNode(5)
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
     lone.durable()
@@ -153,17 +150,14 @@ def test_a_write_that_moved_away_from_its_coordinator_goes_on(level: int) -> Non
     id = request_id(effects)
     effects = acknowledge(lone, owners[0], id) + acknowledge(lone, owners[1], id)
     assert no_reply(effects)
-    if level == WITHOUT_INVALIDATION:
-        assert reply(acknowledge(lone, owners[2], id)).replicas == [*owners]
-    else:
-        assert reply(invalidated(lone, effects)).replicas == [*owners[:2]]
+    assert reply(invalidated(lone, effects)).replicas == [*owners[:2]]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("returns", [False, True], ids=["it has left", "it has no copy yet"])
 def test_a_write_that_moved_away_from_its_coordinator_is_not_made_again(returns: bool) -> None:
     """The first of two puts of a key got a dot after that of the second, and erased it."""
-    lone = SingleNode(5, peer_level=WITHOUT_INVALIDATION)
+    lone = SingleNode(5)
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
     lone.durable()
@@ -224,14 +218,13 @@ def test_a_next_owner_takes_writes_and_coordinates_none() -> None:
 
 def test_a_next_owner_without_a_copy_takes_no_write() -> None:
     """It still has to delete what an earlier copy has left, and the write would go with that."""
-    lone = SingleNode(5, peer_level=WITHOUT_INVALIDATION)
+    lone = SingleNode(5)
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
     assert lone.state.ring.topology is not None
     without = owned_by(lone.state.ring.topology, *ids(1, 2, 3))
     effects = lone.refresh(lone.peers[0], id, joint_with(without, *ids(0, 1, 2)))
     assert (rows_of(lone, effects), set(sent(m.Replicate, effects))) == ([], set(ids(1, 2, 3)))
-    assert failed(effects) == FailedCode.INDETERMINATE
     refused = lone.receive(
         node_id(1), m.Replicate(7, lone.state.ring.version, 5_000, [lone.row], [ELSEWHERE])
     )
@@ -249,8 +242,8 @@ class Parted:
         parts: what each owner got.
     """
 
-    def __init__(self, *, durable: bool = True, level: int = FEATURE_LEVEL) -> None:
-        self.lone = lone = SingleNode(5, peer_level=level)
+    def __init__(self, *, durable: bool = True) -> None:
+        self.lone = lone = SingleNode(5)
         lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
         topology = lone.state.ring.topology
         assert topology is not None
@@ -291,19 +284,9 @@ def test_all_groups_of_owners_have_to_reach_the_level() -> None:
     assert (len(done.contexts), done.errors) == (len(NAMES), [])
 
 
-def test_all_groups_need_all_their_owners_of_an_earlier_release() -> None:
-    parted = Parted(level=WITHOUT_INVALIDATION)
-    lone, (one, two, three, four) = parted.lone, ids(1, 2, 3, 4)
-    assert no_reply(lone.durable() + acknowledge(lone, four, parted.id))
-    assert no_reply(acknowledge(lone, one, parted.id) + acknowledge(lone, two, parted.id))
-    done = reply(acknowledge(lone, three, parted.id))
-    assert (len(done.contexts), done.errors) == (len(NAMES), [])
-
-
-@pytest.mark.parametrize("level", [FEATURE_LEVEL, WITHOUT_INVALIDATION])
-def test_siblings_are_those_of_the_part_that_an_owner_got(level: int) -> None:
+def test_siblings_are_those_of_the_part_that_an_owner_got() -> None:
     """They were taken for those of the first names."""
-    parted = Parted(level=level)
+    parted = Parted()
     lone, (one, two, three, four) = parted.lone, ids(1, 2, 3, 4)
     lone.durable()
     acknowledge(lone, four, parted.id)
@@ -357,11 +340,9 @@ def test_a_put_is_forwarded_to_an_owner_that_stays() -> None:
         assert [*sent(m.PutRequest, lone.put())] == [node_id(staying)]
 
 
-def former_owner(
-    level: int = FEATURE_LEVEL, **settings: float
-) -> tuple[SingleNode, list[e.Effect]]:
+def former_owner(**settings: float) -> tuple[SingleNode, list[e.Effect]]:
     """It loses the key during a put. Members 1 and 2 acknowledge that, and 3 is down."""
-    lone = SingleNode(4, up=[0, 1], peer_level=level, **settings)
+    lone = SingleNode(4, up=[0, 1], **settings)
     lone.learn(before := owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
     effects = lone.refresh(node_id(1), id, owned_by(before, *ids(1, 2, 3)))
@@ -384,21 +365,6 @@ def test_a_former_owners_put_fails_if_a_lease_outlasts_it() -> None:
     assert failed(lone.receive(first, failure)) == FailedCode.INDETERMINATE
 
 
-def test_a_former_owner_finishes_its_put_once_it_knows_the_releases_of_new_owners() -> None:
-    """It took owners that had just joined for earlier releases, and needed the dead one too."""
-    lone = SingleNode(4, up=[0, 1], restart_seconds=1.0)
-    lone.learn(before := owned_by(lone.topology, *ids(0, 1, 2)))
-    id = request_id(lone.put())
-    lone.state.features.levels.clear()
-    assert no_reply(lone.refresh(node_id(1), id, owned_by(before, *ids(1, 2, 3))))
-    lone.state.features.levels.update(dict.fromkeys(lone.peers[:2], FEATURE_LEVEL))
-    effects = lone.after(PAUSE_SECONDS)
-    for kind in (m.Replicate, Invalidate):
-        id = sent(kind, effects)[node_id(1)].id
-        effects = acknowledge(lone, node_id(1), id) + acknowledge(lone, node_id(2), id)
-    assert reply(effects).replicas == [*ids(1, 2)]
-
-
 def test_a_put_that_pauses_during_its_invalidation_repeats_both_rounds() -> None:
     lone, effects = former_owner(restart_seconds=1.0)
     id = sent(Invalidate, effects)[node_id(1)].id
@@ -410,9 +376,3 @@ def test_a_put_that_pauses_during_its_invalidation_repeats_both_rounds() -> None
         id = sent(kind, effects)[node_id(1)].id
         effects = acknowledge(lone, node_id(1), id) + acknowledge(lone, node_id(2), id)
     assert reply(effects).replicas == [*ids(1, 2)]
-
-
-def test_a_former_owner_needs_all_owners_of_an_earlier_release() -> None:
-    _, effects = former_owner(WITHOUT_INVALIDATION)
-    assert not sent(Invalidate, effects)
-    assert failed(effects) == FailedCode.INDETERMINATE

@@ -149,10 +149,8 @@ def test_a_regional_write_whose_keys_have_come_apart_is_still_regional(ring, mon
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("knows_all_releases", [True, False])
-def test_a_client_that_has_missed_its_new_region_is_served_by_no_other(knows_all_releases):
-    """With the record of a ring without regions, it takes itself for a client of the first region.
-    If it then sent QUORUM, for the sake of earlier releases, it kept that level for good."""
+def test_a_client_that_has_missed_its_new_region_is_served_by_no_other():
+    """With the record of a ring without regions, it takes itself to be in the first region."""
     with Ring(1, n=1, partitions=2) as ring:
         eu, client = ring[0], ring.client(region="us")
         eu.put("key", "old")
@@ -163,8 +161,6 @@ def test_a_client_that_has_missed_its_new_region_is_served_by_no_other(knows_all
         us.put("key", "new", consistency="LOCAL_QUORUM")
         state.set_topology(before)
         client.session.process.core._adopted = []
-        if not knows_all_releases:
-            state.features.may_lack_regions.add(state_of(eu).node_id)
         assert client.get("key", consistency="LOCAL_QUORUM") == "new"
 
 

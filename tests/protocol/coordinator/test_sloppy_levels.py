@@ -15,8 +15,7 @@ from dynamokv.testing import Ring
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.messages.features import FEATURE_LEVEL, RELEASES
-from tests.protocol.single_client import Asking
+from dynamokv.wire.messages.features import FEATURE_LEVEL
 from tests.protocol.single_node import (
     CLIENT,
     NAME,
@@ -51,9 +50,9 @@ class Listed(SingleNode):
         for it in up:
             self.connect(it)
 
-    def connect(self, place, level=FEATURE_LEVEL):
+    def connect(self, place):
         self.step(e.PeerUp(self.listed[place]))
-        self.receive(self.listed[place], m.Features(level))
+        self.receive(self.listed[place], m.Features(FEATURE_LEVEL))
 
     def step(self, event):
         effects = super().step(event)
@@ -278,13 +277,12 @@ def test_one_owner_and_a_fallback_member_extend_an_expiry():
         assert records.live_values(kept, lone.state.clock.wall_ms() + 50_000)
 
 
-def renewal_for(level=FEATURE_LEVEL):
-    """What an owner sends to a fallback member of this level, a hybrid minute after the put."""
+def renewal_for():
+    """What an owner sends to a fallback member, a hybrid minute after the put."""
     owner = Listed(0, [3])
     owner.write(ttl_ms=1000)
     owner.state.hybrid.pass_by(time_at(owner.state.clock.wall_ms() + 60_000))
     owner.step(e.Request(7, m.Touch(0, 0, 5000, SLOPPY, 60_000, NAME)))
-    owner.state.features.levels[owner.listed[3]] = level
     owner.shows(3)
     return owner.questions[3]
 
@@ -297,10 +295,6 @@ def test_a_fallback_member_keeps_an_old_version_only_if_it_was_alive_lately(prom
     effects = lone.receive(lone.listed[0], renewal) + lone.durable()
     assert [it.id for _, it in of(e.Send, effects) if type(it) is kind] == [renewal.id]
     assert bool(lone.state.hints.size) is (kind is m.Replicated)
-
-
-def test_a_fallback_member_of_an_earlier_release_gets_an_extension_as_a_hint():
-    assert type(renewal_for(RELEASES["0.5.0"])) is m.Hint
 
 
 @pytest.mark.slow
@@ -481,24 +475,6 @@ def test_an_error_says_that_only_the_owners_of_one_region_were_asked():
         with pytest.raises(Unavailable, match=r"region 'east'.*QUORUM"):
             spare.put("key", 1, consistency="LOCAL_QUORUM")
         assert spare.get("key", consistency=ANY) is None
-
-
-# --- beside an earlier release --------------------------------------------------------------------
-
-
-@pytest.mark.parametrize("level", [SLOPPY, ANY])
-def test_beside_an_earlier_release_the_error_names_the_upgrade(level):
-    lone, client = Listed(0, [1, 2]), Asking(level=RELEASES["0.4.0"])
-    lone.connect(6, RELEASES["0.4.0"])
-    for request in (put_request(level=level), get_request(level=level)):
-        assert client.client.attempt(request) is None
-        for process in (lone, client):
-            done = reply(process.step(e.Request(1, request)))
-            assert done.code == FailedCode.UNSUPPORTED
-            assert "upgrade all members" in done.detail
-    lone.step(e.PeerDown(lone.listed[6]))
-    lone.connect(6)
-    assert sent(m.Replicate, lone.put(level=level))
 
 
 @pytest.mark.slow

@@ -14,7 +14,6 @@ from dynamokv.records.keys import LEASE_BUCKET, atomic_name, partition_of, parti
 from dynamokv.records.registers import latest
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.messages.features import FEATURE_LEVEL
 from dynamokv.wire.messages.read_leases import CopiesDropped, DropCopies, LeaseRequest
 from dynamokv.wire.messages.submissions import Submit
 from tests.protocol.extensions.paxos import requests
@@ -135,7 +134,6 @@ def test_a_member_whose_disk_refuses_forwards_on_the_general_path(writable):
     one.name_ = next(name for name in names if one.owners_of(name)[0] != one.me)
     one.state.peers.slow.clear()
     one.state.health.on_disk(takes_writes=writable)
-    one.state.features.levels.update(dict.fromkeys(one.peers, FEATURE_LEVEL))
     [question] = of(e.Send, one.ask(requests.write()))
     assert type(question.message) is (Submit if writable else m.AtomicRequest)
 

@@ -16,7 +16,6 @@ from dynamokv.records.registers import latest
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import Accept, AtomicBatch, Nack, decode_outcome, encode_call
-from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature
 from dynamokv.wire.messages.read_leases import DropCopies, LeaseRequest, PartialLeaseRequest
 from dynamokv.wire.messages.submissions import Submit, SubmittedAccept
 from tests.protocol.extensions.paxos import requests
@@ -37,7 +36,6 @@ class Trio:
         for number, member in enumerate(self.members):
             member.state.dots.actor = b"actor %2d" % number
             member.state.peers.slow.clear()
-            member.state.features.levels.update(dict.fromkeys(member.peers, FEATURE_LEVEL))
         self.frames, self.replies, self.delivered = [], {}, Counter()
         self.tickets = 0
         self.names = [*self._names(b"")[:3], *self._names(LEASE_BUCKET.encode())[:2]]
@@ -236,17 +234,7 @@ def test_an_abandoned_lock_is_taken_in_a_batch_with_one_that_is_held():
     assert [decode_outcome(0, it).applied for it in done.outcomes] == [True, False]
 
 
-@pytest.mark.parametrize("is_old", ["coordinator", "third"])
-@pytest.mark.parametrize("knows", ["caller", "coordinator"])
-def test_an_earlier_release_gets_no_new_message(is_old, knows):
-    trio = Trio()
-    getattr(trio, knows).state.features.levels[getattr(trio, is_old).me] = Feature.FLOORS
-    assert trio.call(requests.write(names=trio.names[:1])).applied
-    assert bool(trio.delivered[Submit]) == (knows == "coordinator")
-    assert bool(trio.delivered[SubmittedAccept]) == (knows == is_old)
-
-
-def test_a_batch_for_an_earlier_release_takes_the_general_path():
+def test_a_batch_that_is_not_submitted_takes_the_general_path():
     trio = Trio(one_round_trip=False)
     assert trio.call(batch_of(*[requests.write(names=[it]) for it in trio.names[:3]])).outcomes
     assert trio.delivered[AtomicBatch] == 1

@@ -23,7 +23,6 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import RefusedReason
-from dynamokv.wire.messages.features import FEATURE_LEVEL, RELEASES
 from tests.protocol.single_node import (
     ACTOR,
     ELSE,
@@ -291,16 +290,13 @@ def test_records_are_shown() -> None:
     assert only(m.Fetched, lone.receive(lone.peers[0], fetch(lone))).records == [OLD, b""]
 
 
-@pytest.mark.parametrize(
-    ("level", "same"), [(FEATURE_LEVEL, records.SAME), (RELEASES["0.5.0"], b"")]
-)
-def test_equal_digests_are_the_same(level: int, same: bytes) -> None:
-    lone = SingleNode(peer_level=level)
+def test_equal_digests_are_the_same() -> None:
+    lone = SingleNode()
     lone.hold(OLD)
     effects = lone.receive(lone.peers[0], fetch(lone, records.digest(OLD), 0))
     assert effects == [e.Send(lone.peers[0], m.DigestMatch(7))]
     effects = lone.receive(lone.peers[0], fetch(lone, records.digest(NEW), 0))
-    assert only(m.Fetched, effects).records == [OLD, same]
+    assert only(m.Fetched, effects).records == [OLD, records.SAME]
 
 
 def test_what_is_not_durable_is_not_shown() -> None:

@@ -26,7 +26,6 @@ from dynamokv.wire.messages.atomic import (
     decode_call,
     encode_outcome,
 )
-from dynamokv.wire.messages.features import Feature
 from tests.protocol.extensions.paxos.requests import delete, increment, read
 from tests.protocol.single_node import SingleNode, get_request, put_request
 
@@ -192,18 +191,6 @@ def test_puts_with_contexts_share_a_request_and_are_all_sent() -> None:
     assert request.contexts == [b"seen", b"", b"seen"]
     calls.batcher.reply(ticket, stored(b"1", b"2", b"3"))
     assert [it.contexts for it in calls.answers.values()] == [[b"1"], [b"2"], [b"3"]]
-
-
-@pytest.mark.parametrize(
-    ("contexts", "level"), [([], Feature.COALESCING), ([b"seen"], Feature.HOT_KEYS)]
-)
-def test_beside_an_earlier_release_each_write_of_a_key_has_a_request(contexts, level) -> None:
-    calls = Calls()
-    calls.lone.state.features.last_levels[calls.lone.peers[0]] = level - 1
-    calls.put(1, "a", contexts=contexts)
-    assert calls.put(2, "a", contexts=contexts)
-    calls.batcher.flush()
-    assert [ticket for ticket, _ in calls.begun] == [1, 2]
 
 
 @pytest.mark.parametrize("fails", [False, True])

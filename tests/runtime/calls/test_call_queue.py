@@ -20,7 +20,6 @@ from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import ANY_VERSION, WRITE, AtomicRequest
-from dynamokv.wire.messages.features import Feature
 
 AT_ONCE = 3
 NUMBERS = count()
@@ -570,15 +569,6 @@ def test_calls_that_time_out_under_lasting_overload_leave_nothing() -> None:
         process.later(1 / (2 * PEAK))
     turns = sum(len(heap) for lane in process.queue._lanes.values() for heap in lane.turns)
     assert len(process.refused) > 3 * PEAK > turns
-
-
-def test_no_put_is_replaced_beside_a_member_that_would_refuse_its_context() -> None:
-    process = Process()
-    process.state.features.last_levels[b"earlier"] = Feature.COALESCING - 1
-    process.fill()
-    puts = [process.call(put_of(b"k", blind=True)) for _ in range(2)]
-    process.end_all()
-    assert process.begun.keys() >= {*puts}
 
 
 @pytest.mark.parametrize("at_once", [True, False])

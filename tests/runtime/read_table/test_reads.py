@@ -289,7 +289,7 @@ def test_without_the_table_a_worker_asks_the_member(tmp_path, monkeypatch, caplo
         monkeypatch.setattr(files.libc, "memfd_create", refuse)
     elif lack == "clock":
         monkeypatch.setattr(table_link, "monotonic", lambda: time.monotonic() - 1000)
-    else:  # as a member of an earlier release greets
+    else:
         monkeypatch.setattr(UnixStream, "send_with_files", refuse)
     with start(tmp_path) as kv:
         until(lambda: greetings, "the member has greeted")

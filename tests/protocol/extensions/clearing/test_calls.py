@@ -10,14 +10,11 @@ from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.records.keys import atomic_name
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.messages.clears import AskVersion, ClearReply, StoredVersion, WantClear
-from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.clears import AskVersion, StoredVersion, WantClear
 from dynamokv.wire.messages.pages import UNKNOWN, Content
 from tests.protocol.extensions.clearing.cache_ring import ASK, PREFIX, SCAN, CacheRing
 from tests.protocol.extensions.paxos.requests import delete, increment, touch, write
-from tests.protocol.single_node import reply
 from tests.protocol.test_worker import Worker, sent
-from tests.support.upgraded import founded_earlier
 
 
 @pytest.mark.slow
@@ -180,20 +177,6 @@ def test_a_backup_does_not_take_a_cleared_partition_for_unchanged() -> None:
 
 
 @pytest.mark.slow
-@founded_earlier()
-def test_a_ring_with_an_earlier_release_makes_no_mark() -> None:
-    ring = CacheRing()
-    caller, _, earlier = ring.owners
-    caller.state.features.last_levels[earlier.state.node_id] = Feature.CLEARS - 1
-    assert ring.ask(caller, ASK).code == m.FailedCode.UNSUPPORTED
-    ring.ask(caller, ASK._replace(after=caller.state.ring.version, budget_ms=100))
-    assert not caller.state.ring.clears
-    caller.state.features.on_peer_up(earlier.state.node_id)
-    ring.cluster.run(1.1)
-    assert type(ring.ask(caller, ASK)) is ClearReply
-
-
-@pytest.mark.slow
 def test_members_with_full_disks_or_in_doubt_make_no_mark() -> None:
     ring = CacheRing()
     caller, full, _ = ring.owners
@@ -212,21 +195,14 @@ def test_the_marks_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-@founded_earlier()
-def test_a_client_clears_and_gets_a_record_that_earlier_releases_read() -> None:
+def test_a_client_clears() -> None:
     ring = CacheRing()
     client = ring.cluster.client("client", ring.owners[0].address)
     ring.cluster.run(0.1)
     ring.clear(client)
     assert ring.value(client) == b""
-    assert (client.state.ring.epoch, client.state.ring.clears) == (
-        ring.owners[0].state.ring.epoch,
-        (),
-    )
-    client.state.features.levels = dict.fromkeys(client.state.ring.member_ids, Feature.CLEARS - 1)
-    assert ring.ask(client, ASK).code == m.FailedCode.UNSUPPORTED
+    assert client.state.ring.epoch == ring.owners[0].state.ring.epoch
 
 
-def test_a_worker_asks_only_a_member_that_understands_it() -> None:
-    assert sent(Worker(level=Feature.CLEARS).ask(ASK)).prefix == PREFIX
-    assert reply(Worker(level=Feature.CLEARS - 1).ask(ASK)).code == m.FailedCode.UNSUPPORTED
+def test_a_worker_asks_its_member() -> None:
+    assert sent(Worker().ask(ASK)).prefix == PREFIX

@@ -171,9 +171,9 @@ def test_the_mark_stays_while_values_cannot_be_deleted_or_read() -> None:
 
 
 @pytest.mark.slow
-def test_no_report_goes_to_a_leader_of_an_unknown_release() -> None:
-    leader, other, _ = CacheRing().owners
-    other.state.features.on_peer_down(leader.state.node_id)
+def test_no_report_is_sent_without_a_leader() -> None:
+    other = CacheRing().owners[1]
+    other.state.leader = lambda: None
     assert other.core.clearing._tell_leader(Swept(1, True)) == []
 
 

@@ -4,8 +4,7 @@ import pytest
 
 from dynamokv.protocol.base.effects import Received
 from dynamokv.protocol.extensions.eviction import dispatch, evictor
-from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.messages.uses import AskUses, Reads, Uses
+from dynamokv.wire.messages.uses import AskUses, Uses
 from tests.protocol.extensions.eviction.caching import BYTES_MAX, FITTING, PAGE_BYTES, Cache
 from tests.protocol.extensions.paxos.requests import commit, hold
 
@@ -123,32 +122,6 @@ def test_an_owner_that_does_not_answer_delays_no_write_for_long():
     cache.fill(range(10))
     assert cache.count("waited_for_room")
     assert cache.cluster.now_ns - began < evictor.ASK_SECONDS * 1e9
-
-
-@pytest.mark.slow
-def test_a_member_of_an_earlier_release_is_not_asked():
-    cache = Cache(bounds=(BYTES_MAX, None, None))
-    earlier = cache.members[1]
-    cache.first.state.features.levels[earlier.state.node_id] = Feature.USE_TIMES - 1
-    old = cache.fill_to_start()
-    cache.run(2.5)
-    cache.push()
-    assert not cache.holds(old[0])
-    assert (earlier.state.store.note_reads, bool(cache.members[2].state.store.note_reads)) == (
-        None,
-        True,
-    )
-
-
-@pytest.mark.parametrize(
-    ("level", "kind"), [(Feature.USE_TIMES, Uses), (Feature.READ_COUNTS, Reads)]
-)
-def test_a_member_gets_the_answer_that_its_release_knows(level, kind):
-    cache = Cache(bounds=(None, None), n=2)
-    peer = cache.members[1].state.node_id
-    cache.first.state.features.levels[peer] = level
-    [sent] = cache.first.core.eviction.handlers[AskUses](peer, AskUses(1, [cache.row("key")]))
-    assert type(sent.message) is kind
 
 
 def test_an_answer_that_nobody_waits_for_is_ignored():

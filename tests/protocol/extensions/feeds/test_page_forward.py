@@ -1,4 +1,4 @@
-"""Pages go to an owner, and a member of an earlier release gets no message that it would drop."""
+"""Pages go to an owner."""
 
 from __future__ import annotations
 
@@ -14,15 +14,7 @@ PAGE = m.ReadPage(0, 0, 5000, bytes(3), 8, b"prefix", Content.RECORDS)
 
 
 def test_a_member_that_knows_pages_is_asked_for_one():
-    assert only(m.ReadPage, Asking(level=1).step(e.Request(5, PAGE)))[3:] == PAGE[3:]
-
-
-def test_an_earlier_release_gets_a_scan():
-    asking = Asking(level=0)
-    ((peer, scan),) = sent(m.Scan, asking.step(e.Request(5, PAGE))).items()
-    assert scan[3:] == (False, PAGE.start, PAGE.until, PAGE.prefix)
-    answer = m.Scanned(scan.id, b"\0\1", [], [])
-    assert asking.receive(peer, answer) == [e.Reply(5, answer._replace(id=5))]
+    assert only(m.ReadPage, Asking().step(e.Request(5, PAGE)))[3:] == PAGE[3:]
 
 
 def test_without_members_a_page_fails():

@@ -5,6 +5,7 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.worker import MEMBER
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages.features import FEATURE_LEVEL
 from dynamokv.wire.messages.polls import Feed
 from tests.protocol.single_client import MEMBERS, Asking
 from tests.protocol.single_node import NAME, failed, no_reply, only, reply, sent
@@ -36,12 +37,6 @@ def test_a_session_begins_at_the_first_owner_and_stays_there():
     assert list(sent(m.Poll, client.step(e.Request(10, poll(2))))) == [member]
 
 
-def test_a_member_of_an_earlier_release_is_sent_no_poll():
-    effects = Asking(level=0).step(e.Request(9, poll()))
-    assert failed(effects) == m.FailedCode.UNSUPPORTED
-    assert not sent(m.Poll, effects)
-
-
 @pytest.mark.parametrize(
     "fault",
     [
@@ -70,7 +65,9 @@ def test_other_messages_and_other_members_leave_a_poll_alone():
     client = Asking()
     member, first = begin(client)
     other = next(it for it in MEMBERS if it != member)
-    assert no_reply(client.step(e.PeerDown(other)) + client.receive(other, m.Features(1)))
+    assert no_reply(
+        client.step(e.PeerDown(other)) + client.receive(other, m.Features(FEATURE_LEVEL))
+    )
     assert no_reply(client.receive(member, news(first.id + 1)) + client.after(2.0))
     assert reply(client.receive(member, news(first.id))) == news(1)
 

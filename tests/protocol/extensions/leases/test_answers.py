@@ -190,17 +190,16 @@ def test_a_confirmed_write_needs_no_timer(lone):
     assert lone.state.leases.answers.due == inf
 
 
-@pytest.mark.parametrize(("stamp", "keys"), [(0, [2]), (1, [])], ids=["now", "earlier release"])
-def test_holders_are_told_of_writes_in_one_notice(stamp, keys):
+def test_holders_are_told_of_writes_in_one_notice():
     lone = Leasing()
     lone.holder_id = lone.peers[0]
-    lone.lease_to(lone.holder_id, stamp=stamp)
+    lone.lease_to(lone.holder_id)
     names = (atomic_name(b"", b"%d" % number) for number in range(99))
     for name in [it for it in names if lone.owners_of(it)[0] == lone.me][:2]:
         lone.name_ = name
         lone.put()
-    told = sent(WritesSettled, lone.lease_to(lone.holder_id, stamp=stamp)).values()
-    assert ([len(it.keys) for it in told], notices(lone)) == (keys, {})
+    told = sent(WritesSettled, lone.lease_to(lone.holder_id)).values()
+    assert ([len(it.keys) for it in told], notices(lone)) == ([2], {})
     assert all(it.record_digests == digests(*map(lone.store.rows.get, it.keys)) for it in told)
 
 

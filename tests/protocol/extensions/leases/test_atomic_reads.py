@@ -8,7 +8,6 @@ from dynamokv.records.keys import atomic_name
 from dynamokv.records.registers import Register
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, Promise, ballot_of
-from dynamokv.wire.messages.features import Feature
 from tests.protocol.extensions.leases.leasing import Leasing, holding, replies, without_one
 from tests.protocol.extensions.paxos.coordinating import elsewhere, prepare_in
 from tests.protocol.extensions.paxos.requests import read
@@ -52,13 +51,11 @@ def test_an_expiry_is_proposed_though_all_owners_agree():
     assert sent(Accept, lone.agree(id, peer=1))
 
 
-@pytest.mark.parametrize("case", ["down", "earlier release", "no leases"])
+@pytest.mark.parametrize("case", ["down", "no leases"])
 def test_a_read_does_not_wait_for_all_owners_in_vain(case):
     lone = Leasing(read_lease=0) if case == "no leases" else Leasing()
     if case == "down":
         lone.step(e.PeerDown(lone.peers[1]))
-    if case == "earlier release":
-        lone.state.features.levels[lone.peers[1]] = Feature.SUMMARIES - 1
     assert sent(Accept, with_majority(lone)[1])
 
 

@@ -2,10 +2,10 @@
 
 import pytest
 
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.leases.borrower import demand
 from dynamokv.records.context import SEAL_BYTES
 from dynamokv.records.keys import LEASE_BUCKET, atomic_name, name_of
-from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature
 from dynamokv.wire.messages.loans import LoanGranted, LoanRequest, LoanReturned
 from tests.protocol.extensions.leases.leasing import NEW, OLD, TERM, Leasing
 from tests.protocol.single_node import NAME, only, reply, sent
@@ -18,8 +18,7 @@ def lone():
     lone = Leasing(count=5, read_loans=True)
     lone.foreign = lone.name(mine=False)
     lone.wait(2)
-    for ticket, peer in enumerate(lone.peers):
-        lone.state.features.levels[peer] = FEATURE_LEVEL
+    for ticket in range(len(lone.peers)):
         lone.get(lone.foreign, ticket=10 + ticket)
     [(lender, request)] = sent(LoanRequest, lone.after(0)).items()
     copies = [bytes(SEAL_BYTES) + OLD]
@@ -48,7 +47,8 @@ def test_a_watch_that_may_be_ahead_of_the_lender_drops_the_copy_for_two_terms(lo
 
 
 def test_no_key_is_wanted_while_no_member_can_lend(lone):
-    lone.state.features.levels.update(dict.fromkeys(lone.peers, Feature.LOANS - 1))
+    for peer in lone.peers:
+        lone.step(e.PeerDown(peer))
     borrower = lone.node.read_leases.borrower
     borrower.return_all()
     borrower.demand.note([lone.foreign] * 3)

@@ -17,7 +17,6 @@ from dynamokv.records.keys import (
     partition_of,
 )
 from dynamokv.wire.messages.atomic import ballot_of
-from dynamokv.wire.messages.features import RELEASES
 from dynamokv.wire.messages.read_leases import (
     AskSummary,
     DropCopies,
@@ -225,12 +224,6 @@ def test_a_comparison_needs_a_proper_summary_of_each_grantor(flaw):
 
 def test_a_holder_whose_keys_are_settled_asks_nothing(lone):
     assert not lone.questions(20)
-
-
-def test_a_grantor_of_an_earlier_release_is_not_asked():
-    lone = Leasing(peer_level=RELEASES["0.2.0"])
-    lone.grant(lone.ask_for_leases())
-    assert not lone.questions(4)
 
 
 @pytest.mark.slow

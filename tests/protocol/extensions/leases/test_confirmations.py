@@ -7,6 +7,7 @@ from dynamokv.protocol.extensions.leases.term import MARGIN
 from dynamokv.records.keys import BARRIER_BUCKET, LEASE_BUCKET, atomic_name, name_of
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, Prepare, PrepareAll, Promise, ballot_of
+from dynamokv.wire.messages.marks import Marked
 from dynamokv.wire.messages.read_leases import (
     CopiesDropped,
     DropCopies,
@@ -125,7 +126,8 @@ def test_an_earlier_grant_that_leaves_the_log_does_not_speak_for_a_later_one():
 
 def test_after_a_start_each_holder_may_go_without_each_other_owner():
     lone = Leasing(has_witnesses=True, peer_level=None)
-    lone.receive(lone.peers[0], m.Features(0))
+    run = lone.state.load.queue_delay.run_id
+    lone.receive(lone.peers[0], Marked(run, 0, lone.state.ring.epoch))
     lone.after(TERM)
     assert not sent(m.Replicated, lone.replicate(NEW) + lone.durable())
     assert sent(m.Replicated, lone.after(TERM * (MARGIN - 1) + 0.001))

@@ -7,7 +7,6 @@ from dynamokv.protocol.extensions.leases.grantor.grants import PAUSE_SECONDS, ST
 from dynamokv.protocol.extensions.leases.term import MARGIN
 from dynamokv.ring.record import MemberState
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import FEATURE_LEVEL
 from dynamokv.wire.messages.marks import Marked
 from dynamokv.wire.messages.read_leases import (
     DropCopies,
@@ -134,7 +133,8 @@ def test_a_holder_that_often_stalls_for_less_than_its_lease_is_refused(rest, is_
 def started():
     """A member that has heard from one of its two witnesses."""
     lone = Leasing(has_witnesses=True, peer_level=None)
-    lone.receive(lone.peers[0], m.Features(0))
+    run = lone.state.load.queue_delay.run_id
+    lone.receive(lone.peers[0], Marked(run, 0, lone.state.ring.epoch))
     lone.after(0.5)
     return lone
 
@@ -157,8 +157,7 @@ def test_a_write_that_gives_up_on_an_assumed_lease_pauses_nobody():
 
 def test_a_member_that_has_heard_of_the_new_run_holds_no_earlier_lease():
     lone = started()
-    lone.write(lone.peers[0])
-    assert not replies(lone.receive(lone.peers[1], m.Features(FEATURE_LEVEL)))
+    assert not replies(lone.write(lone.peers[0])[1])
     run = lone.state.load.queue_delay.run_id
     assert replies(lone.receive(lone.peers[1], Marked(run, 0, lone.state.ring.epoch)))
 

@@ -8,7 +8,6 @@ from dynamokv.protocol.extensions.leases.holder.holder import NOT_READ
 from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.ring.record import MemberState
 from dynamokv.types import Consistency
-from dynamokv.wire.messages.features import RELEASES
 from dynamokv.wire.messages.marks import Mark
 from dynamokv.wire.messages.read_leases import (
     LeaseGranted,
@@ -161,35 +160,29 @@ def test_a_holder_goes_without_an_owner_that_is_down():
     assert (lone.has_copy(), lone.holder.why_not) == (True, "")
 
 
-def test_beside_a_release_that_needs_all_owners_the_other_lease_is_returned():
-    lone = Leasing(peer_level=RELEASES["0.2.0"])
+def test_without_a_majority_of_the_owners_all_leases_are_returned():
+    lone = Leasing()
     lone.grant(lone.ask_for_leases())
-    lone.step(e.PeerDown(lone.peers[0]))
+    for peer in lone.peers:
+        lone.step(e.PeerDown(peer))
     effects = lone.after(TERM / 4)
     assert (set(sent(LeaseReturned, effects)), sent(LeaseRequest, effects)) == (set(lone.peers), {})
     assert not lone.has_copy()
     assert lone.holder.why_not.endswith("is down")
 
 
-def test_with_a_member_down_other_partitions_keep_their_leases():
-    lone = Leasing(count=5, peer_level=RELEASES["0.2.0"])
+def test_with_two_owners_down_other_partitions_keep_their_leases():
+    lone = Leasing(count=5)
     lone.grant(lone.ask_for_leases())
-    down = lone.state.ring.other_owners(min(lone.state.leases.copies.partitions))[0]
-    lone.step(e.PeerDown(down))
-    assert down not in lone.renew()
-    owners = [set(it) for it in lone.state.ring.owners]
-    rest = {at for at, it in enumerate(owners) if lone.me in it and down not in it}
-    assert lone.state.leases.copies.partitions == rest != set()
-
-
-def test_no_lease_is_asked_for_while_any_member_runs_an_earlier_release():
-    lone = Leasing(peer_level=0)
-    assert lone.ask_for_leases() == {}
-    assert "earlier release" in lone.holder.why_not
-    for peer in lone.peers:
+    down = {*lone.state.ring.other_owners(min(lone.state.leases.copies.partitions))}
+    for peer in down:
         lone.step(e.PeerDown(peer))
-        lone.peer_up(peer)
-    assert set(lone.ask_for_leases()) == set(lone.peers)
+    asked = lone.renew()
+    assert asked
+    assert down.isdisjoint(asked)
+    owners = [set(it) for it in lone.state.ring.owners]
+    rest = {at for at, it in enumerate(owners) if lone.me in it and not down <= it}
+    assert lone.state.leases.copies.partitions == rest != set()
 
 
 def test_a_refusal_is_respected_for_its_time():

@@ -86,7 +86,8 @@ def test_an_only_owner_needs_no_grant_to_read_locally_after_a_new_version():
     lone.ask_for_leases()
     copies = lone.state.leases.copies
     assert copies.partitions == set(range(8))
-    lone.learn(lone.state.ring.record.needing(18))
+    record = lone.state.ring.record
+    lone.learn(record.needing(record.level + 1))
     lone.durable()
     lone.renew()
     assert copies.partitions == set(range(8))

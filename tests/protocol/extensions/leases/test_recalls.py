@@ -9,7 +9,6 @@ from dynamokv.protocol.extensions.leases.pauses import PAUSES_MAX, Pauses
 from dynamokv.protocol.extensions.leases.term import MARGIN
 from dynamokv.records.keys import name_of
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.loans import (
     LoanRefused,
     LoanReturned,
@@ -83,12 +82,10 @@ def test_a_second_write_waits_for_the_recall_of_the_first(lone):
     assert type(*replies(lone.give_back(effects))) is m.PutDone
 
 
-@pytest.mark.parametrize("level", [Feature.LOANS - 1, Feature.LOANS])
-def test_a_replica_recalls_while_its_disk_writes_and_says_why_it_is_late(lone, level):
+def test_a_replica_recalls_while_its_disk_writes_and_says_why_it_is_late(lone):
     coordinator = lone.peers[0]
-    lone.state.features.levels[coordinator] = level
     effects = lone.replicate(NEW)
-    assert lone.durable() == [e.Send(coordinator, Recalling(7))] * (level == Feature.LOANS)
+    assert lone.durable() == [e.Send(coordinator, Recalling(7))]
     assert lone.give_back(effects) == [e.Send(coordinator, m.Replicated(7))]
 
 

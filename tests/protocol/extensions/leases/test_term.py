@@ -15,7 +15,6 @@ from dynamokv.protocol.extensions.leases.term import (
 )
 from dynamokv.records.keys import LENDING_ROW, LONG_LEASES_ROW
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.read_leases import LeaseGranted, LeaseRequest
 from tests.protocol.extensions.leases.leasing import TERM, Leasing, replies
 from tests.protocol.fakes import Store
@@ -25,9 +24,8 @@ from tests.wire.test_golden import GOLDEN
 LONGEST = TERM * limits.READ_LEASE_STRETCH_MAX
 
 
-def with_a_far_peer(round_trip, level=Feature.LONG_LEASES, **options):
+def with_a_far_peer(round_trip, **options):
     lone = Leasing(**options)
-    lone.state.ring.topology = replace(lone.state.ring.topology, level=int(level))
     lone.state.round_trips.forget(lone.peers[0])
     lone.state.round_trips.measure(lone.peers[0], round_trip)
     return lone
@@ -52,7 +50,6 @@ def after_upkeep(lone):
         (0.06, {}, TERM),
         (0.15, {}, 0.15 * ROUND_TRIPS),
         (0.9, {}, LONGEST),
-        (0.9, {"level": 0}, TERM),
         (0.9, {"request_timeout": 2.0}, 1.0),
     ],
 )

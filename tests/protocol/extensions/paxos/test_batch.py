@@ -275,12 +275,6 @@ def test_a_forwarded_batch_whose_coordinator_is_lost() -> None:
     assert failed(lone.step(e.PeerDown(owner))) == FailedCode.REPEAT
 
 
-def test_what_an_earlier_release_has_confirmed_in_advance_is_prepared_all_the_same() -> None:
-    one = Together()
-    batch = AtomicBatch(7, one.state.ring.version, 1_000, [one.name_], [encode_call(read())], [1])
-    assert len(sent(PrepareAll, one.receive(one.peers[0], batch))) == 1
-
-
 # --- at the other owners --------------------------------------------------------------------------
 
 

@@ -10,7 +10,6 @@ from dynamokv.records.keys import atomic_name, partition_of
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.submissions import Submit
 from tests.protocol.extensions.paxos.distant_ring import Call, DistantRing, named
 from tests.protocol.extensions.paxos.requests import increment, read, write
@@ -34,8 +33,6 @@ def test_a_write_takes_one_round_trip_and_half_a_one_more_for_read_leases(
     per_zone, round_trip, read_lease
 ):
     ring = DistantRing(per_zone, round_trip, read_lease=read_lease)
-    # The first long lease raises the level of the ring, which ends all ballots once.
-    ring.members[0].state.ring.may_use(Feature.LONG_LEASES)
     ring.cluster.run(3.0)
     ring.warm_up()
     for _ in range(6 if read_lease else 0):
@@ -116,18 +113,15 @@ def route_of(ring, process, key):
     return [names[it] for it in atomic_route(process.state, *named(key)["names"])]
 
 
-def test_a_detour_needs_an_owner_that_is_up_clearly_nearer_and_of_this_release():
+def test_a_detour_needs_an_owner_that_is_up_and_clearly_nearer():
     ring = DistantRing()
     key, state, near = ring.key_of("b0", "c0"), ring.client.state, ring["a0"].state.node_id
     assert route_of(ring, ring.client, key) == ["a0", "b0", "c0"]
     assert route_of(ring, ring["a0"], key) == ["b0", "c0", "a0"]
-    for known, changed in (
-        (state.features.levels, Feature.ONE_ROUND_TRIP),
-        (state.round_trips.seconds, ring.round_trip / 2),
-    ):
-        known[near], before = changed, known[near]
-        assert route_of(ring, ring.client, key) == ["b0", "c0", "a0"]
-        known[near] = before
+    seconds = state.round_trips.seconds
+    seconds[near], before = ring.round_trip / 2, seconds[near]
+    assert route_of(ring, ring.client, key) == ["b0", "c0", "a0"]
+    seconds[near] = before
     for owner in ring.members:
         state.peers.up.discard(owner.state.node_id)
         assert route_of(ring, ring.client, key) == ["b0", "c0", "a0"]

@@ -137,16 +137,11 @@ def test_a_member_that_has_abandoned_rows_begins_one_era(which):
 
 @pytest.mark.parametrize("owners", [1, 3])
 def test_damage_begins_an_era_only_if_no_other_owner_can_mend_it(owners):
-    record = replace(ring_record(owners), level=19, fences=((b"", 3),))
+    record = replace(ring_record(owners), fences=((b"", 3),))
     lone = SingleNode(topology=record)
     lone.state.health.store_damaged = True
     lone.node.life.start()
     assert (lone.node.life.abandoned is not None) == (owners == 1)
-
-
-@pytest.mark.slow
-def test_a_ring_that_admits_earlier_releases_takes_no_fence():
-    assert fence(CacheRing(rollback_to="0.7.0"), 1).code == FailedCode.UNSUPPORTED
 
 
 @pytest.mark.slow

@@ -142,7 +142,7 @@ def lease(version, ttl_ms=5_000, expires_ms=99):
     return Register(b"", version, expires_ms, 0, b"", atomic.integer(ttl_ms))
 
 
-def test_a_lease_of_an_earlier_release_ends_at_its_wall_time():
+def test_a_stored_lease_without_its_ttl_ends_at_its_wall_time():
     timers = LockTimers(NodeClock(Schedule()))
     assert timers.localize(b"job", lease(1, ttl_ms=1), 500, own=False).expires_ms == 99
 

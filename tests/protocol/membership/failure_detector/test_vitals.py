@@ -5,7 +5,6 @@ import pytest
 from dynamokv.protocol.membership.failure_detector.vitals import REPEAT_SECONDS
 from dynamokv.protocol.membership.health.judgement import judge
 from dynamokv.protocol.overload.admission import BEHIND
-from dynamokv.wire.messages.features import Feature
 from tests.protocol.membership.changing_ring import ChangingRing, core_of
 
 
@@ -52,10 +51,10 @@ def test_others_know_of_a_full_member_while_it_is_up():
 
 
 @pytest.mark.slow
-def test_an_earlier_release_is_told_nothing():
+def test_a_member_that_has_not_answered_is_told_nothing():
     ring = ChangingRing()
-    new, old, other = ring.members
+    new, silent, other = ring.members
     ring.cluster.run(5)
-    new.state.features.levels[old.state.node_id] = Feature.VITALS - 1
+    new.state.features.on_peer_down(silent.state.node_id)
     sent = core_of(new).reach.vitals.upkeep(new.state.clock.monotonic() + REPEAT_SECONDS)
     assert [send.peer for send in sent] == [other.state.node_id]

@@ -11,7 +11,6 @@ from dynamokv.protocol.membership.health.fault_reports import (
 )
 from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.testing import Ring
-from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.vitals import OwnFault
 
 pytestmark = pytest.mark.slow
@@ -109,13 +108,12 @@ def test_a_report_ends_with_its_sender_or_its_time(teams):
     assert not core(stranger).state.peers.in_doubt
 
 
-def test_only_a_serving_member_with_a_fault_reports_and_not_to_earlier_releases(teams):
-    _, (member, old, _), _ = teams
+def test_only_a_serving_member_with_a_fault_reports(teams):
+    _, (member, *_), _ = teams
     state, reports = core(member).state, core(member).fault_reports
     now = state.clock.monotonic()
     assert reports.upkeep(now) == []
     reports.runtime_fault = lambda: "has a disk error"
-    state.features.levels[core(old).state.node_id] = Feature.OWN_FAULTS - 1
-    assert [len(reports.upkeep(now + it)) for it in (0, 1, REPEAT_SECONDS + 0.1)] == [4, 0, 4]
+    assert [len(reports.upkeep(now + it)) for it in (0, 1, REPEAT_SECONDS + 0.1)] == [5, 0, 5]
     state.health.refusal = "it is an outdated copy"
     assert reports.upkeep(now + EXPIRY_SECONDS) == []

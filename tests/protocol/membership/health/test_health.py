@@ -38,15 +38,6 @@ def test_a_member_is_ready_for_as_long_as_calls_wait_for_the_majority():
 
 
 @pytest.mark.slow
-def test_no_member_is_ready_at_a_sloppy_level_beside_an_earlier_release():
-    first, second, _ = ChangingRing().members
-    first.state.features.strict.add(second.state.node_id)
-    found = health(first, level=Consistency.SLOPPY_QUORUM)
-    assert (found.ready, "upgrade" in found.reason, health(first).ready) == (False, True, True)
-    assert not first.state.reads_locally_at(Consistency.ANY)
-
-
-@pytest.mark.slow
 def test_a_member_in_lasting_doubt_is_ready_at_the_sloppy_levels_that_the_others_reach():
     ring = after_a_lost_log()
     ring.cluster.run(START_SECONDS)

@@ -15,10 +15,8 @@ from dynamokv.ring.record_plan import stepped_aside
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
-from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.stops import StopNotice
 from tests.protocol.membership.changing_ring import KEYS, ChangingRing, core_of, in_order, record_of
-from tests.support.upgraded import founded_earlier
 from tests.testing.simulation.clusters import held, put, values
 
 pytestmark = pytest.mark.slow
@@ -224,21 +222,6 @@ def test_two_callers_wait_for_one_hand_over_and_no_other_member_can_ask():
     tickets = [ring.call(leaving, action, leaving.address) for action in (HAND_OVER, STEP_ASIDE)]
     assert [ring.result(leaving, ticket) for ticket in tickets] == [{}, {}]
     assert core_of(leaving).life.phase is Phase.LEFT
-
-
-@pytest.mark.parametrize(
-    ("count", "action", "refusal"),
-    [(4, HAND_OVER, ""), (3, HAND_OVER, "n=3"), (2, STEP_ASIDE, "earlier release")],
-)
-@founded_earlier()
-def test_beside_an_earlier_release_a_member_leaves_only_if_n_stay(count, action, refusal):
-    ring, earlier, *_, stopping = ring_of(count)
-    stopping.state.features.levels[earlier.state.node_id] = Feature.HAND_OVER - 1
-    earlier.state.settings = earlier.state.settings._replace(rollback_to="0.2.0")
-    core_of(earlier).router.messages.pop(StopNotice)
-    (result,) = finish(ring, begin(ring, action, stopping), 15.0)
-    assert refusal in result if refusal else result == {}
-    assert not earlier.state.counters["unexpected_messages"]
 
 
 # --- with the disk --------------------------------------------------------------------------------

@@ -105,17 +105,6 @@ def test_a_member_that_crashes_with_hints_left_is_waited_for():
     assert record_of(leader).member(node_id) is None
 
 
-def test_a_store_with_hints_is_kept_if_the_leader_does_not_wait():
-    """A leader of an earlier release does not."""
-    ring, holder, ticket, _ = departing()
-    warnings = warnings_of(ring)
-    core_of(ring.leader()).life.changes.hint_reports.is_awaited = lambda _: False
-    holder.state.features.strict.add(ring.leader().state.node_id)
-    assert ring.result(holder, ticket) == {}
-    assert not core_of(holder).life.has_handed_over
-    assert "rescue" in warnings[0]
-
-
 def test_a_leave_that_the_ring_ends_during_a_cut_says_to_keep_the_directory():
     """Success would tell the caller to delete the only copies."""
     ring, holder = written_alone()

@@ -95,7 +95,6 @@ def test_without_the_setting_it_stays():
 
 
 def test_the_setting_of_the_leader_counts():
-    """A leader of an earlier release has none."""
     ring, leader, other, _, away = ring_of(4)
     leader.state.change_settings(remove_after=0.0)
     ring.kill(away)

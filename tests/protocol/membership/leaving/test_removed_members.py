@@ -12,8 +12,6 @@ from dynamokv.ring.service import GroupService
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
-from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.messages.stops import GivenUp
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, in_order, record_of
 from tests.protocol.membership.leaving.test_hint_reports import KEYS, written_alone
 from tests.protocol.membership.leaving.test_removals import (
@@ -21,7 +19,6 @@ from tests.protocol.membership.leaving.test_removals import (
     cut_off,
     is_gone,
     is_member,
-    removals,
     ring_of,
     why,
 )
@@ -129,7 +126,7 @@ def test_a_member_in_memory_confirms_no_write_of_durable_owners(level):
 
 
 @pytest.mark.slow
-def test_it_refuses_the_hint_of_an_earlier_release():
+def test_it_refuses_a_hint_that_is_sent_all_the_same():
     _, owner, visitor = beside_a_visitor(3)
     key, version = visitor.state.ring.locate(b"\0key")[0], visitor.state.ring.version
     hint = m.Hint(1, version, 0, owner.state.node_id, [key], [VALUE])
@@ -202,25 +199,6 @@ def test_members_that_were_a_quorum_of_five_owners_with_it_count_after_their_rem
     remove(ring, fallbacks[0])
     ring.cluster.run(3 * ENOUGH)
     assert "has been given up" in why(leader, owner)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("knows_better", [False, True])
-def test_the_count_of_0_8_holds_unless_a_later_release_knows_better(knows_better):
-    """0.8.0 also counts the members whose removal was safe."""
-    ring, leader, old, *_, away = ring_of(5, n=5, remove_after=100.0)
-    ring.kill(away)
-    ring.cluster.run(ENOUGH)
-    ring.kill(leader)
-    for member in [old] if knows_better else ring.members:
-        removals(member)._tell_returned = lambda _: []
-    leader, peer = ring.back(leader), away.state.node_id
-    ring.cluster.run(2.5)
-    leader.state.features.levels[old.state.node_id] = Feature.RELEASE_0_8
-    removals(leader).on_given_up(old.state.node_id, GivenUp(peer, 4))
-    ring.cluster.run(ENOUGH)
-    risk = removals(leader)._risk(record_of(leader), peer, leader.clock.monotonic())
-    assert ("remove() it" in risk) != knows_better
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.errors import CorruptionError
-from dynamokv.merkle.messages import Branches, CompareLeaves, CompareRoot, DamagedCopy, Differing
+from dynamokv.merkle.messages import CompareLeaves, CompareRoot, DamagedCopy, Differing
 from dynamokv.merkle.tree import FAN_OUT
 from dynamokv.ports import Range
 from dynamokv.protocol.base import effects as e
@@ -322,9 +322,6 @@ def test_one_who_cannot_read_everything_answers_only_another_such_one() -> None:
     assert sent(m.Refused, whole)
     effects = lone.receive(peer, CompareRoot(8, 1, 3, UNREADABLE))
     assert sent(DamagedCopy, effects)[peer] == DamagedCopy(8, *([it] for it in partition_range(3)))
-    lone.state.features.supports = lambda *_: False  # an earlier release
-    effects = lone.receive(peer, CompareRoot(8, 1, 3, UNREADABLE))
-    assert sent(Branches, effects)[peer].sums != bytes(512)
     leaves = CompareLeaves(9, 1, 3, [0, 2], bytes(1024))
     [differing] = sent(Differing, lone.receive(peer, leaves)).values()
     assert differing.leaves == [*range(FAN_OUT), *range(2 * FAN_OUT, 3 * FAN_OUT)]

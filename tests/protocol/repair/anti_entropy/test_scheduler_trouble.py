@@ -24,7 +24,6 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.repair.anti_entropy.exchange import ANSWER_SECONDS, ExchangeSession
 from dynamokv.records.keys import name_of, row_key
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import FEATURE_LEVEL
 from tests.protocol.repair.anti_entropy.pair import Pair, held, row, some
 from tests.protocol.single_node import CLIENT, NOW, OTHER, SingleNode, of, record, sent
 
@@ -51,8 +50,6 @@ def test_a_lost_message_is_made_up_for(kind: str, monkeypatch: pytest.MonkeyPatc
     # All keys are listed, as if they shared their leaves, so that the list is narrowed down.
     monkeypatch.setattr("dynamokv.merkle.exchange.table_of", lambda _: b"\1" * LEAVES)
     pair = Pair(some(40) | some(3, 50), some(40) | some(3, 60))
-    for side, peer in ((pair.one, pair.other), (pair.other, pair.one)):
-        side.state.features.levels[peer.me] = FEATURE_LEVEL
     lost: list[str] = []
 
     def lose(message: Any) -> bool:

@@ -7,11 +7,10 @@ from collections.abc import Iterator
 import pytest
 
 from dynamokv import limits
-from dynamokv.merkle.messages import Compared, CompareKeys, StillReading
+from dynamokv.merkle.messages import StillReading
 from dynamokv.protocol.base import effects as e
 from dynamokv.records.keys import partition_range
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import FEATURE_LEVEL, RELEASES
 from tests.protocol.repair.anti_entropy.pair import Pair, Side, held, row, some
 from tests.protocol.single_node import NOW, of, sent
 
@@ -80,24 +79,18 @@ def test_a_listing_rests_between_its_pages() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("level", [RELEASES["0.4.0"], FEATURE_LEVEL])
-def test_a_listing_may_take_longer_than_all_tries(
-    level: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_listing_may_take_longer_than_all_tries(monkeypatch: pytest.MonkeyPatch) -> None:
     """The exchange of a large partition was given up each time, so it was never repaired."""
     monkeypatch.setattr("dynamokv.merkle.exchange.table_of", lambda _: b"\1" * 1024)
     pair = Pair(some(60), some(60) | {row(9): held(NOW - 3)})
-    pair.lose = lambda message: type(message) is m.Features
-    for side, peer in ((pair.one, pair.other), (pair.other, pair.one)):
-        side.state.features.levels[peer.me] = level
     pair.round()
     monkeypatch.setattr(limits, "TREE_STEP_ROWS", 2)
     for _ in range(160):
         pair.round(0.2)
     assert pair.equal
     assert not pair.one.count("exchanges_given_up") + pair.other.count("exchanges_given_up")
-    is_new = level == FEATURE_LEVEL
-    assert bool(pair.sent["StillReading"]) == bool(pair.sent["CompareRanges"]) == is_new
+    assert pair.sent["StillReading"]
+    assert pair.sent["CompareRanges"]
 
 
 def test_a_late_notice_is_ignored() -> None:
@@ -111,7 +104,7 @@ def test_an_exchange_ends_if_each_step_reads_one_row(monkeypatch: pytest.MonkeyP
     pair = Pair(ours, theirs)
     pair.round()
     monkeypatch.setattr("dynamokv.protocol.base.read_budget.STEP_SECONDS", 1e-30)
-    # An earlier release answers with more records than one step merges.
+    # The peer answers with more records than one step merges.
     monkeypatch.setattr("dynamokv.protocol.replica.requests.REPAIR", None)
     for _ in range(80):
         pair.round(0.05)
@@ -128,14 +121,3 @@ def test_a_step_without_a_record_to_push_is_not_the_last(monkeypatch: pytest.Mon
     pair.run(1)
     assert pair.other.rows == some(1, 1)
     assert pair.one.count("repaired_by_exchange_pushed") == 1
-
-
-def test_a_listing_that_rests_has_no_part_to_answer_with() -> None:
-    side = Side(0, some(3))
-    side.after(1)
-    now = side.state.clock.monotonic()
-    side.state.features.levels.clear()
-    side.state.load.background_rate.rest(now, "exchanges of peers", now + 2)
-    side.receive(side.peers[0], CompareKeys(7, 1, 3, [0], 9, b"", b"", [], []))
-    assert not sent(Compared, side.after(1.5))
-    assert sent(Compared, side.after(1))

@@ -29,7 +29,7 @@ def test_a_hint_that_arrives_just_before_the_end_is_refused():
 
 
 def test_a_page_that_one_member_calls_outdated_goes_to_the_next():
-    """An earlier release judges it by its write watermark, which proves no deletion."""
+    """The refusal of a member that does not own the key proves no deletion."""
     holder = departing(1)
     first, second, *_ = [
         it for it in holder.state.ring.member_ids if it not in (holder.me, holder.target)

@@ -14,7 +14,6 @@ from dynamokv.protocol.repair.range_transfer.window import (
 from dynamokv.types import Consistency
 from dynamokv.wire.messages import Fetch
 from dynamokv.wire.messages.blocks import BlockFetched, FetchBlock, StreamsOffered
-from dynamokv.wire.messages.features import Feature
 from tests.protocol.far_ring import ROUND_TRIP, VALUE, FarRing, names
 from tests.protocol.single_node import SingleNode
 
@@ -97,13 +96,12 @@ def test_a_member_that_joins_copies_from_the_nearest_owner(kind, memory):
     assert not ring.count(FetchBlock, new.name, "eu") + ring.count(Fetch, new.name, "eu")
 
 
-def window_to(level):
+def far_window():
     node = SingleNode(3)
     peer = next(it for it in node.state.ring.member_ids if it != node.me)
     node.state.round_trips.measure(peer, ROUND_TRIP)
-    node.state.features.levels[peer] = level
     state = node.state
-    return StreamWindow(state.round_trips, state.features, state.load.background_rate), peer, state
+    return StreamWindow(state.round_trips, state.load.background_rate), peer, state
 
 
 def blocks_allowed(window, peer):
@@ -118,7 +116,7 @@ def blocks_allowed(window, peer):
 
 @pytest.mark.parametrize("why", ["late answers", "background rate"])
 def test_the_window_grows_to_its_bound_and_shrinks_to_one_block(why):
-    window, peer, state = window_to(Feature.REGIONS)
+    window, peer, state = far_window()
     window.enter(-1, peer)
     for _ in range(100):
         window.adapt(peer, ROUND_TRIP * 1.9, 0.0)
@@ -134,20 +132,14 @@ def test_the_window_grows_to_its_bound_and_shrinks_to_one_block(why):
 @pytest.mark.parametrize(("round_trips", "blocks"), [(3, 2), (7, 2), (9, 1)])
 def test_a_lone_block_may_take_as_long_as_a_slow_start(round_trips, blocks):
     """Each block came over an idle connection in three round trips, so the window never grew."""
-    window, peer, _ = window_to(Feature.REGIONS)
+    window, peer, _ = far_window()
     window.adapt(peer, ROUND_TRIP * round_trips, 0.0)
     assert blocks_allowed(window, peer) == blocks
 
 
-def test_a_source_of_an_earlier_release_is_asked_for_one_block_at_a_time():
-    window, peer, _ = window_to(Feature.REGIONS - 1)
-    window.adapt(peer, ROUND_TRIP, 0.0)
-    assert blocks_allowed(window, peer) == 1
-
-
 @pytest.mark.parametrize(("round_trips", "hindered"), [(0.5, 1), (1, 0), (3, 0), (5, 1)])
 def test_only_latency_that_distance_cannot_explain_lowers_the_rate(round_trips, hindered):
-    _, _, state = window_to(Feature.REGIONS)
+    _, _, state = far_window()
     rate, now = state.load.background_rate, state.clock.monotonic()
     adapt_rate(state, now, 0.0)
     for latencies in ([0.001], [0.001, round_trips * ROUND_TRIP], [ROUND_TRIP]):

@@ -12,7 +12,6 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
 from dynamokv.wire.messages.blocks import SourceCopied
-from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.rounds import Agreed, Round, RoundStep
 from tests.protocol.fakes import Store
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, fill, in_order
@@ -222,17 +221,15 @@ def test_a_removed_member_sends_nothing():
     assert former.kept() == KEYS
 
 
-@pytest.mark.parametrize("level", [Feature.SLOPPY_LEVELS, Feature.CUSTODY])
-def test_a_new_owner_reports_its_copy_to_the_former_one_if_that_understands(level):
+def test_a_new_owner_reports_its_copy_to_the_former_one():
     new = Copying(JOINT)
-    new.state.features.levels.update(dict.fromkeys(new.owners, level))
     new.settle()
     new.equals(*new.owners)
     reports = {
         it.peer: it.message for it in of(e.Send, new.settle()) if type(it.message) is SourceCopied
     }
     report = SourceCopied([PARTITION], [JOINT.versions[PARTITION]])
-    assert reports == ({FORMER: report} if level == Feature.CUSTODY else {})
+    assert reports == {FORMER: report}
 
 
 # --- whole rings ----------------------------------------------------------------------------------

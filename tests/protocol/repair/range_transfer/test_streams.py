@@ -15,18 +15,15 @@ from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.blocks import (
-    AskStreams,
     BlockFetched,
     ChangesFetched,
     FetchBlock,
     StreamsOffered,
     decode_block,
 )
-from dynamokv.wire.messages.features import ASKS_FEATURES
 from tests.protocol.repair.range_transfer.streaming import NAMES, Streaming, lost
 from tests.protocol.single_node import ELSE, record
 from tests.simulation.campaign.trees import wrong_trees
-from tests.support.upgraded import founded_earlier
 
 
 def changed(**fields):
@@ -138,20 +135,6 @@ def test_after_some_failures_the_exchange_copies_the_partition():
     ring.join()
     assert ring.settle() > ring.counters["streamed_rows"] > 0
     assert ring.counters["streams_given_up"] == 1
-
-
-@pytest.mark.slow
-@founded_earlier()
-def test_owners_of_an_earlier_release_get_no_message_of_streams():
-    def as_earlier(process, send):
-        reply = m.TopologyReply(ASKS_FEATURES, encode(process.state.ring.topology))
-        return [e.Send(send.peer, reply)]
-
-    ring = Streaming()
-    ring.on(m.Features, as_earlier)
-    ring.join()
-    ring.settle()
-    assert not ring.seen["new", AskStreams] + ring.seen["new", FetchBlock]
 
 
 @pytest.mark.slow

@@ -204,15 +204,6 @@ def test_a_read_at_one_waits_for_witnesses_no_longer_than_its_timeout():
     assert "just started" in str(failed)
 
 
-def test_a_member_of_an_earlier_release_is_no_witness():
-    lone = Restarted()
-    lone.fetch(lone.peers[0])
-    effects = lone.receive(lone.peers[0], m.TopologyReply(ASKS_FEATURES, []))
-    effects += lone.receive(lone.peers[1], m.Features(1))
-    assert sent(m.Fetched, effects)
-    assert not sent(Mark, effects + lone.after(2.0) + lone.durable())
-
-
 @pytest.mark.parametrize("fields", [{"run": 1}, {"epoch": 99}])
 def test_an_answer_to_another_run_or_under_a_later_topology_does_not_count(fields):
     lone = Restarted()

@@ -17,7 +17,6 @@ from dynamokv.records.keys import name_of, partition_of
 from dynamokv.records.record import ABSENT
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire.messages.blocks import BlockSummary
-from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.rounds import BusyRound, RoundStep
 from tests.protocol.repair.tombstone_gc.collecting_members import (
     GONE,
@@ -46,7 +45,7 @@ class BusyCouncil(Council):
         sent: the steps of busy rounds that were sent so far.
     """
 
-    def __init__(self, count: int = 3, level: int = Feature.BUSY_ROUNDS) -> None:
+    def __init__(self, count: int = 3) -> None:
         super().__init__(count)
         for seat in self.seats:
             state = seat.state
@@ -54,7 +53,6 @@ class BusyCouncil(Council):
                 state.trees.begin_empty(partition)
             seat.store.change_listener = state.trees
             del state.trees.root, state.trees.expiry_index
-            seat.collector.state.features.levels = dict.fromkeys(self.by_id, level)
         self.tombstone, self.hot, self.key = self.keys_in(self.partition, 3)
         self.owners = [self.by_id[it] for it in self.driver.state.ring.owners[self.partition]]
         self.sent: list[int] = []
@@ -144,22 +142,6 @@ def test_owners_that_differ_without_writes_keep_plain_rounds() -> None:
     council.go_on(5 * GRACE)
     assert council.count("rounds_given_up") > 2
     assert not council.has_notes(council.driver)
-
-
-def test_a_member_of_an_earlier_release_is_sent_no_busy_round() -> None:
-    council = BusyCouncil(5)
-    outsider = next(seat for seat in council.seats if seat not in council.owners)
-    council.driver.collector.state.features.levels[outsider.id] = Feature.BUSY_ROUNDS - 1
-    assert not council.collects(5 * GRACE)
-    assert council.count("rounds_given_up") > 2
-    assert not council.sent
-
-
-def test_members_that_have_not_named_their_release_get_no_busy_round() -> None:
-    council = BusyCouncil()
-    council.driver.collector.state.features.levels.clear()
-    assert not council.collects(4 * GRACE)
-    assert not council.sent
 
 
 # --- what does not matter -------------------------------------------------------------------------

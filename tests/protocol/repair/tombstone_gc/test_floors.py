@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
 from dynamokv.causality.vector_clock import FLOOR
@@ -14,7 +12,6 @@ from dynamokv.records.keys import partition_of
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import TOKEN_BYTES, integer_in
-from dynamokv.wire.messages.features import Feature
 from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.membership.changing_ring import ChangingRing
 from tests.protocol.repair.tombstone_gc.collecting_members import GRACE, Council
@@ -36,10 +33,9 @@ LONG = record((ELSE, NOW - 90, b"old"), knows=FORMER)
 FLOORED = record((ELSE, NOW - 5, b"new"), knows={FLOOR: HORIZON})
 
 
-def with_horizon(held=LONG, level=Feature.FLOORS):
+def with_horizon(held=LONG):
     lone = SingleNode()
     lone.hold(held)
-    lone.state.ring.topology = replace(lone.state.ring.topology, level=int(level))
     lone.state.horizons.promise(HORIZON)
     lone.state.horizons.adopt(partition_of(lone.row), HORIZON)
     lone.state.horizons.collect(partition_of(lone.row), HORIZON)
@@ -76,20 +72,6 @@ def test_there_is_no_floor_that_would_save_nothing():
     lone = with_horizon(record((ELSE, NOW - 9, b"old"), knows=recent))
     lone.put()
     assert FLOOR not in lone.held().context
-
-
-def test_there_is_no_floor_while_the_ring_admits_an_earlier_release():
-    lone = with_horizon(level=0)
-    lone.put()
-    assert FLOOR not in lone.held().context
-    assert lone.state.ring.wants_level
-
-
-def test_a_replica_of_a_long_context_asks_for_the_level_too():
-    """Its coordinator may be replaced before the level has risen."""
-    lone = SingleNode()
-    replicated(lone, LONG)
-    assert lone.state.ring.wants_level
 
 
 def test_there_is_no_floor_after_a_horizon_was_dropped():
@@ -170,7 +152,6 @@ def test_a_long_context_brings_one_round(former):
 @pytest.mark.slow
 def test_an_atomic_key_gets_a_floor_and_counts_on():
     ring, contexts = ChangingRing(3, tombstone_grace=0.2, partitions=1), []
-    ring.members[0].state.ring.may_use(Feature.FLOORS)
     ring.cluster.run(2.0)
     for count in range(1, 2 * records.SHORT_ENTRIES):
         for member in ring.members:
@@ -195,7 +176,6 @@ def write(ring, member, value):
 def test_a_key_that_is_written_once_in_each_deploy_stays_short():
     """Each deploy replaces all owners at once, before their next round."""
     ring, sizes = ChangingRing(3, tombstone_grace=1.0, partitions=1), []
-    ring.members[0].state.ring.may_use(Feature.FLOORS)
     ring.cluster.run(2.0)
     for deploy in range(records.SHORT_ENTRIES + 3):
         old, seeds = list(ring.members), tuple(it.address for it in ring.members)

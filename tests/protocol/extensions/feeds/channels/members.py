@@ -2,7 +2,6 @@
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.feeds.channels.publisher import owners_in_order
-from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.channels import encode_message
 from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
@@ -25,12 +24,12 @@ class Member(SingleNode):
     """A member of five, in which these members own everything.
 
     Attributes:
-        levels: what each peer answers when asked for its features; None for no answer.
+        silent: the peers that do not answer on a new connection.
         out: the replies and messages that no test has taken, with their receivers.
     """
 
     def __init__(self, *owners):
-        self.levels, self.out = {}, []
+        self.silent, self.out = set(), []
         topology = owned_by(with_all_voters(ring_record(5, partitions=8)), *owners)
         super().__init__(topology=topology, peer_level=None)
         assert owners_in_order(self.state.ring, NAME) == list(owners)
@@ -39,16 +38,14 @@ class Member(SingleNode):
         effects = super().step(event)
         self.out += [(e.LOCAL, it.message) for it in of(e.Reply, effects)] + of(e.Send, effects)
         for peer, asked in of(e.Send, effects):
-            if type(asked) is m.TopologyRequest and asked.id == ASKS_FEATURES:
-                level = self.levels.get(peer, FEATURE_LEVEL)
-                old = m.TopologyReply(ASKS_FEATURES, encode(self.topology))
-                if level is not None:
-                    self.receive(peer, m.Features(level) if level else old)
+            is_question = type(asked) is m.TopologyRequest and asked.id == ASKS_FEATURES
+            if is_question and peer not in self.silent:
+                self.receive(peer, m.Features(FEATURE_LEVEL))
         return effects
 
-    def relink(self, peer, level):
-        """Reconnect a peer that announces this feature level; with None, it announces none."""
-        self.levels[peer] = level
+    def relink_silently(self, peer):
+        """Reconnect a peer, which then does not answer."""
+        self.silent.add(peer)
         self.step(e.PeerDown(peer))
         self.step(e.PeerUp(peer))
 

@@ -47,11 +47,6 @@ def test_messages_wait_in_order_for_the_link_to_the_first_owner():
     assert reply(client.receive(FIRST, m.Published(other.id))) == m.Published(2)
 
 
-def test_a_member_of_an_earlier_release_is_sent_no_message():
-    effects = Asking(level=0).step(e.Request(1, publish()))
-    assert (failed(effects), published(effects)) == (FailedCode.UNSUPPORTED, [])
-
-
 def test_an_owner_that_does_not_name_its_release_is_passed_over():
     client = Client()
     client.step(e.PeerDown(FIRST))
@@ -176,23 +171,16 @@ def test_a_member_keeps_the_numbers_of_a_worker_and_follows_the_topology():
     assert not node.take(m.Published)
 
 
-def test_an_owner_refuses_messages_while_any_member_is_of_an_earlier_release():
-    node = Member(ME, A, B)
-    node.relink(C, 0)
-    node.send(CLIENT, publish(1))
-    assert [it.code for it in node.take(m.Failed, CLIENT)] == [FailedCode.UNSUPPORTED]
-
-
 def test_an_owner_does_not_wait_for_the_release_of_a_silent_member():
     node = Member(ME, A, B)
-    node.relink(C, None)
+    node.relink_silently(C)
     node.send(CLIENT, publish(1))
     assert node.take(m.Published, CLIENT) == [m.Published(1)]
 
 
-def test_a_member_passes_over_an_owner_that_has_not_named_its_release():
+def test_a_member_passes_over_an_owner_that_has_not_answered_yet():
     node = Member(A, B, C)
-    node.relink(A, None)
+    node.relink_silently(A)
     assert list(sent(m.Publish, node.step(e.Request(1, publish())))) == [B]
 
 

@@ -8,7 +8,6 @@ from dynamokv.protocol.extensions.feeds.watch import keys
 from dynamokv.records import record as records
 from dynamokv.records.context import token_of
 from dynamokv.records.keys import name_of
-from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.messages.polls import Feed
@@ -27,8 +26,8 @@ class Watching(SingleNode):
         news: the answers to the application that no test has taken.
     """
 
-    def __init__(self, count=5, old=()):
-        self.polls, self.news, self.handles, self.number, self.old = {}, [], {}, 0, old
+    def __init__(self, count=5):
+        self.polls, self.news, self.handles, self.number = {}, [], {}, 0
         super().__init__(count, peer_level=None)
         self.key = self.name(mine=count == 3)
         self.a, self.b, *self.rest = [
@@ -44,9 +43,7 @@ class Watching(SingleNode):
                 self.handles |= dict(zip(message.names, message.handles, strict=True))
         for peer, message in of(e.Send, effects):
             if type(message) is m.TopologyRequest and message.id == ASKS_FEATURES:
-                old = m.TopologyReply(ASKS_FEATURES, encode(self.topology))
-                is_old = self.peers.index(peer) in self.old
-                self.receive(peer, old if is_old else m.Features(FEATURE_LEVEL))
+                self.receive(peer, m.Features(FEATURE_LEVEL))
         return effects
 
     def poll(self, added=None, dropped=()):
@@ -298,15 +295,6 @@ def test_a_member_whose_watched_keys_are_too_large_takes_no_more(node, monkeypat
     monkeypatch.setattr(keys, "WATCHED_BYTES_MAX", len(V1) - 1)
     node.poll({2: node.key})
     assert node.take().code == m.FailedCode.OVERLOADED
-
-
-def test_a_ring_with_a_member_of_an_earlier_release_refuses_watches():
-    node = Watching(old=[3])
-    node.poll({1: node.key})
-    refusal = node.take()
-    assert refusal.code == m.FailedCode.UNSUPPORTED
-    assert node.state.ring.address_of(node.peers[3]) in refusal.detail
-    assert not node.polls
 
 
 def test_a_subscriber_whose_first_reports_are_dated_before_it_starts_with_the_next_answers():
