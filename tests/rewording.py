@@ -8,7 +8,7 @@
 Modules are changed as they are imported:
 
 - In the core, each text gets signs in place of its vowels. Only the pinned texts of
-  ``wire/implied_fields.py`` stay.
+  ``wire/previous_release.py`` stay.
 - Where the core compares with a text, that side keeps the old wording, as if the other side came
   from another release. So even a shared constant does not hide a branch on a text.
 - Tests read the old wording, so they can still check that an error names its cause and its cure.
@@ -36,9 +36,6 @@ WORDING_ONLY = {"RECOVER_ADVICE"}
 
 NAMES = {"newcomer ", "exchanges of peers"}
 """These name something, as the keys of a ``TABLE`` do. They are no error texts."""
-
-QUOTES_THE_WIRE = "tests/protocol/test_scenarios.py::test_the_story_is_as_it_was[amnesia]"
-"""It prints a refusal, to whose new wording the wire adds the text that earlier releases need."""
 
 
 def reworded(text):
@@ -188,7 +185,7 @@ def main(seeds=SEEDS, *arguments):
     text_of = raises.stringify_exception  # what ``pytest.raises`` matches
     raises.stringify_exception = lambda *it, **how: restored(text_of(*it, **how))
     # pytest's own rewriting of assertions would bypass the loader.
-    options = ["-q", "--assert=plain", f"--deselect={QUOTES_THE_WIRE}"]
+    options = ["-q", "--assert=plain"]
     failed = pytest.main([*options, *(arguments or ["tests/protocol"])])
     if int(seeds):
         from tests.simulation.__main__ import main as simulate

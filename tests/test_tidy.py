@@ -42,7 +42,7 @@ POLLING_HOME: Final = "tests/waiting.py"
 
 CLOCKS_HOME: Final = "dynamokv/util/real_time.py"
 
-TEXTS_HOME: Final = "dynamokv/wire/implied_fields.py"
+TEXTS_HOME: Final = "dynamokv/wire/previous_release.py"
 ERROR_TEXT: Final = r"[\w.]+\.detail|error\.args"
 SEARCHES: Final = frozenset(
     {"count", "endswith", "find", "match", "partition", "search", "split", "startswith"}
@@ -228,7 +228,7 @@ def branch_on_text(source: Source) -> Iterator[Finding]:
         # ``seeker.py`` looks up an address: some answers have one as their detail.
         is_address = ast.unparse(node).endswith(" in self.own")
         if not is_address and any(re.fullmatch(ERROR_TEXT, ast.unparse(it)) for it in texts):
-            yield node.lineno, f"read its cause, and not its text: see {TEXTS_HOME}"
+            yield node.lineno, "read its cause, and not its text"
 
 
 def sleeping(source: Source) -> Iterator[Finding]:

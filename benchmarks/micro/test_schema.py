@@ -15,9 +15,9 @@ from benchmarks.micro.samples import (
     replicate,
 )
 from dynamokv.records import keys as row_keys
+from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.generated import check_all
-from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import TAG_OF
 
@@ -36,5 +36,5 @@ MESSAGES: list[Message] = [
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
 def test_check(benchmark: Benchmark, message: Message) -> None:
-    fields = [TAG_OF[type(message)], *PACK.get(type(message), tuple)(message)]
+    fields = codec.decode(codec.encode([TAG_OF[type(message)], *message]))
     assert benchmark(check_all, [fields]) == [message]

@@ -67,15 +67,18 @@ class Broken(Exception):
 
 
 class Line:
-    """One connection to a member.
+    """One connection to a member. Its ``greeting``, if it has one, is sent before its first frame.
 
     Attributes:
         messages: decodes a frame, on the thread of the line's user.
         used: when it was last returned with an answer, in monotonic seconds.
     """
 
-    def __init__(self, pool: LinePool, socket: zmq.Socket[bytes], now: float) -> None:
+    def __init__(
+        self, pool: LinePool, socket: zmq.Socket[bytes], now: float, greeting: bytes
+    ) -> None:
         self.pool = pool
+        self._greeting = greeting
         self.used = now
         self.is_open = True
         self.messages = FrameReader().messages
@@ -99,6 +102,9 @@ class Line:
     def send(self, frame: bytes) -> bool:
         """Queue a frame of one part. False if the line is not connected: nothing was sent."""
         try:
+            if self._greeting:
+                nonblocking.send(self._socket, self._greeting)
+                self._greeting = b""
             nonblocking.send(self._socket, frame)
         except zmq.ZMQError:
             return False
@@ -265,12 +271,14 @@ class ClientTransport(ZeroMQTransport):
     Attributes:
         pools: by the names of the working links. Any thread may look one up.
         watches: the lines that the event loop uses.
+        greeting_for: returns the frame with which a line to this member begins; empty for none.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, keyring: Keyring | None = None) -> None:
         super().__init__(loop, keyring=keyring)
         self.pools: dict[bytes, LinePool] = {}
         self.watches: set[LineReader] = set()
+        self.greeting_for: Callable[[bytes], bytes] = lambda member: b""
         self._lines: list[weakref.ref[Line]] = []
 
     def lines(self) -> list[Line]:
@@ -336,7 +344,7 @@ class ClientTransport(ZeroMQTransport):
             # ``sockets`` keeps the transport's own sockets alive. The line's finalizer does that
             # for this one.
             self.sockets.discard(socket)
-            line = Line(pool, socket, now)
+            line = Line(pool, socket, now, self.greeting_for(peer))
         except zmq.ZMQError as error:
             if socket is not None:
                 close_monitored(self, socket)

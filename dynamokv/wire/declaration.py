@@ -15,8 +15,9 @@ Its checks, its encoder and its decoder (``generated.py``) and its size (``messa
 derived from the annotations, when the message is first used.
 
 A field is an ``int`` (unsigned, 64 bits), a ``bool``, a ``str`` (of at most ``TEXT_BYTES_MAX``),
-``bytes``, or a list of one of these. ``Annotated`` adds ``Bounds``; ``fields.py`` has the common
-types. A rule about several fields is a method ``validate``, which raises ``ValueError``.
+``bytes``, or a list of one of these; or an ``IntEnum`` or ``IntFlag``, which travels as its number.
+``Annotated`` adds ``Bounds``; ``fields.py`` has the common types. A rule about several fields is a
+method ``validate``, which raises ``ValueError``.
 
 Rules:
     - A tag is never reused, because an old member would misread it.
@@ -28,7 +29,8 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
-from enum import Flag, auto
+from enum import EnumType, Flag, auto
+from functools import cache
 from typing import Annotated, Any, Final, TypeAlias, TypeVar, get_args, get_origin, get_type_hints
 
 from dynamokv import limits
@@ -143,6 +145,7 @@ class WireField(NamedTuple):
         of_list: the limits of that list; None if the field is no list.
         parallel_to: the name of the list whose length it has, if any.
         may_be_empty: it may be empty instead.
+        enum: if it is an enum, what turns its number into its value. Its ``type`` is then ``int``.
     """
 
     name: str
@@ -151,6 +154,7 @@ class WireField(NamedTuple):
     of_list: Bounds | None = None
     parallel_to: str = ""
     may_be_empty: bool = False
+    enum: Callable[[int], Any] | None = None
 
 
 _MOST: Final = {int: U64_MAX, str: limits.TEXT_BYTES_MAX}
@@ -164,12 +168,22 @@ def _split(hint: Any) -> tuple[Any, Bounds, list[Any]]:
     return kind, bounds, notes
 
 
+def _enum_field(name: str, kind: Any) -> WireField:
+    """The field for an enum, or for any set of flags."""
+    numbers = [*map(int, kind)]
+    bounds = Bounds(0, sum(numbers)) if issubclass(kind, Flag) else Bounds(numbers[0], numbers[-1])
+    return WireField(name, int, bounds, enum=cache(kind))  # Calling an enum itself is slow.
+
+
 def fields_of(cls: type[Any]) -> list[WireField]:
     """The fields of a message. Annotations are slow to evaluate, so the import never asks."""
     fields = []
     last_list = ""
     for name, hint in get_type_hints(cls, include_extras=True).items():
         kind, own, notes = _split(hint)
+        if isinstance(kind, EnumType):
+            fields.append(_enum_field(name, kind))
+            continue
         if get_origin(kind) is not list:
             fields.append(WireField(name, kind, own))
             continue

@@ -20,8 +20,9 @@ from struct import Struct
 from dynamokv import limits
 from dynamokv.types import NODE_ID_BYTES, ClusterId
 from dynamokv.wire import codec
-from dynamokv.wire.generated import KEY_BYTES, READERS, WRITERS, check_all, list_of, read_nothing
+from dynamokv.wire.generated import KEY_BYTES, READERS, WRITERS, Writers, list_of, read_nothing
 from dynamokv.wire.messages import Message, Stamp
+from dynamokv.wire.previous_release import check_all
 from dynamokv.wire.schema import Trait, having
 
 FRAME_VERSION = 1
@@ -56,20 +57,27 @@ def head(tag: bytes, sender: bytes) -> bytes:
     return _HEAD.pack(FRAME_VERSION, 0, tag, sender)
 
 
-def encode_frame(frame_head: bytes, messages: Sequence[Message]) -> bytes:
+def encode_frame(
+    frame_head: bytes, messages: Sequence[Message], writers: Writers = WRITERS
+) -> bytes:
+    """A frame of these messages. ``writers`` are those for the release of its receiver."""
     parts = [frame_head, list_of(len(messages))]
     for message in messages:
-        parts += WRITERS[type(message)](message)
+        parts += writers[type(message)](message)
     return b"".join(parts)
 
 
-def encode_single(frame_head: bytes, message: Message) -> bytes:
+def encode_single(frame_head: bytes, message: Message, writers: Writers = WRITERS) -> bytes:
     """``encode_frame`` for one message."""
-    return b"".join((frame_head, b"\x81", *WRITERS[type(message)](message)))
+    return b"".join((frame_head, b"\x81", *writers[type(message)](message)))
 
 
 def encode_timed(
-    frame_head: bytes, messages: list[Message], run_id: int, now: Callable[[], float]
+    frame_head: bytes,
+    messages: list[Message],
+    run_id: int,
+    now: Callable[[], float],
+    writers: Writers = WRITERS,
 ) -> bytes:
     """``encode_frame``. If a message has a time budget, a ``Stamp`` comes first. It has the
     id of the sender's run (``run_id``) and the present time, so that the receiver can tell how long
@@ -78,12 +86,13 @@ def encode_timed(
         [message] = messages
         if (kind := type(message)) in _TIMED:
             stamp = WRITERS[Stamp]((run_id, int(now() * 1000)))
-            return b"".join((frame_head, b"\x82", *stamp, *WRITERS[kind](message)))
-        return b"".join((frame_head, b"\x81", *WRITERS[kind](message)))
+            return b"".join((frame_head, b"\x82", *stamp, *writers[kind](message)))
+        return b"".join((frame_head, b"\x81", *writers[kind](message)))
     is_timed = not _TIMED.isdisjoint(map(type, messages))
     return encode_frame(
         frame_head,
         [Stamp(run_id=run_id, sent_ms=int(now() * 1000)), *messages] if is_timed else messages,
+        writers,
     )
 
 

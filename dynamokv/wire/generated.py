@@ -21,9 +21,6 @@ full width, so a ``Struct`` packs and unpacks it, and a value is copied only onc
         messages.append(Replicated(id_))
         return end
 
-The last field of some messages is *implied*: it has no position on the wire, and travels inside the
-others. Such a message is in ``PACK``, which encodes that field, and ``UNPACK``, which recovers it.
-
 Rules:
     - Source text is made of declarations alone, never of what a peer has sent.
     - A reader accepts only what cbor2 and the check would accept, with the same result. It leaves
@@ -34,14 +31,14 @@ Rules:
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from enum import Enum
 from functools import lru_cache, partial
 from typing import Any, Final, TypeAlias
 
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import codec
 from dynamokv.wire.declaration import U64_MAX, Bounds, WireField, fields_of
-from dynamokv.wire.implied_fields import PACK, RESERVED_VALUES, UNPACK
 from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import TAG_OF
 
@@ -60,6 +57,9 @@ _LENGTH: Final = "I"
 KEY_BYTES: Final = 3
 """The length of the prefix by which a message is looked up in ``READERS``."""
 
+Writers: TypeAlias = Mapping[type[Any], Callable[[Any], Sequence[bytes]]]
+"""For each type of message, the function that returns the parts of its bytes."""
+
 _Function: TypeAlias = Callable[..., Any]
 _Slot: TypeAlias = tuple[str, bytes | WireField]
 """A format of ``struct``, and the constant bytes or the field that it stands for."""
@@ -72,7 +72,7 @@ class _Source:
     def __init__(self, cls: type[Any]) -> None:
         self.cls = cls
         self.tag = TAG_OF[cls]
-        self.fields = fields_of(cls)[: -1 if cls in PACK else None]  # without an implied one
+        self.fields = fields_of(cls)
         self.variables = "".join(f"{it.name}_, " for it in self.fields)
         self.lines: list[str] = []
         self._objects: dict[str, Any] = {}
@@ -129,7 +129,7 @@ def _expected(kind: Any, limits: Bounds) -> str:
 
 def _completed(cls: type[Any], count: int, item: list[Any]) -> list[Any]:
     """Append the defaults of fields that the sender's version does not have."""
-    defaults = [] if cls in PACK else [*cls._field_defaults.values()]
+    defaults = [it.value if isinstance(it, Enum) else it for it in cls._field_defaults.values()]
     missing = count + 1 - len(item)
     if not 0 < missing <= len(defaults):
         raise ValueError(
@@ -158,10 +158,12 @@ def _make_check(cls: type[Any]) -> _Function:
 
     add(f"if len(item) != {count + 1}: item = {source.bind(partial(_completed, cls, count))}(item)")
     add(f"_, {source.variables} = item")
-    for name, kind, limits, of_list, parallel_to, may_be_empty in source.fields:
+    for name, kind, limits, of_list, parallel_to, may_be_empty, enum in source.fields:
         if of_list is None:
             condition, what = test(f"{name}_", kind, limits)
             require(condition, name, what)
+            if enum:
+                add(f"{name}_ = {source.bind(enum)}({name}_)")
             continue
         require(f"type({name}_) is list", name, "the type list")
         if kind is not Any:
@@ -176,8 +178,7 @@ def _make_check(cls: type[Any]) -> _Function:
             if may_be_empty:
                 condition += f" or not {name}_"
             require(condition, name, f"as many items as {parallel_to}")
-    implied = f"{source.bind(UNPACK[cls])}(item)" if cls in UNPACK else ""
-    add(f"return {source.message(source.variables + implied)}")
+    add(f"return {source.message(source.variables)}")
     return source.compile("check", "item")
 
 
@@ -193,8 +194,7 @@ def list_of(length: int) -> bytes:
 
 def _start(cls: type[Any]) -> bytes:
     """The head of a message's list, and its tag."""
-    fields = cls._fields[:-1] if cls in PACK else cls._fields
-    return list_of(1 + len(fields)) + codec.encode(TAG_OF[cls])
+    return list_of(1 + len(cls._fields)) + codec.encode(TAG_OF[cls])
 
 
 def _runs(source: _Source) -> list[list[_Slot]]:
@@ -235,12 +235,6 @@ def _struct(run: list[_Slot]) -> struct.Struct:
     return struct.Struct(">" + "".join(format for format, _ in run))
 
 
-def _unreserved(source: _Source) -> list[str]:
-    """The conditions that no field has a value which is reserved to carry the implied field."""
-    reserved = RESERVED_VALUES.get(source.cls, {})
-    return [f"{name}_ not in {source.bind(values)}" for name, values in reserved.items()]
-
-
 def _make_reader(cls: type[Any]) -> _Function:
     """``read(frame, at, messages)`` appends the message that begins at this position, and returns
     where it ends. That may be behind a truncated frame. Returns None for any other form."""
@@ -262,9 +256,9 @@ def _make_reader(cls: type[Any]) -> _Function:
         ends_with_bytes = run[-1][0] == _LENGTH
         if ends_with_bytes:  # Their variable holds their length so far.
             add(f"{targets[-1]} = frame[end : (at := end + {targets[-1]})]")
-    conditions = _unreserved(source)
+    conditions = []
     values = ""
-    for name, kind, limits, of_list, _, _ in source.fields:
+    for name, kind, limits, of_list, _, _, enum in source.fields:
         value = f"{name}_"
         if kind is bool:
             conditions.append(f"{value} in {_FALSE, _FALSE + 1}")
@@ -273,10 +267,11 @@ def _make_reader(cls: type[Any]) -> _Function:
             conditions += source.conditions(value, kind, Bounds(test=limits.test))
         else:
             conditions += source.conditions(value, kind, limits)
+        if enum:
+            value = f"{source.bind(enum)}({value})"
         values += f"[{value}], " if of_list else f"{value}, "
     add(f"if not ({' and '.join(conditions) or True}): return")
-    implied = source.bind(cls._field_defaults[cls._fields[-1]]) if cls in PACK else ""
-    add(f"messages.append({source.message(values + implied)})")
+    add(f"messages.append({source.message(values)})")
     add("return at" if ends_with_bytes else "return end")
     return source.compile("read", "frame, at, messages")
 
@@ -299,12 +294,8 @@ def _write_large(*item: Any) -> list[bytes]:
 
 def _write_fixed(source: _Source, runs: list[list[_Slot]]) -> None:
     """Add the lines that return the fixed form, if the message has it."""
-    cls = source.cls
     parts = ""
     conditions = [f"len({it.name}_) == 1" for it in source.fields if it.of_list]
-    conditions += _unreserved(source)
-    if cls in PACK:
-        conditions.append(f"implied is {source.bind(cls._field_defaults[cls._fields[-1]])}")
     for run in runs:
         arguments = []
         for format, it in run:
@@ -334,17 +325,16 @@ def _make_writer(cls: type[Any]) -> _Function:
     only the frame copies it."""
     source = _Source(cls)
     add = source.lines.append
-    add(f"({source.variables}{'implied' if cls in PACK else ''}) = message")
+    add(f"({source.variables}) = message")
     if runs := _runs(source):
         _write_fixed(source, runs)
-    fields = f"*{source.bind(PACK[cls])}(message)" if cls in PACK else "*message"
-    for name, kind, limits, of_list, _, _ in source.fields:
+    for name, kind, limits, of_list, *_ in source.fields:
         # Records and values are the lists of byte strings without further rules. Keys have a
         # ``test``, and short labels such as checksums set ``is_data`` to False.
         if of_list and kind is bytes and limits.test is None and limits.is_data is None:
             add(f"if len({name}_) == 1 and len({name}_[0]) >= {LARGE_BYTES}:")
-            add(f"    return {source.bind(_write_large)}({source.tag}, {fields})")
-    add(f"return ({source.bind(codec.encode)}(({source.tag}, {fields})),)")
+            add(f"    return {source.bind(_write_large)}({source.tag}, *message)")
+    add(f"return ({source.bind(codec.encode)}(({source.tag}, *message)),)")
     return source.compile("write", "message")
 
 

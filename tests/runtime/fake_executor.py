@@ -48,6 +48,7 @@ class Core:
             node_id=ME,
             ring=SimpleNamespace(topology=topology, is_member=lambda peer: peer in (ME, PEER)),
             peers=SimpleNamespace(linked={ME, PEER}, seen_up={PEER}),
+            features=SimpleNamespace(levels={}, awaited=set()),
             deadlines=SimpleNamespace(idle_until=0.0),
             clock=SimpleNamespace(monotonic=lambda: 100.0),
             load=SimpleNamespace(queue_delay=QueueDelay()),

@@ -16,6 +16,8 @@ from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
+from dynamokv.wire import previous_release
+from dynamokv.wire.messages.features import FEATURE_LEVEL, NAMES_LEVEL
 from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.single_node import put_request
 from tests.runtime.fake_executor import ME, OURS, PEER, ROUTE, TOPOLOGY, Core, FakeExecutor
@@ -413,3 +415,45 @@ def test_an_answer_comes_from_the_seed_that_sent_it(seed: bytes) -> None:
     fake = FakeExecutor(Core(topology=None))
     fake.receive(ANSWER, source=seed)
     assert fake.core.events == [e.Received(seed, ANSWER)]
+
+
+# --- peers of two releases ------------------------------------------------------------------------
+
+BUSY = m.Failed.because(1, m.FailedCode.OVERLOADED, "any words", m.Cause.HELD)
+
+
+def gets_present_forms(fake, peer):
+    fake.send(peer, BUSY)
+    [arrived] = fake.wire.messages(peer)[-1]
+    assert arrived.cause is m.Cause.HELD
+    return arrived == BUSY
+
+
+def test_each_replica_of_a_write_gets_the_form_of_its_own_release():
+    fake, write = FakeExecutor(), replicate(1)._replace(purpose=m.REPAIR)
+    fake.core.state.features.levels.update({PEER: FEATURE_LEVEL, b"old": previous_release.LEVEL})
+    fake.executor.perform([e.Send(peer, write) for peer in (PEER, b"old", b"unknown")])
+    fake.executor.flush()
+    assert fake.wire.messages(PEER) == [[write]]
+    for peer in (b"old", b"unknown"):
+        assert fake.wire.messages(peer) == [[write._replace(budget_ms=56_332)]]
+
+
+@pytest.mark.parametrize("message", [m.Features(FEATURE_LEVEL), m.TopologyRequest(NAMES_LEVEL, "")])
+def test_a_client_gets_the_present_forms_once_it_has_named_its_level(message):
+    fake = FakeExecutor()
+    assert not gets_present_forms(fake, ROUTE)
+    fake.receive(message, source=ROUTE, sender=frames.NO_SENDER)
+    assert gets_present_forms(fake, ROUTE)
+
+
+@pytest.mark.parametrize(("level", "greetings"), [(previous_release.LEVEL, 0), (FEATURE_LEVEL, 1)])
+def test_a_client_greets_a_member_that_takes_it_once_for_a_connection(level, greetings):
+    core = Core()
+    core.state.node_id = b""
+    fake = FakeExecutor(core)
+    for awaited in ({PEER}, set()):
+        core.state.features.awaited = awaited
+        fake.receive(m.Features(level))
+        fake.executor.flush()
+    assert fake.wire.messages(PEER) == [[m.Features(FEATURE_LEVEL)]] * greetings

@@ -30,6 +30,7 @@ from dynamokv.testing.simulation.schedule import MILLISECOND, nanoseconds
 from dynamokv.transport.lines import LINES_PER_MEMBER
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages.features import FEATURE_LEVEL
 
 WAKE_NS: Final = 2 * MILLISECOND
 """Time until the event loop of a client has a call that a thread hands over."""
@@ -52,7 +53,7 @@ class SimulatedLine:
         self.user: Callable[[], None] | None = None
         self.timer = SimulatedTimer(lambda: None)
         self.ticket = 0
-        self.is_up = self.is_closed = False
+        self.is_up = self.is_closed = self.has_greeted = False
 
 
 class DirectCalls:
@@ -106,9 +107,12 @@ class DirectCalls:
             if line.peer == peer and endpoint.links[line.name].address != address:
                 line.peer = b""  # its peer has moved, so it is not lent again
         lines = [line for line in self._lines.values() if line.peer == peer]
-        frame = frames.encode_frame(self._head(frames.NO_SENDER), messages)
+        head = self._head(frames.NO_SENDER)
         for line in lines:
+            greeting = [] if line.has_greeted else [m.Features(FEATURE_LEVEL)]
+            frame = frames.encode_frame(head, [*greeting, *messages])
             if line.is_up and not line.ticket and endpoint.send(line.name, frame):
+                line.has_greeted = True
                 line.ticket, self._waiting[ticket] = ticket, line
                 self.counters["direct calls"] += 1
                 return line

@@ -49,7 +49,7 @@ class LocalSocket:
     def on_frame(self, source: bytes, frame: bytes) -> None:
         """A frame of a worker arrived."""
         for message in self._read(frame):
-            if type(message) is not m.Stamp:
+            if type(message) not in (m.Stamp, m.Features):
                 self._member.arrive(partial(self._serve, source, message))
 
     def on_link(self, peer: bytes, up: bool) -> None:

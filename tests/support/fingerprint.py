@@ -13,7 +13,6 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.network import Endpoint
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import codec
-from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import TAG_OF
 
@@ -84,4 +83,4 @@ class Fingerprint:
 
 
 def _message(message: Message) -> bytes:
-    return codec.encode((TAG_OF[type(message)], *PACK.get(type(message), tuple)(message)))
+    return codec.encode((TAG_OF[type(message)], *message))

@@ -38,6 +38,7 @@ from dynamokv.wire.messages.features import LevelWanted, RaiseLevel, WantLevel
 from dynamokv.wire.messages.fences import FenceReply, FenceRequest, WantFence
 from dynamokv.wire.messages.probes import BOOT_MS_MAX, COUNTER_MAX
 from dynamokv.wire.messages.snapshots import SnapshotReply, SnapshotRequest
+from dynamokv.wire.previous_release import OLD_WRITERS
 
 U64 = 2**64
 TAG = bytes(range(8))
@@ -265,6 +266,11 @@ _READER = frame.FrameReader()
 def pack(*messages: Message) -> bytes:
     """A frame of messages."""
     return frame.encode_frame(frame.head(TAG, SENDER), messages)
+
+
+def pack_old(*messages: Message) -> bytes:
+    """A frame for a process of 0.9.0."""
+    return frame.encode_frame(frame.head(TAG, SENDER), messages, OLD_WRITERS)
 
 
 def pack_body(body: object) -> bytes:

@@ -51,8 +51,7 @@ def outcome(data: bytes) -> str:
         messages = unpack(data)
     except ValueError:
         return "refused"
-    # The first pass may replace a reserved budget (``implied_fields``), and so change the encoder.
-    again = pack(*unpack(pack(*messages)))
+    again = pack(*messages)
     # Bytes are compared, because a topology may hold what is not equal to itself.
     assert pack(*unpack(again)) == again
     return "some" if messages else "none"

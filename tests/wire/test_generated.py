@@ -16,11 +16,10 @@ from dynamokv import limits
 from dynamokv.records import keys as row_keys
 from dynamokv.util import interrupts
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire import codec, declaration, generated
+from dynamokv.wire import codec, declaration, generated, previous_release
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.declaration import Bounds, Parallel, fields_of
-from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.message_size import MESSAGE_BYTES, message_bytes
 from dynamokv.wire.messages import Message, atomic
 from dynamokv.wire.schema import TAG_OF
@@ -33,7 +32,7 @@ LENGTHS: Final = (1, 19, 20, 250, 1_000, 65_535, 65_536, 70_000)
 
 
 def packed(one: Message) -> list[Any]:
-    return [TAG_OF[type(one)], *PACK.get(type(one), tuple)(one)]
+    return [TAG_OF[type(one)], *one]
 
 
 def atomic_message(random: Random) -> Message:
@@ -74,7 +73,7 @@ def message(random: Random) -> Message:
     budget_ms = random.choice((0, 5_000, limits.DURATION_MS_MAX))
     if kind is m.Replicate:
         found = [random.randbytes(random.choice(LENGTHS)) for _ in keys]
-        return m.Replicate(id, epoch, budget_ms, keys, found)
+        return m.Replicate(id, epoch, budget_ms, keys, found, random.choice([*m.Purpose]))
     digests = [random.choice((0, random.getrandbits(64))) for _ in keys]
     return m.Fetch(id, epoch, budget_ms, keys, random.choice((digests, digests, [])))
 
@@ -110,7 +109,7 @@ def outcome(read, frame):
 
 def by_cbor2(frame):
     body = codec.decode(frame[HEAD_BYTES:])
-    return generated.check_all(body if type(body) is list else [None])
+    return previous_release.check_all(body if type(body) is list else [None])
 
 
 def with_one_item(one):

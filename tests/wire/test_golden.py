@@ -1,7 +1,7 @@
 """Golden bytes and numbers: what was written or sent by one version is read by every later one.
 
-A failure here is not repaired by new bytes. Append a message or a field, and then append to the
-table and to ``frame-v1.bin``; or make a new version number and a new file beside the old one.
+A failure here is not repaired by new bytes. Append a message or a field, add it to the table, and
+give its bytes a new golden file beside the old ones.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic, introductions, pages, polls, rounds
 from dynamokv.wire.messages.probes import ProbedState
 from dynamokv.wire.schema import TAG_OF
-from tests.wire.samples import MESSAGES, SENDER, STATE, TAG, pack, unpack
+from tests.wire.samples import MESSAGES, ROWS, SENDER, STATE, TAG, pack, pack_old, unpack
 
 GOLDEN = Path(__file__).resolve().parents[1] / "golden"
 RECORD = (GOLDEN / "record-v1.bin").read_bytes()
@@ -49,11 +49,28 @@ def test_the_digest_is_the_same_on_every_replica() -> None:
 
 def test_the_frame_is_made_and_read() -> None:
     # Integers and lengths may have any width.
-    made, at = pack(*MESSAGES), frame.HEAD_BYTES
+    made, at = pack_old(*MESSAGES), frame.HEAD_BYTES
     assert made[:at] + codec.encode(codec.decode(made[at:])) == FRAME
     assert frame.read_head(FRAME) == (TAG, SENDER)
     assert unpack(FRAME) == list(MESSAGES)
     assert {type(message) for message in MESSAGES} == set(TAG_OF)
+
+
+LEVEL_20 = {
+    "Replicate": m.Replicate(1, 2, 3000, ROWS[:1], [b"record"], m.REPAIR),
+    "Fetch": m.Fetch(1, 2, 56_332, ROWS, [], m.CALL),
+    "Refused": m.Refused(1, m.RefusedReason.NOT_READY, "any words", m.Cause.CLOSING),
+    "Failed": m.Failed(1, m.FailedCode.OVERLOADED, 2, 1, ["a"], "b", m.NO_ROOM | m.Cause.INDEXED),
+    "JoinAnswer": m.JoinAnswer(1, m.JoinReason.REFUSED, "any words", m.Cause.TOO_OLD),
+}
+
+
+@pytest.mark.parametrize("name", LEVEL_20)
+def test_the_forms_of_level_20_are_made_and_read(name: str) -> None:
+    lines = (GOLDEN / "messages-level-20.txt").read_text().splitlines()
+    golden = bytes.fromhex(dict(map(str.split, lines))[name])
+    assert pack(LEVEL_20[name]) == golden
+    assert unpack(golden) == [LEVEL_20[name]]
 
 
 TAGS = [
@@ -335,6 +352,22 @@ def test_every_message_has_one_tag() -> None:
         (introductions.Reach, {"MINORITY": 0, "MAJORITY": 1, "SERVING": 2}),
         (introductions.Stake, {"NOTHING": 0, "INDEPENDENCE": 1, "WRITES": 2}),
         (introductions.Intent, {"ANSWER": 0, "QUESTION": 1, "RELAY": 2}),
+        (m.Purpose, {"CALL": 1, "REPAIR": 2, "REGIONAL": 3}),
+        (
+            m.Cause,
+            {
+                "NO_ROOM": 1,
+                "CLOSING": 2,
+                "STOPPED": 4,
+                "HELD": 8,
+                "TOO_LARGE": 16,
+                "MAYBE_APPLIED": 32,
+                "SUPERSEDED": 64,
+                "TOO_OLD": 128,
+                "OWNERS_LOST": 256,
+                "INDEXED": 512,
+            },
+        ),
         (m.PutError, {"CONTEXT": 1, "SIBLINGS": 2, "ELSEWHERE": 3}),
         (ProbedState, {"ALIVE": 0, "SLOW": 1, "SUSPECT": 2, "DOWN": 3}),
         (

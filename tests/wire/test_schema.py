@@ -12,7 +12,6 @@ from dynamokv.records.keys import LEASE_BUCKET, atomic_name, name_of, row_key
 from dynamokv.wire import messages as m
 from dynamokv.wire import schema
 from dynamokv.wire.generated import check_all
-from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.messages import Message, pages
 from dynamokv.wire.messages.atomic import ANY_VERSION, NO_TOKEN, Action, encode_call
 from dynamokv.wire.messages.clears import ClearRequest
@@ -118,7 +117,7 @@ def test_no_field_takes_another_type(message: Message) -> None:
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
 def test_no_message_has_a_field_more_or_less(message: Message) -> None:
     good = fields_of(message)
-    appended = len(type(message)._field_defaults) - (type(message) in PACK)
+    appended = len(type(message)._field_defaults)
     for at in range(len(good) - appended):
         refuse(good[:at] + good[at + 1 :])
         refuse(good[:at])

@@ -30,6 +30,8 @@ from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import Stamp
+from dynamokv.wire.messages.features import FEATURE_LEVEL
+from dynamokv.wire.previous_release import takes_greeting
 
 SUCCESSES: Final = frozenset({m.GetDone, m.PutDone, m.AtomicDone})
 
@@ -59,6 +61,7 @@ class ClientRuntime(DirectRuntime):
 
     def on_ready(self) -> None:
         self._learn_tag()
+        self.transport.greeting_for = self._greeting_for
         super().on_ready()
 
     def on_new_ring(self) -> None:
@@ -90,6 +93,12 @@ class ClientRuntime(DirectRuntime):
     def _learn_tag(self) -> None:
         self._tag = frames.tag_of(self.state.ring.record.cluster_id)
         self._head = frames.head(self._tag, frames.NO_SENDER)
+
+    def _greeting_for(self, member: bytes) -> bytes:
+        """A line names this client's level, as the executor does on the link."""
+        if not takes_greeting(self.state.features.levels.get(member, 0)):
+            return b""
+        return frames.encode_single(self._head, m.Features(FEATURE_LEVEL))
 
     # --- on the calling thread --------------------------------------------------------------------
 

@@ -26,6 +26,8 @@ from dynamokv.transport.links import local_sockets
 from dynamokv.util.logs import get_logger
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import READ
+from dynamokv.wire.messages.features import FEATURE_LEVEL
+from dynamokv.wire.previous_release import writers_for
 from dynamokv.wire.schema import is_write
 
 log = get_logger("dynamokv.runtime")
@@ -122,6 +124,10 @@ class DirectServer:
         try:
             request = stream.receive()
             if request is None:
+                return
+            if type(request) is m.Features:
+                stream.writers = writers_for(request.level)
+                self._send(stream, m.Features(FEATURE_LEVEL))
                 return
             if type(request) not in REQUESTS:
                 raise ValueError(f"a {type(request).__name__} is not a direct call")

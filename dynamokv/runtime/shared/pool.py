@@ -2,7 +2,7 @@
 
 In a *direct call*, the calling thread itself sends its request to the shared member over a Unix
 socket, and bypasses the event loop. A new connection is used only after the member's *greeting*,
-the message that it sends when it accepts one.
+the message that it sends when it accepts one, and after both have named their feature levels.
 
 Rules:
     - A connection closes when its last reference is dropped. So clearing ``_idle`` closes those.
@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -26,6 +27,8 @@ from dynamokv.transport.links import local_sockets
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.logs import get_logger
 from dynamokv.util.real_time import monotonic
+from dynamokv.wire.messages.features import FEATURE_LEVEL, Features
+from dynamokv.wire.previous_release import takes_greeting, writers_for
 
 log = get_logger("dynamokv.runtime")
 
@@ -34,8 +37,7 @@ CONNECTIONS_MAX: Final = 16
 loop, where they share requests."""
 
 PAUSE_SECONDS: Final = 1.0
-"""Pause after a connection could not be opened: the member is of an earlier release, or one of the
-two processes is short of descriptors."""
+"""Pause after a connection could not be opened: either process is short of descriptors."""
 
 CHECK_SECONDS: Final = 0.1
 """A waiting thread notices within this time that the pool is closed, or the loop has stopped."""
@@ -49,9 +51,12 @@ NO_REPLY: Final = object()
 
 class UnixPool:
     """The connections to the socket at ``path``. Any thread may use ``exchange``; the other methods
-    run on the loop."""
+    run on the loop. ``member_level`` returns the feature level of the member, or 0."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, path: Path) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, path: Path, member_level: Callable[[], int]
+    ) -> None:
+        self._member_level = member_level
         self._loop = loop
         self._path = str(path)
         self._idle: list[UnixStream] = []
@@ -128,7 +133,13 @@ class UnixPool:
 
     def _on_greeting(self, stream: UnixStream) -> None:
         with suppress(OSError, ValueError):
-            if stream.receive() is None:
+            greeting = stream.receive()
+            if greeting is None:
+                return
+            if type(greeting) is Features:
+                stream.writers = writers_for(greeting.level)
+            elif takes_greeting(self._member_level()):
+                stream.send(Features(FEATURE_LEVEL))
                 return
             self._paused_until = 0.0
             self._streams.add(stream)

@@ -1,8 +1,8 @@
 """The connection of a direct call: a plain Unix socket between a worker and the shared member.
 
 The member sends ``Identified`` when it accepts a connection. From then on the worker sends one
-request, and the member its reply, in turn. Each is a frame with one message, preceded by its length
-(4 bytes, big-endian).
+request, and the member its reply, in turn. The first two are their ``Features``. Each is a frame
+with one message, preceded by its length (4 bytes, big-endian).
 
 Rules:
     - The socket never blocks, so its system calls keep the GIL.
@@ -22,6 +22,7 @@ from dynamokv import limits
 from dynamokv.util import gil
 from dynamokv.util.system import resource
 from dynamokv.wire import frame as frames
+from dynamokv.wire.previous_release import OLD_WRITERS
 from dynamokv.wire.schema import Trait, having
 
 REQUESTS: Final = having(Trait.MEASURED)
@@ -64,12 +65,14 @@ class UnixStream:
     """One end of a connection, for one thread at a time. It closes when it is dropped, because an
     exception of a signal handler may take it from its caller at any moment.
 
-    Its methods raise ``OSError`` if the connection has ended.
+    Its methods raise ``OSError`` if the connection has ended. ``writers`` are those for the release
+    at the other end.
     """
 
     def __init__(self, connection: socket.socket) -> None:
         self._socket = connection
         self.descriptor = connection.fileno()
+        self.writers = OLD_WRITERS
         self._read = frames.FrameReader().messages
         self._received = bytearray()
         self._unsent = memoryview(b"")
@@ -83,7 +86,7 @@ class UnixStream:
 
     def send(self, message: Any) -> bool:
         """Send a message. Returns False if a part of it is left for ``send_rest``."""
-        frame = frames.encode_single(_HEAD, message)
+        frame = frames.encode_single(_HEAD, message, self.writers)
         data = _LENGTH.pack(len(frame)) + frame
         if (count := self._write(data)) == len(data):
             return True

@@ -133,7 +133,7 @@ class WorkerRuntime(DirectRuntime):
         self._limits: dict[tuple[str, str], m.ManageRequest] = {}
         self._limit_sent: asyncio.Future[Any] | None = None  # the answer to the latest change
         self._path = path = directory.direct_socket
-        self._pool = UnixPool(loop, path)
+        self._pool = UnixPool(loop, path, self._member_level)
         self._table_link = TableLink(loop, path, partial(setattr, self, "table"))
         # Interrupted calls that the core has not heard of yet.
         self._interrupted: set[ThreadFuture] = set()
@@ -149,6 +149,9 @@ class WorkerRuntime(DirectRuntime):
     @property
     def node_id(self) -> NodeId:
         return self.core.member
+
+    def _member_level(self) -> int:
+        return self.state.features.levels.get(MEMBER, 0)
 
     # --- starting ---------------------------------------------------------------------------------
 
@@ -361,7 +364,7 @@ class WorkerRuntime(DirectRuntime):
         if self.closed:
             return
         self._pool.close()
-        self._pool = UnixPool(self.loop, self._path)
+        self._pool = UnixPool(self.loop, self._path, self._member_level)
         if up:
             self.fetch_table()
             for request in self._limits.values():

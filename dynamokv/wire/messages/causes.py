@@ -1,7 +1,6 @@
 """Causes of failures: what a receiver may act on, beyond the code of a refusal or a failure.
 
 The ``detail`` of such a message is for people, and may be reworded. Code reads its ``cause``.
-``implied_fields.py`` says how a cause travels.
 """
 
 from enum import IntFlag
@@ -10,7 +9,7 @@ from typing import Final
 
 class Cause(IntFlag):
     """The causes of a ``Failed``, a ``Refused`` or a ``JoinAnswer``. Most have none. A request can
-    have several, because it asks several owners."""
+    have several, because it asks several owners. Append only."""
 
     NO_ROOM = 1
     """A member is full, or its disk has refused the write."""

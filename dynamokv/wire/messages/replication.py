@@ -17,7 +17,7 @@ from dynamokv.wire.messages.causes import NO_CAUSE, Cause
 
 
 class Purpose(IntEnum):
-    """Why records are sent to an owner, or fetched from it (``implied_fields.py``)."""
+    """Why records are sent to an owner, or fetched from it. Append only."""
 
     CALL = 1
     """The sender relies on the answer: for a quorum, to drop a hint, or to delete in a resync."""
@@ -25,8 +25,7 @@ class Purpose(IntEnum):
     """Anti-entropy or read repair. A member that is full or in doubt serves it too."""
     REGIONAL = 3
     """As ``CALL``, for a write that reads at ``QUORUM`` need not see. So its acknowledgement waits
-    for no leased or borrowed copy, which may be in another region. Only a ``Relay`` carries this
-    purpose; any other message arrives as a ``CALL``."""
+    for no leased or borrowed copy, which may be in another region."""
 
 
 CALL: Final = Purpose.CALL
