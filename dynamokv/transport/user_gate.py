@@ -1,7 +1,6 @@
 """Keeps other users of this machine away from a member that listens on 127.0.0.1 without keys.
 
-The kernel says which user owns the other end of a connection. So a peer needs no credentials, and
-may be of any release.
+The kernel says which user owns the other end of a connection. So a peer needs no credentials.
 
 libzmq holds each handshake until the authentication handler of its context, here ``UserGate``, has
 answered a *question* (a ZAP request, rfc.zeromq.org/spec/27). That question does not say which

@@ -6,7 +6,6 @@ members pass it on as bytes::
     data = checksum u64 | CBOR [start, following, keys, records]
 
 Rules:
-    - These messages go only to members with ``Feature.STREAMS``.
     - The checksum is made where the rows are read, and checked where their table is built. It
       covers the range too, so a block cannot pass for another one.
     - Each key and each record is validated like those of any other message.
@@ -92,7 +91,7 @@ class ChangesFetched(NamedTuple):
 @message(148)
 class SourceCopied(NamedTuple):
     """A new owner has durably stored all that the receiver had of these partitions, at some time in
-    these versions of them. It needs ``Feature.CUSTODY``, and has no answer."""
+    these versions of them. It has no answer."""
 
     partitions: list[int]
     versions: Parallel[list[int]]

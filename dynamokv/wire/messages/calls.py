@@ -73,7 +73,7 @@ class PutRequest(NamedTuple):
 
     @property
     def repeats_a_name(self) -> bool:
-        """If so, it needs ``Feature.HOT_KEYS``: earlier releases take it for malformed."""
+        """Whether it has several writes of one name."""
         return len({*self.names}) < len(self.contexts)
 
     def validate(self) -> None:

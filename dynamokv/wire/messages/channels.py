@@ -9,7 +9,7 @@
 ``publisher``, ``number`` and ``previous`` are those of the ``Publish``. The highest bit of
 ``previous`` is the flag ``ELSEWHERE``.
 
-``News`` is the answer to a subscriber's long poll. The messages here need ``Feature.CHANNELS``.
+``News`` is the answer to a subscriber's long poll.
 """
 
 from __future__ import annotations
@@ -27,12 +27,11 @@ GAP: Final = b"\x01"
 
 ELSEWHERE: Final = 1 << 63
 """The owner that fans this message out does not remember the previous one, so another owner may
-have taken that. A subscriber of an earlier release reads it as a missing number."""
+have taken that."""
 
 NUMBERS_PER_SECOND: Final = 1_000_000
 """A message's number is the time of its publisher's monotonic clock, in microseconds. So two
-numbers tell the time between their messages. Earlier releases number theirs 1, 2, 3, so their
-previous message always seems to be a moment old."""
+numbers tell the time between their messages."""
 
 CHANNELS_MAX: Final = 10_000
 """Channels whose last number a publisher remembers. The one used least recently is forgotten."""

@@ -1,5 +1,5 @@
-"""The messages that raise or lift the fence of a bucket with stored indexes. They need
-``Feature.STORED_INDEXES``, and are served by ``protocol/membership/agreeing/fences.py``.
+"""The messages that raise or lift the fence of a bucket with stored indexes. They are served by
+``protocol/membership/agreeing/fences.py``.
 
 A bucket's *catalog* lists its stored indexes. Its *fence*, in the topology, is the lowest version
 of the catalog that a writer must know. Owners refuse other writers, which would bypass an index.

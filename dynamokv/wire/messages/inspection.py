@@ -1,6 +1,6 @@
 """Introspection: the messages behind ``explain``, ``buckets`` and ``top``.
 
-They need ``Feature.INSPECTION``. The core only routes them to ``runtime/inspection``.
+The core only routes them to ``runtime/inspection``.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class InspectTopic(IntEnum):
     WAITS = 4
     """A name: what it waited for at the member, from ``since_ms`` to ``until_ms``."""
     ITEM_SIZES = 5
-    """As ``SIZES``, for ordered items only. This and the next need ``Feature.KEY_KINDS``."""
+    """As ``SIZES``, for ordered items only."""
     ROW_COUNTS = 6
     """Anything: the number of rows in each of the member's partitions."""
 
@@ -42,7 +42,7 @@ class RowKind(IntEnum):
     SET = 3
     """A value of a bucket of sets."""
     SIBLINGS = 4
-    """As ``KEPT``, with several concurrent values. Earlier releases take it for ``KEPT``."""
+    """As ``KEPT``, with several concurrent values."""
 
 
 _Count: TypeAlias = Annotated[int, Bounds(most=(1 << 48) - 1)]

@@ -2,8 +2,7 @@
 (``protocol/membership/joining/verdicts.py``).
 
 Rule: an ``Introduction`` that is not an answer travels alone, in a frame without a ring tag (the
-start of the ring's id, in a frame's header). So another ring reads it, and an earlier release,
-which drops that frame, drops nothing else with it.
+start of the ring's id, in a frame's header). So another ring reads it.
 """
 
 from __future__ import annotations
@@ -17,8 +16,7 @@ from dynamokv.wire.declaration import Bounds, message
 from dynamokv.wire.fields import MemberId
 
 ASKS_INTRODUCTION: Final = 1 << 63
-"""The id of an ``Identify`` that asks for an ``Introduction``. An earlier release takes it for an
-ordinary id, and answers with ``Identified``."""
+"""The id of an ``Identify`` that asks for an ``Introduction``."""
 
 
 class Reach(IntEnum):

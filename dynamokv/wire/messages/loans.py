@@ -3,7 +3,7 @@
 A member that holds read leases may *lend* records to other processes, which then read their copies
 without a message. Before it confirms a write of a lent key, it *recalls* the copies.
 
-Only members with ``Feature.LOANS`` are asked for a loan. A ``run`` names one borrower for as long
+A ``run`` names one borrower for as long
 as its process lives, whatever its connection.
 """
 

@@ -3,8 +3,6 @@
 
 A member keeps a rising counter for each peer in its store, the *mark*, and tells the peer. If the
 peer later remembers a higher mark than the store has, the store has lost writes.
-
-These messages are sent only to members with ``Feature.MARKS``.
 """
 
 from __future__ import annotations

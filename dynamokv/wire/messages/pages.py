@@ -43,7 +43,7 @@ class Content(IntEnum):
     UNANIMOUS = 4
     """For the build of an index: the merged rows of all owners, not only of a quorum. A row has its
     values only if the coordinator is an owner, and its own copy equals the merge. The answer is
-    always a ``Page``. Needs ``Feature.RELEASE_0_8``."""
+    always a ``Page``."""
 
 
 _ContentNumber: TypeAlias = Annotated[int, Bounds(min(Content).value, max(Content).value)]

@@ -3,8 +3,6 @@
 A *feed* is a kind of thing to subscribe to. A subscriber opens a *session* of a feed at a member,
 and keeps one ``Poll`` waiting there. The member answers with ``News`` as soon as it has some, or
 when the poll has waited for ``hold_ms``. So an idle session costs the same for any number of keys.
-
-These messages are sent only to members with ``Feature.POLLS``.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ incarnation then adds one to the boot time, and has the counter 0."""
 
 DISK: Final = bytes(16)
 """A reserved id in ``accusers``: the member reports that its disk refuses writes. Its state is then
-``SLOW``. Earlier releases pass the id on, and only see that the member is slow."""
+``SLOW``."""
 
 STALLED_DISK: Final = bytes(15) + b"\1"
 """A reserved id in ``accusers``: the member reports that its disk hangs, but it still serves. This

@@ -8,7 +8,7 @@ answers no write that the holder has not confirmed. A *copy* is a record as it i
     copy of an ordinary key = checksum of the context, 8 bytes | record, nothing if there is none
     copy of an atomic key   = applied u8 | version u64 | expires_ms u64 | content
 
-The messages are sent only to members with ``Feature.READ_LEASES``. In all of them, ``run`` is the
+In all of the messages, ``run`` is the
 id of the holder's present start, and ``number`` counts its lease requests since then. ``keys`` are
 row keys, and ``record_digests`` has the hash of a record for each.
 """
@@ -40,7 +40,7 @@ class LeaseRequest(NamedTuple):
 class PartialLeaseRequest(NamedTuple):
     """A ``LeaseRequest`` of a holder that goes ``without`` the leases of these owners, because they
     seem to be away. If one of them coordinates a write, the grantor waits for the holder in its
-    place. It needs ``Feature.PARTIAL_LEASES``."""
+    place."""
 
     run: int
     number: int
@@ -112,7 +112,7 @@ class CopiesDropped(NamedTuple):
 
 @message(103, Trait.TO_REPLICA)
 class Invalidate(NamedTuple):
-    """From a former owner, with ``Feature.INVALIDATION``: a quorum has stored these records.
+    """From a former owner: a quorum has stored these records.
     Answered by ``Replicated`` when no holder of the receiver's leases can show an older one."""
 
     id: int
@@ -137,8 +137,7 @@ class WritesSettled(NamedTuple):
 @message(119)
 class AskSummary(NamedTuple):
     """From a holder: asks another owner for the state of these partitions, to find out which of its
-    own rows are current. Answered by a ``StoreSummary``. This and the next messages need
-    ``Feature.SUMMARIES``."""
+    own rows are current. Answered by a ``StoreSummary``."""
 
     id: int
     epoch: int

@@ -1,4 +1,4 @@
-"""The messages between regions. They need ``Feature.REGIONS``.
+"""The messages between regions.
 
 A write crosses to another region only once, as a *relay*: one owner there stores it, and passes it
 on to the others. Each of them answers the coordinator itself.

@@ -58,8 +58,7 @@ class Replicated(NamedTuple):
 class Siblings(NamedTuple):
     """The records are durable, but some have siblings that they do not cover. For these,
     ``contexts`` has the context of all that the replica holds of the key; ``b""`` for the
-    others. For an increment that may have the wrong expiry, it has the counter's whole record,
-    which coordinators of 0.6 ignore."""
+    others. For an increment that may have the wrong expiry, it has the counter's whole record."""
 
     id: int
     contexts: list[bytes]
@@ -81,7 +80,7 @@ class Fetch(NamedTuple):
 @message(4, Trait.REPLICA_ANSWER | Trait.HEAVY)
 class Fetched(NamedTuple):
     """The requested records, ``b""`` for a missing one. If they do not fit in one answer, only the
-    first ones. A reader with ``Feature.HOT_KEYS`` gets ``record.SAME`` for each matching digest."""
+    first ones. ``record.SAME`` stands for a record that matches the reader's digest."""
 
     id: int
     records: list[bytes]
@@ -170,7 +169,7 @@ class Hint(NamedTuple):
 @message(147, Trait.TO_REPLICA | Trait.WRITE)
 class Renewal(NamedTuple):
     """A ``Hint`` of records whose expiry is extended. Their versions may be of any age, because an
-    owner has found them alive at the hybrid time ``read_at``. It needs ``Feature.CUSTODY``."""
+    owner has found them alive at the hybrid time ``read_at``."""
 
     id: int
     version: int
@@ -183,8 +182,7 @@ class Renewal(NamedTuple):
 
 @message(142, Trait.TO_REPLICA)
 class FetchHints(NamedTuple):
-    """Request for what a fallback member's hints hold of these keys; answered by ``Fetched``. It
-    needs ``Feature.SLOPPY_LEVELS``."""
+    """Request for what a fallback member's hints hold of these keys; answered by ``Fetched``."""
 
     id: int
     version: int

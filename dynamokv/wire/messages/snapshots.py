@@ -1,8 +1,7 @@
 """The messages by which a backup reads the atomic keys of a ring as they were at one instant.
 
 The backup asks each member by name. The core only routes a request to that member, where
-``runtime/commits/snapshots.py`` answers it. Both messages need ``Feature.SNAPSHOTS``. A member that
-lacks it, or is down, is answered for with ``Failed``: ``UNSUPPORTED`` or ``READ_FAILED``.
+``runtime/commits/snapshots.py`` answers it. A member that is down is answered for with ``Failed``.
 
 ::
 

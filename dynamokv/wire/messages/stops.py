@@ -1,5 +1,4 @@
-"""Messages about members that stop (``hand_over`` and ``removals`` in ``protocol/membership``).
-They are sent only to members with ``Feature.HAND_OVER``."""
+"""Messages about members that stop (``hand_over`` and ``removals`` in ``protocol/membership``)."""
 
 from __future__ import annotations
 
@@ -37,8 +36,7 @@ class Absence(NamedTuple):
 
 @message(143)
 class HintsLeft(NamedTuple):
-    """The sender leaves, owns nothing in this epoch, and still has to hand this many hints on. It
-    needs ``Feature.SLOPPY_LEVELS``."""
+    """The sender leaves, owns nothing in this epoch, and still has to hand this many hints on."""
 
     epoch: int
     hints: int
@@ -47,7 +45,7 @@ class HintsLeft(NamedTuple):
 @message(149)
 class GivenUp(NamedTuple):
     """Follows an ``Absence``: ``others`` is the number of members that were away together with
-    ``member``, and are not in the ring any more. It needs ``Feature.CUSTODY``."""
+    ``member``, and are not in the ring any more."""
 
     member: MemberId
     others: int
@@ -56,8 +54,7 @@ class GivenUp(NamedTuple):
 @message(166)
 class QuorumThen(NamedTuple):
     """Follows an ``Absence``: each write that ``member`` has acknowledged was held by at least this
-    many members (``holders``), the write quorum when it went away. It needs
-    ``Feature.CHANGE_OF_N``."""
+    many members (``holders``), the write quorum when it went away."""
 
     member: MemberId
     holders: int

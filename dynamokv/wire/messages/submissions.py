@@ -4,7 +4,7 @@ An owner *submits* an atomic write to the key's coordinator, the Paxos proposer.
 answer the submitter, and not the coordinator, which saves one hop.
 
 Each message here stands for one of ``atomic.py``: its receiver converts it (``request_of``,
-``accept_of``), and serves the result. They need ``Feature.ONE_ROUND_TRIP``.
+``accept_of``), and serves the result.
 """
 
 from __future__ import annotations

@@ -3,8 +3,7 @@
 A full cache evicts the keys that are least used. Any owner may have served a key's reads, so the
 one that evicts asks the others (``AskUses``).
 
-Members exchange ages, not times, so their clocks need not agree. The messages are sent only to
-members with ``Feature.USE_TIMES``.
+Members exchange ages, not times, so their clocks need not agree.
 """
 
 from __future__ import annotations

@@ -1,7 +1,5 @@
 """Messages by which members learn of faults that probes do not show
 (``protocol/membership/failure_detector/vitals.py``).
-
-They are sent only to members with ``Feature.VITALS``.
 """
 
 from __future__ import annotations
@@ -30,15 +28,14 @@ class ClockLead(NamedTuple):
 @message(108)
 class CacheRoom(NamedTuple):
     """The bytes that the sender can give to each of its partitions before it has to evict
-    (``protocol/extensions/eviction/budget.py``). It needs ``Feature.CACHE_ROOM``."""
+    (``protocol/extensions/eviction/budget.py``)."""
 
     partition_bytes: int
 
 
 @message(158)
 class StoreRoom(NamedTuple):
-    """How much the sender stores and may store, so that it is given only partitions that fit. It
-    needs ``Feature.ROOM``.
+    """How much the sender stores and may store, so that it is given only partitions that fit.
 
     Attributes:
         used_bytes: its data, without cache entries.
@@ -59,8 +56,7 @@ class StoreRoom(NamedTuple):
 
 @message(165)
 class OwnFault(NamedTuple):
-    """What is wrong with the sender (``protocol/membership/health/fault_reports.py``). It needs
-    ``Feature.OWN_FAULTS``.
+    """What is wrong with the sender (``protocol/membership/health/fault_reports.py``).
 
     Attributes:
         text: words that follow its address in a report, such as "is in doubt"; empty once nothing
