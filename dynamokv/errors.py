@@ -133,8 +133,8 @@ class ConfigError(UsageError):
 
 
 class UpgradeRequired(UsageError):
-    """The call needs a feature that a member lacks, because it runs an earlier release or has the
-    setting ``rollback_to``. Nothing was changed, and all other calls work."""
+    """The call needs a later release, in this process or in a member, or a member has the setting
+    ``rollback_to``. Nothing was changed."""
 
 
 class QuorumError(DynamoKVError):

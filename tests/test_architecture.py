@@ -12,7 +12,7 @@ def test_the_picture_shows_every_folder_of_the_package_its_api_and_its_core():
     picture = PAGE.split("```")[1]
     patterns = "*/__init__.py", "api/*/__init__.py", "protocol/*/__init__.py"
     folders = {it.parent.name for pattern in patterns for it in PACKAGE.glob(pattern)}
-    assert set(re.findall(r"(\w+)/(?!O)", picture)) == folders - {"_old_paths"}
+    assert set(re.findall(r"(\w+)/(?!O)", picture)) == folders
 
 
 def test_the_files_in_its_tables_exist():

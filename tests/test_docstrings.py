@@ -11,7 +11,7 @@ FOLDERS = "dynamokv", "tests", "benchmarks", "examples"
 OF_OTHERS = {"manage.py", "wsgi.py", "asgi.py"}
 """Files of applications."""
 
-EXEMPT = "tests/test_docstrings.py", "tests/conformance/suites/", "dynamokv/_old_paths/"
+EXEMPT = "tests/test_docstrings.py", "tests/conformance/suites/"
 """These name missing files on purpose, or the test files of other libraries."""
 
 

@@ -4,5 +4,3 @@ The files here are the public classes. Each folder is a feature, except ``plumbi
 share, ``for_adapters/`` and ``_generated/``. The blocking and the asyncio classes run the same code
 for each call.
 """
-
-__path__.append(__path__[0] + "/../_old_paths")  # for the pickles of release 0.8

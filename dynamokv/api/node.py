@@ -7,7 +7,6 @@ from collections.abc import Hashable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Self, Unpack, cast
 
-from dynamokv.api.generics import StatusT
 from dynamokv.api.inspection import reports
 from dynamokv.api.management import AsyncMemberRole, BlockingMemberRole, MemberRole
 from dynamokv.api.max_stale.metrics import with_own_metrics
@@ -31,6 +30,7 @@ from dynamokv.runtime.startup.member import open_node
 from dynamokv.runtime.startup.rejoin import rejoin
 from dynamokv.types import RateLimit
 from dynamokv.util.durations import Duration
+from dynamokv.wire.status import Status
 
 if TYPE_CHECKING:
     from dynamokv.config.keywords import NodeOverrides
@@ -128,7 +128,7 @@ class RealMember(MemberRole):
         """The unique id of this member in the ring, as a hexadecimal string."""
         return self._running().node_id.hex()
 
-    def status(self) -> StatusT:  # type: ignore[type-var]
+    def status(self) -> Status:
         """Return a dict with this member's health, its storage, and which members are up or
         down.
 
@@ -147,7 +147,7 @@ class RealMember(MemberRole):
         - ``mean_wait``: the mean delay of those answers that waited for a holder.
         """
         found = self._report("status") or self._session.view(status.node_status, self.config)
-        return cast("StatusT", found)
+        return found
 
     def metrics(self) -> dict[str, Any]:
         """Return a dict of this member's latencies, disk use, replication lag and event

@@ -22,8 +22,6 @@ from dynamokv.api.serializers.values import CBOR
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.ports import Clock
 
-_Catalogs = Catalogs  # its name in the pickles of release 0.8
-
 
 def scope_of(config: NodeConfig | ClientConfig, clock: Clock = SYSTEM_CLOCK) -> Scope:
     """The defaults of a member or a client. One with its own clock is a simulated process."""

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any, cast
 
-from dynamokv.api.generics import StatusT
 from dynamokv.api.management import (
     AsyncManagement,
     BlockingClientRole,
@@ -25,6 +24,7 @@ from dynamokv.types import RateLimit
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire.messages import Management
+from dynamokv.wire.status import Status
 
 
 class _View(BlockingManagement):
@@ -40,9 +40,9 @@ class _View(BlockingManagement):
     def _describe(self) -> str:
         return f"of {self._handle!r}"
 
-    def status(self) -> StatusT:  # type: ignore[type-var]
+    def status(self) -> Status:
         """Return the result of ``status()`` on the asyncio member or client."""
-        return cast("StatusT", self._document("status"))
+        return cast("Status", self._document("status"))
 
     def metrics(self) -> dict[str, Any]:
         """Return the result of ``metrics()`` on the asyncio member or client."""

@@ -33,5 +33,3 @@ __all__ = [
     "restore",
     "verify",
 ]
-
-__path__.append(__path__[0] + "/../_old_paths")  # for the pickles of release 0.8

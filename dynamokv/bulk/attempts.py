@@ -79,7 +79,7 @@ def read_at_one_instant(
             reason = lost.reason
             if lost.is_final:
                 break
-    cure = "repeat it when `status --check` passes, and all members run 0.8 or later"
+    cure = "repeat it when `status --check` passes"
     if required:
         raise NoSnapshot(f"this {task} requires a snapshot, but has none ({reason}): {cure}")
     result = read(present)

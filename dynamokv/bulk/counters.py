@@ -34,8 +34,7 @@ def count_in(name: bytes, record: bytes, wall_ms: int) -> Count | None:
     parts = CounterParts.of(record)
     if any(it.alive(wall_ms) for it in parts.foreign):
         _log.warning(
-            "%s holds another value, which a client of an earlier release has written: that value "
-            "is left out",
+            "%s holds a value that is no count, which is left out",
             described(name),
         )
     return parts.count(wall_ms)

@@ -86,10 +86,10 @@ _LOSSES: Final[dict[int, str]] = {
 class SnapshotLost(Exception):
     """A snapshot could not be taken, or has ended. ``is_final``: another attempt would not help."""
 
-    def __init__(self, reason: str, *, is_final: bool = False) -> None:
+    def __init__(self, reason: str) -> None:
         super().__init__(reason)
         self.reason = reason
-        self.is_final = is_final
+        self.is_final = False
 
 
 class RingSnapshot:
@@ -111,7 +111,6 @@ class RingSnapshot:
         self._ring = self._store.topology()
         self._ids: dict[NodeId, bytes] = {}  # under which each member knows the snapshot
         self._failures: dict[NodeId, str] = {}  # why a member cannot be a source
-        self._too_old: set[NodeId] = set()
         self._sources: list[frozenset[NodeId]] = []  # by partition
         self._agreed: set[bytes] = set()  # keys of which all sources have listed one head
         # A source has reported that its gets and puts are slow. Only then is the next read paced.
@@ -130,8 +129,7 @@ class RingSnapshot:
         self._failures |= dict.fromkeys(resumed.keys() - fit, "knows other owners")
         self._sources = self._majorities_among(fit)
         if not all(self._sources):
-            # Another attempt is futile if a majority needs members whose release has no snapshots.
-            raise self._lost(is_final=not all(self._majorities_among(members - self._too_old)))
+            raise self._lost()
         needed = set[NodeId]().union(*self._sources)
         self._end(self._ids.keys() - needed)
         told = self._read([self._request(it, SnapshotStep.FINGERPRINTS) for it in sorted(needed)])
@@ -294,10 +292,7 @@ class RingSnapshot:
         """The replies that report success. Notes in ``_failures`` why the others do not."""
         found = {}
         for member, reply in replies.items():
-            if type(reply) is m.Failed and reply.code == m.FailedCode.UNSUPPORTED:
-                self._too_old.add(member)
-                self._failures[member] = "runs an earlier release"
-            elif type(reply) is m.Failed:
+            if type(reply) is m.Failed:
                 self._failures[member] = "does not answer"
             elif reply.loss:
                 self._failures[member] = _LOSSES.get(reply.loss, "has ended it")
@@ -305,10 +300,10 @@ class RingSnapshot:
                 found[member] = reply
         return found
 
-    def _lost(self, *, is_final: bool = False) -> SnapshotLost:
+    def _lost(self) -> SnapshotLost:
         failed = [it for it in self._ring.members if it.node_id in self._failures]
         reasons = "; ".join(f"{it.address} {self._failures[it.node_id]}" for it in failed)
-        return SnapshotLost(reasons or "too many members are lost", is_final=is_final)
+        return SnapshotLost(reasons or "too many members are lost")
 
 
 def _send(requests: list[SnapshotRequest]) -> Call[dict[NodeId, Any]]:

@@ -28,15 +28,11 @@ from itertools import chain, zip_longest
 from typing import Final
 
 from dynamokv.causality.vector_clock import FLOOR, Context, Dot, covers, join_contexts
-from dynamokv.types import Actor
 from dynamokv.util.classes import NamedTuple
 
 RECENT_ADDS_MAX: Final = 32
 """Ids that a sibling lists. The two copies of a repeated write meet within a few later writes, and
 each id costs every write of the set 9 bytes."""
-
-RETIRED: Final = b"-"
-"""After an actor's id in ``seen``: the entry holds a time by which all its adds were removed."""
 
 
 class Add(NamedTuple):
@@ -100,29 +96,15 @@ def merge(live: Sequence[SetState], expired: Sequence[SetState], context: Contex
 
 
 def _without_old_actors(seen: Context, live: Sequence[SetState]) -> Context:
-    """Prune a context: leave out the actors below its floor whose adds are all removed.
-
-    An earlier release knows no floor. If an actor's entry vanished at once, that release would undo
-    a removal that it merges with a concurrent sibling. So an actor goes in two steps. First it is
-    *retired*: a second entry notes the present time. Both entries are dropped when the floor has
-    passed that time, and with it every such sibling.
-    """
+    """Prune a context: leave out the actors below its floor whose adds are all removed. The floor
+    covers those adds, so a late sibling cannot bring them back."""
     floor = seen[FLOOR]
-    latest = max(seen.values())
     adding = {add.dot.actor for sibling in live for add in sibling.adds.values() if add.dot}
-    kept: dict[Actor, int] = {}
-    for actor, time in seen.items():
-        if len(actor) > len(FLOOR):
-            continue  # a ``RETIRED`` entry, which is handled with its actor
-        if time > floor or actor == FLOOR or actor in adding:
-            kept[actor] = time
-            continue
-        mark = Actor(actor + RETIRED)
-        # An earlier release keeps a mark although its actor has written again.
-        retired = seen[mark] if seen.get(mark, 0) >= time else latest
-        if retired > floor:
-            kept |= {actor: time, mark: retired}
-    return kept
+    return {
+        actor: time
+        for actor, time in seen.items()
+        if time > floor or actor == FLOOR or actor in adding
+    }
 
 
 def _not_removed(adds: dict[bytes, Add], sibling: SetState) -> Iterable[tuple[bytes, Add]]:

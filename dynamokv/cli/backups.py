@@ -17,7 +17,7 @@ from dynamokv.cli.text import ProgressBar, duration, show, size, table
 
 TARGET: Final = "the backup location: a directory, or s3://BUCKET/PATH with credentials in AWS_*"
 
-_CONSISTENT: Final = {True: "yes", False: "no: it had no snapshot", None: "unknown: before 0.8"}
+_CONSISTENT: Final = {True: "yes", False: "no: it had no snapshot", None: "unknown"}
 
 
 def create_arguments(parser: argparse.ArgumentParser) -> None:

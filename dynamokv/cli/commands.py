@@ -66,7 +66,7 @@ class Command(NamedTuple):
     def add_to(self, commands: Any) -> argparse.ArgumentParser:
         """Add its parser to the subparsers of a program."""
         own: argparse.ArgumentParser = commands.add_parser(
-            self.name, help=self.help, description=self.help
+            self.name, help=self.help, description=self.help, allow_abbrev=False
         )
         self.add_arguments(own)
         if self.add_json:
@@ -151,25 +151,8 @@ COMMANDS: Final = (
 )  # fmt: skip
 
 
-LATER_OPTIONS: Final = frozenset(
-    {"--address", "--connect-timeout", "--consistency", "--engine", "--region", "--sort-key"}
-)
-"""Options that a command has gained since 0.3.0, apart from the other settings of ``member``."""
-
-
 class _Parser(argparse.ArgumentParser):
     """Prints errors in one line, with a hint to the help."""
-
-    def _get_option_tuples(self, option_string: str) -> Any:
-        """The options that an abbreviation may mean. A later option does not make it ambiguous,
-        because scripts use it: ``--con`` stays ``--config``."""
-        found: list[Any] = super()._get_option_tuples(option_string)
-        earlier = [
-            it  # argparse's (action, option string, ...)
-            for it in found
-            if it[1] not in LATER_OPTIONS and it[0].container.title != member.OTHER_SETTINGS
-        ]
-        return earlier or found
 
     def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
         """Each word of each argument passes here, before it is converted."""
@@ -248,7 +231,9 @@ def run_parsed(parse: Callable[[], argparse.Namespace]) -> int:
 @cache
 def _parser() -> argparse.ArgumentParser:
     parser = _Parser(
-        prog=PROGRAM, description="A key-value store that lives inside Python applications."
+        prog=PROGRAM,
+        description="A key-value store that lives inside Python applications.",
+        allow_abbrev=False,
     )
     parser.add_argument("--version", action="version", version=f"{PROGRAM} {__version__}")
     commands = parser.add_subparsers(metavar="COMMAND", required=True, parser_class=_Parser)

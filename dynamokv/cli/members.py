@@ -72,9 +72,8 @@ def plan(arguments: argparse.Namespace) -> int:
             arguments.leaving, arguments.joining, n=arguments.n, zone=arguments.zone
         )
     lines = [f"{moves['moving']} of {moves['of']} copies would move", *_receivers(moves)]
-    if "assumes" in moves:  # a member of an earlier release does not say
-        lines += [*_sizes(moves), _assumptions(moves["assumes"], joining=arguments.joining > 0)]
-    lines += moves.get("caveats", ())
+    lines += [*_sizes(moves), _assumptions(moves["assumes"], joining=arguments.joining > 0)]
+    lines += moves["caveats"]
     if later := moves.get("regrouping"):
         count = later["moving"]
         sets = later["owner_sets"]
@@ -323,9 +322,9 @@ def _lost_members(store: connection.Store) -> dict[str, str]:
                 f"{'; '.join(region_notices(status))}. To give up all members that are down, run "
                 f"{recover_command(status['address'], down)}"
             )
-        elif status.get("majority_lost") == "":
+        elif status["majority_lost"] == "":
             # This text names the missing majority. It is empty if none is missing, so members are
-            # only slow. Earlier releases do not send it.
+            # only slow.
             break
         elif any(it["state"] == "down" and node_id in answered for node_id, it in members):
             raise dynamokv.ChangeRefused(
@@ -346,16 +345,15 @@ def _settled_status(store: connection.Store) -> Status:
 
 
 def _may_lack_majority(status: Status) -> bool:
-    """Whether a majority is missing, or may soon be: a member is slow before it is down. Earlier
-    releases do not report ``majority_lost``, and only say that they are not healthy."""
+    """Whether a majority is missing, or may soon be: a member is slow before it is down."""
     has_slow = any(member["state"] == "slow" for member in status["members"].values())
-    is_lost = bool(status.get("majority_lost", not status["healthy"]))
+    is_lost = bool(status["majority_lost"])
     return has_slow or is_lost or _has_silent_region(status)
 
 
 def _has_silent_region(status: Status) -> bool:
     """Whether no member answers in a region that has data."""
-    regions = status.get("regions", {}).values()
+    regions = status["regions"].values()
     # A region in the stage ``waiting`` owns nothing yet.
     return any(it["cut_off"] and it["stage"] != "waiting" for it in regions)
 

@@ -115,7 +115,7 @@ def _stored_prefix(cache: SiteCache, prefix: str) -> str:
 
 
 def _site_parser() -> argparse.ArgumentParser:
-    parser = _Parser(prog="manage.py dynamokv")
+    parser = _Parser(prog="manage.py dynamokv", allow_abbrev=False)
     parser.set_defaults(session=False, version=None)
     commands = parser.add_subparsers(
         dest="command", metavar="COMMAND", required=True, parser_class=_SiteParser

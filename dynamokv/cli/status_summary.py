@@ -35,10 +35,9 @@ def summary(status: Status, metrics: MetricsById) -> list[str]:
         ("siblings", f"{refused:,} puts refused for too many; `buckets` counts keys with siblings"),
         ("disks", _disks(status, metrics)),
     ]
-    if "n" in status:
-        now = f"; keys have {copies_now(status)} now" if differs_from_n(status) else ""
-        rows.append(("copies", f"n={status['n']}{now}"))
-    if (sets := status.get("owner_sets", 0)) > 1:  # earlier releases do not report it
+    now = f"; keys have {copies_now(status)} now" if differs_from_n(status) else ""
+    rows.append(("copies", f"n={status['n']}{now}"))
+    if (sets := status["owner_sets"]) > 1:
         rows.append(("owners", f"{sets:,} sets of owners"))
     if evicted := events["evicted"]:
         rows.append(("cache", f"{evicted:,} entries evicted{_bound(status)}"))
@@ -80,7 +79,7 @@ def _snapshots(metrics: MetricsById, events: Counter[str]) -> str:
 def _disks(status: Status, metrics: MetricsById) -> str:
     members = status["members"].values()
     parts = [f"{size(sum(figures['storage_used'] for figures in metrics.values()))} stored"]
-    if in_memory := sum(not member.get("durable", True) for member in members):
+    if in_memory := sum(not member["durable"] for member in members):
         parts.append(f"{in_memory} of {len(members)} members keep their data in memory only")
     used = {it: figures.get("storage_used_fraction") or 0 for it, figures in metrics.items()}
     if any(used.values()):
@@ -90,5 +89,5 @@ def _disks(status: Status, metrics: MetricsById) -> str:
 
 
 def _bound(status: Status) -> str:
-    bound = status.get("eviction_bound")
+    bound = status["eviction_bound"]
     return f"; {address_of(status, status['node_id'])} evicts near {size(bound)}" if bound else ""

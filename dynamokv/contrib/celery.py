@@ -89,9 +89,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
 
     A chord's header that is a generator is unrolled before its first task is sent. A chord expires
     ``result_expires`` after its latest part. If another part ends within a day after that, the body
-    fails with ``ChordError``, where with Redis it stays pending. Until a ring of 0.6 or earlier has
-    finished an upgrade, a retry after a long outage can count ``add_to_chord`` twice, so that the
-    chord never finishes.
+    fails with ``ChordError``, where with Redis it stays pending.
 
     Args:
         app: the Celery application. ``result_backend_transport_options["dynamokv"]`` may hold
@@ -229,7 +227,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
 
     def expire(self, key: str, value: float | None) -> bool:
         """Let a key expire in ``value`` seconds, or never for 0. Returns whether the key exists."""
-        return self._retried(lambda: self._bucket.touch(key, value or None))
+        return self._retried(lambda: self._bucket.expire(key, value or None))
 
     # --- tasks ------------------------------------------------------------------------------------
 
@@ -303,7 +301,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
             try:
                 # This returns the key's entry once it differs from ``seen``; None after the pause.
                 seen = wait.run(partial(self._bucket.wait, key, seen, timeout=pause)) or seen
-            except (*TRANSIENT, dynamokv.UpgradeRequired):
+            except TRANSIENT:
                 wait.sleep(pause)  # Poll instead: the next read raises if the ring is away.
 
     def get_many(

@@ -8,8 +8,9 @@ each saves only its own ``Edit``. A login or a logout *ends* the id, and may giv
 - An ended id leaves a tombstone, which tells slow requests how it ended and what replaced it. The
   id of the successor is never sent to them: an attacker may know the old id.
 - A successor is stored before its predecessor ends. A failure in between logs no user out.
-- A session of format 1 stays in its ordinary bucket, where instances of an earlier release use it
-  during an upgrade. Its atomic key holds the changes made here, and its tombstone.
+- A session of format 1 keeps its ordinary key, without which 0.9.0 takes its id for ended. Its
+  atomic key holds the changes since, and its tombstone. If that key has a live record without the
+  field ``format_1``, the session has been converted, and the ordinary key no longer counts.
 
 A save is a three-way merge: the changes of one request are applied to what is stored now.
 
@@ -212,16 +213,14 @@ class SessionStore:
             return Record(
                 id, version, age, ending=Ending(stored["ended"]), successor=stored["successor"]
             )
+        if found.exists and "format_1" not in stored:
+            return Record(id, version, self._ttl - left, stored["entries"])
         if isinstance(values, dict):
             now = {str(name): [value] for name, value in values.items()}
-            by_old_instances = Edit(stored.get("format_1", {}), now)
-            entries = by_old_instances.applied_to(stored.get("entries", {}))
+            since_saved = Edit(stored.get("format_1", {}), now)
+            entries = since_saved.applied_to(stored.get("entries", {}))
             return Record(id, version, entries=entries, format_1=now)
-        if not id.startswith(ID_PREFIX):
-            return Record(id, ending=Ending.CLEARED)
-        if not found.exists:
-            return Record(id, ending=Ending.EMPTIED)
-        return Record(id, version, self._ttl - left, stored["entries"])
+        return Record(id, ending=Ending.EMPTIED if id.startswith(ID_PREFIX) else Ending.CLEARED)
 
     def create(self, entries: Entries) -> str:
         """Store a new session and return its id, or ``""`` if there are no entries."""
@@ -314,9 +313,9 @@ class SessionStore:
             return True
         if record.format_1 is None:
             return self._replace(record, {"entries": entries}, self._ttl)
-        self._format_1.touch(record.id, self._ttl)
+        self._format_1.extend(record.id, self._ttl)
         if entries == record.entries:
-            self._records.touch(record.id, self._ttl)
+            self._records.expire(record.id, self._ttl)
         else:
             self._replace(record, {"entries": entries, "format_1": record.format_1}, self._ttl)
         return False
@@ -342,15 +341,11 @@ class SessionStore:
                 if not successor:
                     raise
                 # The id has ended, so the browser must get the new one in any case.
-                _log.warning(
-                    "could not delete an ended session of format 1, so instances that run an "
-                    "earlier release still accept it: %s",
-                    error,
-                )
+                _log.warning("could not delete an ended session of format 1: %s", error)
         return successor
 
     def _tombstone_ttl(self, id: str) -> float:
-        """In format 1 it must outlive a copy that a slow request of an old instance writes back."""
+        """In format 1 it must outlive the ordinary key, which a slow request may have extended."""
         return self._ttl if id.startswith(ID_PREFIX) else 2 * self._ttl
 
     def _replace(self, record: Record, fields: dict[str, Any], ttl: float) -> bool:

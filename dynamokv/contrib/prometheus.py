@@ -143,7 +143,7 @@ def families(status: Status, metrics: Mapping[str, Any]) -> Iterator[Metric]:
     yield GaugeMetricFamily(
         f"{PREFIX}members_joining",
         "New members that still copy their share of the data.",
-        sum(member.get("joining", False) for member in status["members"].values()),
+        sum(member["joining"] for member in status["members"].values()),
     )
     members = GaugeMetricFamily(
         f"{PREFIX}members", "Members of the ring, as this member sees them.", labels=["state"]
@@ -157,22 +157,19 @@ def families(status: Status, metrics: Mapping[str, Any]) -> Iterator[Metric]:
         "Partitions that members still have to take over.",
         sum(change["partitions"] for change in status["changes"].values()),
     )
-    if "write_copies" in status:  # members of earlier releases do not report it
-        yield GaugeMetricFamily(
-            f"{PREFIX}write_copies",
-            "The fewest owners that a write reaches now.",
-            status["write_copies"],
-        )
-    if "ownerless_partitions" in status:
-        yield GaugeMetricFamily(
-            f"{PREFIX}ownerless_partitions",
-            "Partitions without a reachable owner, whose keys cannot be read.",
-            status["ownerless_partitions"],
-        )
-    if regions := status.get("regions"):
+    yield GaugeMetricFamily(
+        f"{PREFIX}write_copies",
+        "The fewest owners that a write reaches now.",
+        status["write_copies"],
+    )
+    yield GaugeMetricFamily(
+        f"{PREFIX}ownerless_partitions",
+        "Partitions without a reachable owner, whose keys cannot be read.",
+        status["ownerless_partitions"],
+    )
+    if regions := status["regions"]:
         yield from _regions(regions)
-    if leases := status.get("read_leases"):  # members of earlier releases do not report it
-        yield from _leases(leases)
+    yield from _leases(status["read_leases"])
     if reads := metrics.get("local_reads"):
         yield from _local_reads(reads)
     for key, (name, text) in GAUGES.items():
@@ -216,11 +213,10 @@ def _leases(leases: Mapping[str, Any]) -> Iterator[Metric]:
         "Members that hold read leases, as far as this member knows.",
         len(leases["granted_to"]) + bool(leases["held_from"]),
     )
-    if "without" in leases:  # members of earlier releases do not report these figures
-        text = "Owners that are away, and that this member's read leases go without."
-        yield GaugeMetricFamily(f"{PREFIX}read_lease_absent_owners", text, len(leases["without"]))
-        for key, (name, text) in LEASE_GAUGES.items():
-            yield GaugeMetricFamily(PREFIX + name, text, leases[key])
+    text = "Owners that are away, and that this member's read leases go without."
+    yield GaugeMetricFamily(f"{PREFIX}read_lease_absent_owners", text, len(leases["without"]))
+    for key, (name, text) in LEASE_GAUGES.items():
+        yield GaugeMetricFamily(PREFIX + name, text, leases[key])
 
 
 def _local_reads(reads: Mapping[str, Any]) -> Iterator[Metric]:

@@ -28,7 +28,6 @@ from dynamokv.api.for_adapters.background import join_error
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.plumbing.handles import BaseStore
 from dynamokv.errors import UsageError
-from dynamokv.runtime.reports.status import with_degraded
 from dynamokv.types import Consistency
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.status import Status
@@ -38,7 +37,7 @@ PAGE_FILE: Final = "page.html"
 
 LEVEL_NOT_REACHED: Final = (
     "this host does not reach the probe's consistency level: start the members that are down, "
-    "finish any upgrade, or choose a lower level"
+    "or choose a lower level"
 )
 
 SHOWN: Final[Mapping[str, tuple[str, ...]]] = {
@@ -96,9 +95,9 @@ def _probe(status: Status, query: str, level: int | None) -> Response:
             level = Consistency.parse(name)
     except UsageError as error:
         return _json(400, {"ready": False, "reason": str(error)})
-    ready = status.get("ready", status["healthy"])
-    reason = status.get("not_ready_because", "")
-    if level is not None and "ready_at" in status:  # the earliest releases report no levels
+    ready = status["ready"]
+    reason = status["not_ready_because"]
+    if level is not None:
         ready = level in status["ready_at"]
         reason = reason or LEVEL_NOT_REACHED
     # The status also has a reason for a host that is ready, but not healthy.
@@ -119,8 +118,7 @@ def answer(
             return Response(501, "text/plain; charset=utf-8", f"{error}\n".encode())
         return Response(200, *prometheus.exposition(found["status"], found["metrics"]))
     if path == "/status.json":
-        # Members of earlier releases do not report whether the ring is degraded.
-        return _json(200, {**found, "status": with_degraded(found["status"])})
+        return _json(200, found)
     if path == "/indexes.json":
         return _json(200, found["indexes"])
     page = files(__package__).joinpath(PAGE_FILE).read_bytes()

@@ -10,9 +10,8 @@ also takes ``ttl``, in seconds. Values have their ``plain_values``. One that ano
 made is ``{"$stored": base64}``.
 
 An ordered item has ``partition_key`` and ``sort_key`` in place of ``key``. A counter has
-``"counter": true``, and its count as the value. Releases up to 0.5.0 refuse both, and 0.6.0
-refuses an item that is atomic. An entry with ``"indexes": true`` has no key, and the
-``definitions`` of its bucket's stored indexes as the value. Release 0.7.0 refuses it.
+``"counter": true``, and its count as the value. An entry with ``"indexes": true`` has no key, and
+the ``definitions`` of its bucket's stored indexes as the value.
 
 A *row* is what the ring has: a storage name and a record. A ``Scope`` holds the settings of a
 handle that turn one form into the other: its bucket, its serializer and its clock.
@@ -182,7 +181,7 @@ def _place_of(name: bytes, types: frozenset[type]) -> dict[str, Any]:
     bucket = {"bucket": plain(shown(bucket_name), types)} if bucket_name else {}
     if kind_of(name) is not KeyKind.ITEM:
         return bucket | {"key": key}
-    # Releases up to 0.5.0 take a large object for a map of keys, unless they know its first field.
+    # The format gives every item a ``bucket``, which is null if it has none.
     partition_key = plain(shown(split_item(name)[0]), types)
     return (bucket or {"bucket": None}) | {"partition_key": partition_key, "sort_key": key}
 
@@ -196,8 +195,8 @@ def _expiry(expires_ms: int) -> dict[str, Any]:
 
 
 def _decoded(scope: Scope, data: bytes, atomic: bool) -> Any:
-    # The head of a large entry names its parts, and begins with a *stand-in*, a short value for
-    # earlier releases. The error makes the caller export the stored bytes instead.
+    # The head of a large entry names its parts, and begins with a *stand-in*, a short value that
+    # would be decoded in its place. The error makes the caller export the stored bytes instead.
     if atomic and data[:1] in heads.KINDS:
         raise SerializationError("the head of a large entry would be decoded as its stand-in")
     return atomic_calls.decode(scope, data) if atomic else decode_value(data, scope.serializer)

@@ -10,8 +10,7 @@ Rules:
       tell it from a whole export.
     - Only the chosen buckets are listed, so that their export does not cost as much as that of all.
       The parts of their large entries lie in another bucket, and are read by their names.
-    - The definitions of indexes come first. Release 0.7.0 then refuses the file before it has
-      imported a part of it.
+    - The definitions of indexes come first, so that an import knows them before their items.
     - What is written cannot be taken back, because the file may be a pipe. So if the snapshot is
       lost after the first entry, the export goes on without one.
 """

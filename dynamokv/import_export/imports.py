@@ -143,7 +143,6 @@ def import_from(
             line or number; all earlier entries were imported. Or a stored index has failed.
         BackupError: the file cannot be read.
         TooManySiblings: all keys were written, except those that the ring does not take whole.
-        UpgradeRequired: the import stopped at an item or a counter, which a member's release lacks.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
     schema = tables.schema_of(key_column, sort_column, expires_column, columns)

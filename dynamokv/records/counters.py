@@ -127,7 +127,7 @@ class CounterParts:
 
     Attributes:
         cut, offsets: the merge of all ``resets``.
-        foreign: values that are no part of a counter. Only a client before 0.6 can write one.
+        foreign: values that are no part of a counter. A stored record may have some.
     """
 
     def __init__(self, versions: Iterable[Version]) -> None:

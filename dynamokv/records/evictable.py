@@ -12,10 +12,8 @@ kind, so it gets another kind::
 
 Rules:
     - A mark is at the start, which no application chooses. So no other value has one by chance.
-    - Releases without eviction still read a marked atomic key, because they take any kind but that
-      of integers for a value. They refuse a marked ordinary value, because the header's first byte
-      starts no CBOR item.
-    - An atomic integer has no mark. Earlier releases could not read it, and it may be a counter.
+    - The header's first byte starts no CBOR item, so a marked value is never decoded as it is.
+    - An atomic integer has no mark, because it may be a counter.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ which leaves one of the two::
 
     intent = 5 u8 | 0xFF | CBOR array of the fields of ``WriteIntent``
 
-Earlier releases skip the first byte, and refuse the second, so none decodes an intent as a value.
+The second byte starts no CBOR item, so an intent is never decoded as a value.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class WriteIntent(NamedTuple):
             commit, and when the hold began. The member that takes the hold sets them.
         is_committed: in the primary's intent, the transaction has committed.
         catalog_version: of the stored indexes that the writer has kept; 0 for none. Only a request
-            has it. It is not stored, so that clients of 0.7.0 can read every intent.
+            has it. It is not stored.
     """
 
     id: bytes

@@ -38,7 +38,7 @@ ROW_KEY_BYTES_MAX: Final = (
 IMAGES: Final = b"\xff\xf9"
 END_OF_IMAGES: Final = b"\xff\xfa"
 SNAPSHOT_ID_BYTES: Final = 8
-"""The atomic rows as they were when a backup began. Releases before 0.8 never read this range."""
+"""The atomic rows as they were when a backup began."""
 
 BALLOTS: Final = b"\xff\xfa"
 END_OF_BALLOTS: Final = b"\xff\xfb"

@@ -7,7 +7,7 @@ knows how much is coming::
 
     key   = "part:" | token in hexadecimal | ":" | number of the part
     token = 0x512ED001 | bytes of all parts u32 | 8 random bytes
-            or any other 16 bytes, from an earlier release
+            or any other 16 bytes, which name no size
 """
 
 from __future__ import annotations

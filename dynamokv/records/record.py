@@ -30,8 +30,8 @@ Rules:
     - Each state has exactly one encoding: sorted, without duplicates, every dot covered by the
       entry of its actor. Anything else is refused, so a record from a peer can be trusted like a
       local one.
-    - Entries below the floor are accepted, because an earlier release does not prune them. The next
-      merge does.
+    - Entries below the floor are accepted, because stored records may have them. The next merge
+      prunes them.
     - The digest covers everything except the values, because a dot never gets another value.
       So it costs the same for any value size, and equal states have equal digests.
     - The numbers never change their meaning: a change of the format gets a new version number.
@@ -359,7 +359,7 @@ def is_passing(record: bytes) -> bool:
     """Whether every version is a tombstone or has an expiry."""
     if record[2:5] == _SINGLE:
         return record[_FLAGS_AND_EXPIRY[record[5]]] != _LASTING
-    if not record:  # Releases before 0.9 could store an empty row for a deleted atomic key.
+    if not record:  # A store may have an empty row for a deleted atomic key.
         return False
     _, _, version_count, actor_count = _HEAD.unpack_from(record)
     at = _HEAD.size + _ENTRY.size * actor_count

@@ -9,10 +9,9 @@ A member's object stays valid when its process is restarted.
 
 from __future__ import annotations
 
-from typing import Any, Self, cast
+from typing import Any, Self
 
 from dynamokv.api.for_adapters.internals import HandleWithSession, Internals
-from dynamokv.api.generics import StatusT
 from dynamokv.api.management import (
     AsyncClientRole,
     AsyncManagement,
@@ -102,9 +101,9 @@ class _SimulatedMember(Participant, MemberRole):
         """This member's id, in hex."""
         return self.session.running().state.node_id.hex()
 
-    def status(self) -> StatusT:  # type: ignore[type-var]
+    def status(self) -> Status:
         """Return this member's state and its view of the ring, as ``Node.status`` does."""
-        return cast("StatusT", self._status()[0])
+        return self._status()[0]
 
     def _status(self) -> tuple[Status, list[int]]:
         """The status, and the consistency levels that the member can reach now. It always reports

@@ -46,16 +46,6 @@ def test_a_plan_with_n_works_without_the_named_setting():
         assert client.plan(n=2)["of"]
 
 
-def test_a_client_is_ready_at_its_sloppy_level_without_the_named_setting():
-    with Ring(3, partitions=4, rollback_to="0.4.0") as ring:
-        client = ring.client(consistency="ANY")
-        message = client.status()["not_ready_because"]
-        assert ring.client(consistency=named(message, QUORUM="QUORUM")["QUORUM"]).status()["ready"]
-        restart(ring, **named(message, rollback_to=""))
-        ring.advance(2)
-        assert client.status()["ready"]
-
-
 def test_a_client_is_ready_at_a_lower_level():
     with Ring(3, partitions=4) as ring:
         crash(ring, ring[2])
@@ -95,16 +85,6 @@ def test_an_upgrade_is_finished_once_the_unknown_member_is_started_or_removed(cu
             ring.restart(absent)
         else:
             ring[0].remove(absent.address)
-        assert run(ring, [*command_in(message), ring[0].address]) == 0
-        CALLS["a counter"](ring[0])
-
-
-def test_a_new_call_that_timed_out_works_after_the_named_command():
-    with founded_earlier(), Ring(3, partitions=4, request_timeout=0.5) as ring:
-        ring.pause(1)
-        ring.pause(2)
-        message = refusal(CALLS["a counter"], ring[0])
-        ring.heal()
         assert run(ring, [*command_in(message), ring[0].address]) == 0
         CALLS["a counter"](ring[0])
 

@@ -185,7 +185,7 @@ def test_a_large_entry_is_marked_in_all_its_keys_whoever_renews_it(ring):
     kv = ring[0]
     LargeBucket(kv.atomic("a", evict=True)).put("k", LARGE, ttl=10)
     reader = LargeBucket(kv.atomic("a"))
-    assert (reader.touch("k", 100), reader.batch_get(["k"])["k"] == LARGE) == (True, True)
+    assert (reader.expire("k", 100), reader.batch_get(["k"])["k"] == LARGE) == (True, True)
     parts = set(kv.atomic(heads.PARTS_BUCKET))
     assert (marked_keys(kv, "a"), marked_keys(kv, heads.PARTS_BUCKET)) == ({"k"}, parts)
     assert len(parts) == 2

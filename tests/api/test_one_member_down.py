@@ -10,7 +10,7 @@ KEYS = [f"key-{number}" for number in range(12)]
 
 def ordinary_keys(kv, key):
     kv.put(key, 1, ttl=60)
-    assert kv.touch(key, 600)
+    assert kv.extend(key, 600)
     assert kv.read(key).ttl > 60
     kv.update(key, lambda value: value + 1)
     assert kv.get(key) == 2
@@ -21,7 +21,7 @@ def ordinary_keys(kv, key):
 def atomic_keys(kv, key):
     atomic = kv.atomic()
     assert atomic.add(key, 1, ttl=60)
-    assert atomic.touch(key, 600)
+    assert atomic.expire(key, 600)
     assert atomic.incr(key) == 2
     assert atomic.pop(key) == 2
 

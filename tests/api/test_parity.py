@@ -21,7 +21,6 @@ CALLS = (
     "delete",
     "update",
     "extend",
-    "touch",
     "batch_get",
     "batch_read",
     "batch_put",

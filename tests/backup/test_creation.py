@@ -67,7 +67,7 @@ def test_unchanged_keys_are_not_copied_again(filled: Any, tmp_path: Path) -> Non
 def test_an_extended_expiry_costs_no_copy(filled: Any, tmp_path: Path) -> None:
     filled.put("session", 1, ttl=60)
     create(filled, tmp_path)
-    filled.touch("session", 6000)
+    filled.extend("session", 6000)
     assert create(filled, tmp_path).read == 0
     with Ring(1) as other:
         backup.restore(other[0], tmp_path)
@@ -336,7 +336,7 @@ def test_a_backup_waits_for_members_that_return(ring: Ring, filled: Any, tmp_pat
 
 @pytest.mark.slow
 def test_reads_of_merged_pages_leave_the_rest_of_the_time(filled: Any, monkeypatch: Any) -> None:
-    """Such a page, as all of an earlier release are, does not say whether its member is busy."""
+    """Such a page does not say whether its member is busy."""
     monkeypatch.setattr(agreed_pages, "roots_of", lambda *_: {})
     waits: list[float] = []
     rows = RingRows(filled, Pacer(filled, 0.25, waits.append))

@@ -52,7 +52,7 @@ MANIFEST: Final = BackupManifest(
 FILES: Final[dict[BackupFileKind, Any]] = {
     BackupFileKind.DATA: RECORDS,
     BackupFileKind.LIST: lists.item_of(ENTRIES),
-    BackupFileKind.MANIFEST: list(MANIFEST[:-1]),
+    BackupFileKind.MANIFEST: [*MANIFEST[:-1], 18],
 }
 
 
@@ -77,20 +77,26 @@ def test_a_manifest_of_version_1_has_no_partitions() -> None:
     assert manifest_in(item) == MANIFEST._replace(table=[])
 
 
-@pytest.mark.parametrize(("version", "level"), [(2, 0), (3, 15), (4, 16), (5, 18)])
-def test_a_manifest_has_the_lowest_version_for_its_level(version: int, level: int) -> None:
-    manifest = MANIFEST._replace(level=level)
-    stored, made = (GOLDEN / f"backup-manifest-v{version}.bin").read_bytes(), manifest.encoded()
-    assert made[: frames.HEADER_BYTES] == stored[: frames.HEADER_BYTES]
+@pytest.mark.parametrize("version", [2, 3, 4, 5])
+def test_each_version_of_a_manifest_is_read(version: int) -> None:
+    stored = (GOLDEN / f"backup-manifest-v{version}.bin").read_bytes()
+    (item,) = frames.items_in(stored, BackupFileKind.MANIFEST)
+    assert manifest_in(item) == MANIFEST._replace(has_catalogs=version == 5)
+
+
+@pytest.mark.parametrize(("has_catalogs", "like"), [(False, 4), (True, 5)])
+def test_a_manifest_is_written_in_version_5(has_catalogs: bool, like: int) -> None:
+    made = MANIFEST._replace(has_catalogs=has_catalogs).encoded()
+    assert (GOLDEN / "backup-manifest-v5.bin").read_bytes().startswith(made[: frames.HEADER_BYTES])
+    stored = (GOLDEN / f"backup-manifest-v{like}.bin").read_bytes()
     (item,), (again,) = (frames.items_in(it, BackupFileKind.MANIFEST) for it in (stored, made))
-    assert (again, manifest_in(item)) == (item, manifest)
+    assert again == item
 
 
 @pytest.mark.parametrize(("name", "consistent"), [("consistent", True), ("no-snapshot", False)])
 def test_the_mark_of_a_snapshot_needs_no_new_version(name: str, consistent: bool) -> None:
     manifest = MANIFEST._replace(table=[*MANIFEST.table, MARKS[consistent]])
     stored = (GOLDEN / f"backup-manifest-v2-{name}.bin").read_bytes()
-    assert manifest.encoded().startswith(stored[: frames.HEADER_BYTES])
     (found,) = map(manifest_in, frames.items_in(stored, BackupFileKind.MANIFEST))
     assert (found, found.partitions) == (manifest, MANIFEST.partitions)
     assert (found.consistent, MANIFEST.consistent) == (consistent, None)
@@ -103,7 +109,7 @@ def test_the_partition_table_names_files_by_position() -> None:
     assert table_of(MANIFEST.partitions, *names) == MANIFEST.table
     for wrong in ([b"", 2, 0, [[1, 12, 9]], []], [b"", 2, 0, [], [[-1, 9]]], [b"", 3, 0, [], []]):
         with pytest.raises(ValueError, match="partition"):
-            manifest_in(list(MANIFEST._replace(table=[wrong])))
+            manifest_in([*MANIFEST._replace(table=[wrong])[:-1], 0])
 
 
 def test_the_items_are_what_they_were_made_of() -> None:

@@ -106,7 +106,7 @@ def test_a_partition_that_changes_after_its_fingerprint_keeps_its_atomic_keys(
         lambda kv: kv.put("key-7", "new"),
         lambda kv: kv.put("another", "new"),
         lambda kv: kv.delete("key-7"),
-        lambda kv: kv.touch("session", 6000),
+        lambda kv: kv.extend("session", 6000),
         lambda kv: kv.atomic("stock").incr("pens"),
         lambda kv: kv.atomic("stock").delete("pens"),
     ],

@@ -8,15 +8,13 @@ import pytest
 
 import dynamokv
 from dynamokv import Index, backup
-from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.bulk.plain_values import stored
 from dynamokv.import_export.entries import row_of
 from dynamokv.records.intents import INTENT
 from dynamokv.testing import Ring
-from tests.bulk.test_key_kinds import ITEM, exported, load, new_version
+from tests.bulk.test_key_kinds import ITEM, exported, load
 from tests.support.dead_callers import AFTER, BEFORE, abandon_transfer, balances
-from tests.support.upgraded import founded_earlier
 
 GOLDEN = (Path(__file__).parents[1] / "golden" / "export-v4.jsonl").read_bytes()
 ATOMIC_ITEM = ITEM | {"atomic": True}
@@ -55,19 +53,6 @@ def test_the_golden_export_survives_each_format(kv, other, format):
 
 
 @slow
-def test_an_import_raises_the_level_for_the_first_atomic_item():
-    with founded_earlier(), dynamokv.join(partitions=4) as kv:
-        load(kv, ITEM, {"key": "k", "value": 1, "atomic": True})
-        assert not Internals(kv).has_transactions()
-        load(kv, ITEM, ATOMIC_ITEM)
-        assert Internals(kv).has_transactions()
-    with dynamokv.join(rollback_to="0.6.0", partitions=4) as old:
-        with pytest.raises(dynamokv.UpgradeRequired):
-            load(old, ITEM, ATOMIC_ITEM)
-        assert len(exported(old).splitlines()) == 1
-
-
-@slow
 @pytest.mark.parametrize("settings", [{}, {"serializer": pickle}])
 @pytest.mark.parametrize(("bucket", "missing"), [(None, 0), ("users", 1)])
 def test_only_an_export_of_the_whole_ring_has_the_index_entries(settings, bucket, missing):
@@ -87,24 +72,13 @@ def test_an_intent_is_not_imported():
 
 
 @slow
-def test_a_backup_keeps_indexes_and_has_version_4_only_with_atomic_items(ring, kv, other, tmp_path):
-    for number in range(60):
-        kv.bucket("a long name").ordered(str(number))["item"] = 1
-    kv.atomic("plain")["key"] = 1
-    assert new_version(kv, tmp_path) == 3
+def test_a_backup_keeps_indexes(ring, kv, other, tmp_path):
     users_of(kv).ordered("guests")["ada"] = "a@x"
     ring.advance(1)
-    assert new_version(kv, tmp_path) == 4
-    assert new_version(kv, tmp_path) == 4, "all partitions are taken over unread"
+    backup.create(kv, tmp_path, share=1)
     backup.restore(other, tmp_path)
     with pytest.raises(dynamokv.UniqueViolation):
         users_of(other)["bob"] = "a@x"
-    with dynamokv.join(rollback_to="0.6.0", partitions=4) as old:
-        with pytest.raises(dynamokv.UpgradeRequired):
-            backup.restore(old, tmp_path)
-        assert exported(old) == b""
-    users_of(kv).clear()
-    assert new_version(kv, tmp_path) == 3
 
 
 @slow

@@ -4,6 +4,7 @@ import io
 import json
 import pickle
 import shlex
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -14,11 +15,13 @@ from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.indexes import index_catalog
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.backup import restoration
+from dynamokv.backup.catalog import Catalog
+from dynamokv.backup.targets import open_target
 from dynamokv.bulk import ring_writes
 from dynamokv.cli import main
 from dynamokv.import_export.entries import row_of
 from dynamokv.testing import Ring
-from tests.bulk.test_key_kinds import exported, load, new_version
+from tests.bulk.test_key_kinds import exported, load
 
 GOLDEN = (Path(__file__).parents[1] / "golden" / "export-v5.jsonl").read_bytes()
 EMAIL = Index("email", field="email", unique=True)
@@ -319,19 +322,20 @@ def test_the_serializer_of_the_handle_changes_no_index(kv, tmp_path):
 
 
 @slow
-def test_only_files_with_definitions_have_version_5(tmp_path):
+def test_a_manifest_says_whether_its_backup_has_catalogs(tmp_path):
+    def has_catalogs(kv):
+        name = backup.create(kv, tmp_path, share=1).name
+        with closing(open_target(tmp_path)) as target:
+            return Catalog(target).manifest(name).has_catalogs
+
     with Ring(1, partitions=4) as ring:
+        assert not has_catalogs(ring[0])
         users = fill(ring[0], EMAIL)
         ring.advance(1)
-        assert [new_version(ring[0], tmp_path) for _ in range(2)] == [5, 5]
-        with dynamokv.join(rollback_to="0.7.0", partitions=2) as old:
-            with pytest.raises(dynamokv.UpgradeRequired):
-                backup.restore(old, tmp_path)
-            with pytest.raises(dynamokv.UpgradeRequired):
-                backup.import_from(old, io.BytesIO(GOLDEN))
-            assert exported(old) == b""
+        assert has_catalogs(ring[0])
+        assert has_catalogs(ring[0]), "all partitions are taken over unread"
         users.drop_index("email")
-        assert (new_version(ring[0], tmp_path), exported(ring[0])) == (5, b"")  # keeps the drop
+        assert (has_catalogs(ring[0]), exported(ring[0])) == (True, b"")  # keeps the drop
 
 
 @slow

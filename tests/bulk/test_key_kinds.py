@@ -11,12 +11,10 @@ import dynamokv
 from dynamokv import backup
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.plumbing.calls import Scope
-from dynamokv.backup import writer
 from dynamokv.bulk import counters, ring_writes
 from dynamokv.import_export.entries import row_of
 from dynamokv.records.key_kinds import item_key
 from dynamokv.testing import Ring
-from tests.support.upgraded import founded_earlier
 
 GOLDEN = (Path(__file__).parents[1] / "golden" / "export-v3.jsonl").read_bytes()
 ITEM = {"partition_key": "p", "sort_key": "s", "value": 1}
@@ -34,10 +32,6 @@ def load(kv, *entries, **options):
     return backup.import_from(
         kv, io.BytesIO(json.dumps(entries).encode()), format="json", **options
     )
-
-
-def new_version(kv, place):
-    return (place / backup.create(kv, place, share=1).name / "manifest").read_bytes()[9]
 
 
 @slow
@@ -73,40 +67,6 @@ def test_each_incremental_backup_restores_its_state_into_another_ring(ring, kv, 
                 assert done[1:] == (written, made.keys - written, 0)
                 pages = {room: list(new.bucket("b").ordered(room).items()) for room in items}
                 assert (pages, dict(new.counters("b").items())) == state
-
-
-@slow
-def test_the_manifest_has_version_3_only_while_such_keys_exist(ring, kv, tmp_path, monkeypatch):
-    kv.put(b"\xff ordinary", 1)
-    assert new_version(kv, tmp_path) == 2
-    kv.ordered("p").put("s", 1)
-    ring.advance(1)
-    with monkeypatch.context() as earlier_release:
-        earlier_release.setattr(writer, "_level_of", lambda _: 0)
-        assert new_version(kv, tmp_path) == 2
-    assert new_version(kv, tmp_path) == 3, "the item's partition is taken over unread"
-    kv.ordered("p").clear()
-    kv.counters("b").incr("k")
-    assert new_version(kv, tmp_path) == 3
-    kv.counters("b").delete("k")
-    assert new_version(kv, tmp_path) == 2
-
-
-@slow
-@pytest.mark.parametrize("entry", [ITEM, COUNTER])
-def test_a_ring_that_may_go_back_gets_no_such_key(tmp_path, entry):
-    with founded_earlier(), dynamokv.join(partitions=4) as kv:
-        load(kv, *({"key": str(it), "value": it} for it in range(200)))
-        assert not Internals(kv).has_key_kinds()
-        load(kv, entry)
-        backup.create(kv, tmp_path, share=1)
-    with dynamokv.join(rollback_to="0.5.0", partitions=4) as old:
-        with pytest.raises(dynamokv.UpgradeRequired):
-            backup.restore(old, tmp_path)
-        assert exported(old) == b""
-        with pytest.raises(dynamokv.UpgradeRequired):
-            load(old, {"key": "before", "value": 1}, entry)
-        assert json.loads(exported(old))["key"] == "before"
 
 
 @slow

@@ -308,12 +308,6 @@ def test_a_source_that_has_lost_a_snapshot_is_passed_over(kv, bank, tmp_path, st
     assert steps.count(SnapshotStep.PAUSE) == 2 * 3
 
 
-def test_members_of_an_earlier_release_are_not_asked_again(kv, bank, tmp_path, steps):
-    steps.change = lambda *_: m.Failed.because(0, m.FailedCode.UNSUPPORTED, "old")
-    assert not backup.create(kv, tmp_path).consistent
-    assert steps.count(SnapshotStep.PAUSE) == 3
-
-
 def test_an_export_that_loses_its_snapshot_has_each_key_once(kv, bank, steps, caplog):
     kv.batch_put(plain := {f"key-{number}": number for number in range(20)})
     told = []

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from dynamokv.causality.add_wins_set import RETIRED, Add, SetState, merge
+from dynamokv.causality.add_wins_set import Add, SetState, merge
 from dynamokv.causality.vector_clock import (
     EMPTY,
     FLOOR,
@@ -108,27 +108,16 @@ def test_those_histories_do_get_shorter():
 TEA = SetState({b"1": Add(Dot(A, 2), [b"tea"])}, {A: 2, B: 3}, [])
 
 
-def test_a_set_forgets_an_actor_once_the_floor_has_passed_the_removal_of_its_adds():
-    seen = merge([TEA], [], {FLOOR: 5, C: 9}).seen
-    assert seen == {FLOOR: 5, C: 9, A: 2, B: 3, B + RETIRED: 9}
-    seen = merge([SetState({}, seen, [])], [], {FLOOR: 8, C: 12}).seen
-    assert seen == {FLOOR: 8, C: 12, A: 2, A + RETIRED: 12, B: 3, B + RETIRED: 9}
-    seen = merge([SetState({}, seen, [])], [], {FLOOR: 9, C: 13}).seen
-    assert seen == {FLOOR: 9, C: 13, A: 2, A + RETIRED: 12}
-    assert merge([SetState({}, seen, [])], [], {FLOOR: 12, C: 14}).seen == {FLOOR: 12, C: 14}
+def test_a_set_forgets_an_actor_below_the_floor_once_its_adds_are_removed():
+    state = merge([TEA], [], {FLOOR: 5, C: 9})
+    assert state.seen == {FLOOR: 5, C: 9, A: 2}
+    assert merge([state.without({b"tea"})], [], {FLOOR: 5, C: 10}).seen == {FLOOR: 5, C: 10}
 
 
-def test_an_actor_that_has_written_since_its_retirement_is_retired_anew():
-    seen = merge([SetState({}, {B: 6, B + RETIRED: 4}, [])], [], {FLOOR: 7, C: 9}).seen
-    assert seen == {FLOOR: 7, C: 9, B: 6, B + RETIRED: 9}
+def test_a_stored_mark_of_a_retired_actor_goes_when_the_floor_has_passed_it():
+    marked = SetState({}, {B: 3, B + b"-": 9}, [])
+    assert merge([marked], [], {FLOOR: 9, C: 13}).seen == {FLOOR: 9, C: 13}
 
 
 def test_a_removal_counts_by_its_floor_against_a_late_sibling():
     assert not merge([TEA, SetState({}, {FLOOR: 5}, [])], [], {FLOOR: 5, C: 9}).items
-
-
-def test_a_removal_counts_for_a_release_that_knows_no_floor():
-    state = merge([TEA], [], {FLOOR: 5, C: 9}).without({b"tea"})
-    for now in range(10, 14):
-        state = merge([state], [], {FLOOR: now - 4, C: now})
-        assert state.seen[A] == 2

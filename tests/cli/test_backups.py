@@ -37,7 +37,9 @@ def other() -> Iterator[dynamokv.Node]:
 @pytest.mark.slow
 def test_the_commands_say_that_there_was_no_snapshot(kv, tmp_path, capsys, monkeypatch) -> None:
     def refuse(*_: object) -> None:
-        raise SnapshotLost("a member runs an earlier release", is_final=True)
+        lost = SnapshotLost("a member does not answer")
+        lost.is_final = True
+        raise lost
 
     kv.atomic("stock").put("pens", 7)
     place, file = str(tmp_path / "backups"), tmp_path / "keys.jsonl"
@@ -47,7 +49,7 @@ def test_the_commands_say_that_there_was_no_snapshot(kv, tmp_path, capsys, monke
     monkeypatch.setattr(RingSnapshot, "take", refuse)
     assert main(["backup", kv.address, place, "--require-snapshot"]) == 5
     assert main(["export", kv.address, str(file), "--require-snapshot"]) == 5
-    assert capsys.readouterr().err.count("earlier release") == 2
+    assert capsys.readouterr().err.count("does not answer") == 2
     assert not file.exists()
     assert main(["backup", kv.address, place]) == 0
     assert "without a snapshot" in capsys.readouterr().out

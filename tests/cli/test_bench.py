@@ -73,12 +73,11 @@ def test_a_running_ring_gets_only_the_given_rates(kv, capsys):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("options", "expected"), [([], "ABCDF"), (["--workloads=E"], "E")])
-def test_a_running_ring_gets_ordered_keys_only_on_request(kv, capsys, options, expected):
+@pytest.mark.parametrize(("options", "expected"), [([], "ABCDEF"), (["--workloads=E"], "E")])
+def test_a_running_ring_gets_all_workloads_or_the_named_ones(kv, capsys, options, expected):
     assert main(["bench", kv.address, *SMALL, "--rate=400", "--json", *options]) == 0
-    output, errors = capsys.readouterr()
-    assert "".join(run["workload"] for run in json.loads(output)["runs"]) == expected
-    assert ("0.5.0" in errors) == (not options)
+    runs = json.loads(capsys.readouterr().out)["runs"]
+    assert "".join(run["workload"] for run in runs) == expected
 
 
 @pytest.mark.slow

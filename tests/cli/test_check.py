@@ -118,7 +118,6 @@ def seeing(status, node_id, **fields):
     ids=["doubt", "full", "damage", "broken link", "slow"],
 )
 def test_what_another_member_says_in_its_own_status_counts(change, text, three):
-    """A member of an earlier release tells its faults to few others, or to none."""
     kv, reports = three
     (node_id, own), (other, _) = reports.items()
     status = with_reports(kv.status(), reports | {node_id: own | change(own, other)})

@@ -106,17 +106,10 @@ def test_a_member_with_a_url_takes_an_address(words: str, tmp_path: Path) -> Non
     assert (config.address, config.n, config.data_dir) == ("127.0.0.1:7", 5, tmp_path)
 
 
-def test_a_later_option_does_not_make_an_abbreviation_ambiguous() -> None:
-    parse = commands._parser().parse_args
-    short = "member --ad h:1 --mem=1GiB --in --lea --con f --cl c --w 2 --e 3 --t 4 --hedge 1"
-    full = (
-        "member --advertise h:1 --memory-bytes-max 1GiB --insecure --leave --config f --cluster c "
-        "--weight 2 --expect-members 3 --timeout 4 --hedge-after 1"
-    )
-    assert parse(short.split()) == parse(full.split())
-    assert parse(["status", "--con", "f"]) == parse(["status", "--config", "f"])
-    with pytest.raises(SystemExit):
-        parse(["member", "--data", "ring"])  # --data-dir or --data-bytes-max
+@pytest.mark.parametrize("words", ["--vers", "status --conf f", "member --adv h:1"])
+def test_an_abbreviated_option_is_refused(words: str) -> None:
+    """A new option would make it ambiguous, and so break the scripts that use it."""
+    assert commands.main(words.split()) == commands.EXIT_USAGE
 
 
 def test_a_wrong_log_level_is_named(

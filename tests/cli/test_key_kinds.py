@@ -17,7 +17,6 @@ from dynamokv.cli.commands import main
 from tests.cli.commands import start
 from tests.support import needs
 from tests.support.dead_callers import BEFORE, abandon_transfer
-from tests.support.upgraded import founded_earlier
 from tests.waiting import until
 
 pytestmark = [pytest.mark.usefixtures("without_settings"), pytest.mark.slow]
@@ -27,7 +26,7 @@ LOBBY, VIEWS = "--bucket=chat --ordered='the lobby'", "--bucket=views --counters
 
 @pytest.fixture
 def kv():
-    with founded_earlier(), dynamokv.join("127.0.0.1:0", partitions=8) as kv:
+    with dynamokv.join("127.0.0.1:0", partitions=8) as kv:
         yield kv
 
 
@@ -102,14 +101,6 @@ def test_the_names_in_hints_can_be_pasted_into_a_shell(kv, run, name):
     assert run(f"{keys} -- {prefix}").out.count("\n") == 1
 
 
-def test_a_look_leaves_the_way_back_to_earlier_releases_open(kv, run):
-    for line in (f"get {LOBBY} a", f"keys {VIEWS}", f"explain {VIEWS} a", f"delete {LOBBY} a"):
-        assert "never had" in run(line, 2).err
-    for line in ("keys --bucket chat", "buckets", "top --seconds 0.2"):
-        assert "partition keys" not in run(line).out
-    assert not Internals(kv).has_key_kinds()
-
-
 def test_what_buckets_prints_can_be_pasted_after_explain(kv, run):
     fill(kv)
     listed = run("buckets").out
@@ -170,14 +161,6 @@ def test_an_atomic_item_is_watched(kv, tmp_path):
         assert watch.stdout.readline() == "old\n"
         kv.atomic("events").ordered("ada")["a"] = "new"
         assert watch.stdout.readline() == "new\n"
-
-
-def test_a_look_for_atomic_items_keeps_the_way_back(kv, run):
-    fill(kv)
-    for command in ("get", "delete", "explain", "keys"):
-        assert "never had atomic items" in run(f"{command} {EVENTS} a", 2).err
-    run("get --atomic a", 3)
-    assert not Internals(kv).has_transactions()
 
 
 def test_a_sample_counts_all_atomic_items(kv, run):

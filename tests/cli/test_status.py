@@ -147,7 +147,6 @@ LEASES = {"local_share": 0.9, "held_from": [OTHER], "mean_wait": 0.004, "why_not
 @pytest.mark.parametrize(
     ("figures", "expected"),
     [
-        ({}, "11111111 - - - - this member runs an earlier release"),
         (
             {"read_leases": LEASES, "counters": {"lease_waits": 7}},
             "11111111 90% 1 4.000 ms 7 a:3 is down",

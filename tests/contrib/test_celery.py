@@ -136,7 +136,7 @@ def test_a_failure_that_is_too_large_is_stored_without_its_details(backend_of):
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("method", ["get", "put", "batch_get", "delete", "incr", "touch"])
+@pytest.mark.parametrize("method", ["get", "put", "batch_get", "delete", "incr", "expire"])
 def test_every_call_is_retried_if_the_settings_say_so(backend_of, monkeypatch, method):
     def calls(backend):
         backend.mark_as_done(method, 1)
@@ -182,7 +182,7 @@ def test_a_waiter_is_woken_by_the_result_and_does_not_spin(backend_of):
 @pytest.mark.parametrize("timeout", [0, 0.05])
 def test_a_wait_ends_with_celerys_timeout(backend_of, monkeypatch, watches, timeout):
     if not watches:
-        fail_first(monkeypatch, "wait", 1000, dynamokv.UpgradeRequired("an old member"))
+        fail_first(monkeypatch, "wait", 1000, dynamokv.Unavailable(2, 1))
     with pytest.raises(celery.exceptions.TimeoutError):
         backend_of().wait_for("never", timeout=timeout, interval=3600)
 

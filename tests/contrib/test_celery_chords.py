@@ -8,7 +8,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from itertools import count, product
+from itertools import count
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -18,18 +18,16 @@ from celery.app.task import Context
 from celery.exceptions import ChordError, SoftTimeLimitExceeded
 
 import dynamokv
-from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.large.bucket import LargeBucket
 from tests import waiting
 from tests.contrib.celery_shop import RETRIES, fail_first
 from tests.documents import ROOT
 from tests.support.libraries import since
-from tests.support.upgraded import founded_earlier
 
 GOLDEN = json.loads((ROOT / "tests" / "golden" / "celery-chord.json").read_text("utf-8"))
 
 CALLS = (
-    *("get", "read", "put", "add", "incr", "touch", "delete"),
+    *("get", "read", "put", "add", "incr", "expire", "delete"),
     *("batch_get", "batch_delete"),
 )
 
@@ -79,7 +77,7 @@ def test_slots_are_renewed_only_now_and_then(shop_of, url, node):
     result, parts = shop.chord(*(shop.echo.s(number) for number in range(4)))
     counter = f"chord-unlock-{result.parent.id}"
     shop.run(parts[0])
-    bucket.touch(f"{counter}.slot.1", 1500)
+    bucket.expire(f"{counter}.slot.1", 1500)
     shop.run(parts[1])
     assert bucket.read(f"{counter}.slot.1").ttl <= 1500
     bucket.delete(f"{counter}.renewed")
@@ -232,13 +230,6 @@ def test_parts_are_added_by_many_threads_at_once(shop_of, url, node):
     assert node.atomic("celery")["chord-unlock-many.added"] == 48
 
 
-def test_an_added_part_leaves_the_level_of_an_old_ring_alone(shop_of):
-    with founded_earlier(), dynamokv.join("127.0.0.1:0") as member:
-        shop_of(f"dynamokv://{member.address}", **RETRIES).app.backend.add_to_chord("old", None)
-        assert member.atomic("celery")["chord-unlock-old.added"] == 1
-        assert not Internals(member).has_transactions()
-
-
 def test_an_outage_after_the_body_was_sent_does_not_send_it_again(shop, monkeypatch):
     _, parts = shop.chord(shop.echo.s(1), shop.echo.s(2))
     errors = fail_first(monkeypatch, "delete", 1, dynamokv.Unavailable(2, 1))
@@ -353,10 +344,12 @@ def releases(shop_of, url, old_scheme):
 
 
 @pytest.mark.parametrize("nested", [False, True])
-@pytest.mark.parametrize("names", list(product(["old", "new"], repeat=4)), ids="-".join)
+@pytest.mark.parametrize(
+    "names", [["old"] * it + ["new"] * (4 - it) for it in (1, 2, 3)], ids="-".join
+)
 @since("celery", "5.5")
 @pytest.mark.slow
-def test_senders_and_workers_of_both_releases_share_a_chord(releases, names, nested):
+def test_a_chord_that_began_in_version_1_is_finished(releases, names, nested):
     sender, *workers = (releases[name] for name in names)
     sender.app.set_current()
     echo = sender.echo
@@ -372,13 +365,3 @@ def test_senders_and_workers_of_both_releases_share_a_chord(releases, names, nes
     releases["new"].finish(*parts)
     assert releases["new"].bodies == [[[1, 2], 3] if nested else [1, 2, 3]]
     assert not releases["new"].errors + releases["old"].errors
-
-
-def test_a_result_that_the_old_release_has_counted_is_renewed(releases, node):
-    old, new = releases.values()
-    _, parts = old.chord(*(old.echo.s(number) for number in range(3)))
-    old.run(parts[0])
-    key = f"celery-task-meta-{parts[0].headers['id']}"
-    node.atomic("celery").touch(key, 100)
-    new.run(parts[1])
-    assert node.atomic("celery").read(key).ttl > 1000

@@ -16,8 +16,6 @@ import pytest
 
 import dynamokv
 from dynamokv.contrib.django import DynamoCache
-from dynamokv.protocol.extensions.paxos import updater
-from dynamokv.wire.messages import atomic
 from tests import waiting
 from tests.chaos.ring import Ring
 from tests.support import needs
@@ -276,18 +274,7 @@ def test_an_integer_is_incremented_by_the_ring(opened, monkeypatch):
 
 
 @pytest.mark.parametrize("delta", [1, 0, -1, (1 << 63) - 1, 1 - (1 << 63), 0.5])
-@pytest.mark.parametrize("earlier_coordinator", [False, True])
-def test_an_increment_creates_no_key(opened, monkeypatch, delta, earlier_coordinator):
-    if earlier_coordinator:
-        # It ignores the condition of an increment.
-        decide = updater.decide
-
-        def unconditional(found, request, *rest):
-            if request.action == atomic.Action.INCREMENT:
-                request = request._replace(expected=atomic.ANY_VERSION)
-            return decide(found, request, *rest)
-
-        monkeypatch.setattr(updater, "decide", unconditional)
+def test_an_increment_creates_no_key(opened, delta):
     cache = opened()
     with pytest.raises(ValueError, match="Key 'key' not found"):
         cache.incr("key", delta)

@@ -512,6 +512,14 @@ def test_an_ended_session_does_not_return_from_the_old_bucket(browser, old_bucke
     assert earlier.entries() == {}
 
 
+def test_a_converted_session_needs_no_ordinary_key(ring, browser, old_bucket):
+    ring[0].atomic(BUCKET).put(browser.id, {"format": 2, "entries": {"user": ["ada"]}}, ttl=60)
+    assert browser.entries() == {"user": "ada"}
+    old_bucket.delete(browser.id)
+    browser.set(new=1)
+    assert browser.entries() == {"user": "ada", "new": 1}
+
+
 def test_the_new_id_is_sent_although_the_old_bucket_fails(browser, old_bucket, monkeypatch, caplog):
     def fail(*_):
         raise dynamokv.Unavailable(2, 1)
@@ -520,7 +528,7 @@ def test_the_new_id_is_sent_although_the_old_bucket_fails(browser, old_bucket, m
     earlier = browser.copy()
     browser.request(renew)
     assert (browser.entries(), earlier.entries()) == (OLD, {})
-    assert "still accept it" in caplog.text
+    assert "could not delete" in caplog.text
 
 
 def test_records_are_written_and_read_as_in_the_golden_file(ring, browser):

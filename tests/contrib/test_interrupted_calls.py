@@ -129,7 +129,7 @@ def test_a_clear_by_a_mark(ending, monkeypatch):
 def test_an_entry_stays_for_as_long_as_its_expiry_says(ending, old, new):
     for ring in interrupted(
         lambda kv: results(kv).put("a", OLD, ttl=old),
-        lambda kv: results(kv).touch("a", new),
+        lambda kv: results(kv).expire("a", new),
         ending,
     ):
         skip_time(ring[0], 3 * HOUR)

@@ -6,11 +6,10 @@ import celery
 import pytest
 
 import dynamokv
-from dynamokv.api.large import heads, upgrades
+from dynamokv.api.large import heads
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.django import DynamoCache, sessions
 from dynamokv.testing import Ring
-from tests.support.upgraded import founded_earlier
 
 LARGE = random.Random(0).randbytes(1_100_000)
 TOO_LARGE = bytes(2 << 20)
@@ -85,30 +84,12 @@ def is_cached(store, **options):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("role", ["member", "client"])
-def test_django_splits_once_it_knows_that_all_members_are_upgraded(role):
+def test_django_splits_also_while_a_member_is_down(role):
     with Ring(5) as ring:
         store = ring[0] if role == "member" else ring.client()
         ring.crash(4)
         ring.advance(5)
-        assert (is_cached(store), is_cached(store, LARGE_ENTRIES=True)) == (False, True)
-        ring.heal()
-        ring.advance(upgrades.KEPT_SECONDS[False])
         assert is_cached(store)
-        ring.crash(4)
-        ring.advance(2 * upgrades.KEPT_SECONDS[True])
-        assert is_cached(store)
-
-
-@pytest.mark.slow
-@founded_earlier()
-def test_django_stops_splitting_when_a_member_of_an_earlier_release_is_back(monkeypatch):
-    with Ring(3) as ring:
-        assert is_cached(ring[0])
-        monkeypatch.setattr("dynamokv.protocol.base.process_state.FEATURE_LEVEL", 1)
-        ring.crash(2)
-        ring.heal()
-        ring.advance(upgrades.KEPT_SECONDS[True])
-        assert not is_cached(ring[0])
 
 
 def test_django_can_be_told_to_skip_a_value_over_one_mib(django_cache, caplog):

@@ -192,8 +192,6 @@ def test_prometheus_counts_the_holders_of_read_leases(kv: dynamokv.Node) -> None
     status, metrics = kv.status(), kv.metrics()
     status["read_leases"] |= {"held_from": ["a", "b"], "granted_to": ["a"]}
     assert b"dynamokv_read_lease_holders 2.0" in exposition(status, metrics)[1]
-    del status["read_leases"]  # as in an earlier release
-    assert b"dynamokv_read_lease_holders" not in exposition(status, metrics)[1]
 
 
 def application(**settings: Any) -> FastAPI:
@@ -297,7 +295,7 @@ def test_a_browser_shows_one_arc_for_each_member_and_the_features_in_use() -> No
         ring.advance(12)
         status, owners = ring[0].status(), ring[0].ring()
         metrics = RingMetrics().read(ring.client(ring.nodes[:1]), status)
-    metrics["counters"] = {"evicted": 1, "local_reads": 1}  # an earlier release lacks others
+    metrics["counters"] = {"evicted": 1, "local_reads": 1}
     assert len(metrics["members"]) == 2
     for figures in metrics["members"].values():
         figures["storage_used"] = 7 << 20

@@ -4,7 +4,7 @@ Each line with a ``type: ignore`` must be an error: both checkers report one tha
 """
 
 import enum
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Literal, assert_type
@@ -221,7 +221,7 @@ def status_has_declared_fields(kv: dynamokv.Node | dynamokv.Client) -> None:
 
 async def status_is_also_a_dict(kv: dynamokv.Node, client: dynamokv.AsyncClient) -> dict[str, Any]:
     assert_type((await client.status())["epoch"], int)
-    status: dict[str, Any] = await client.status()
+    status: Mapping[str, Any] = await client.status()
     if status["healthy"]:
         return status
     return kv.status()

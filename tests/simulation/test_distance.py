@@ -125,7 +125,7 @@ def test_nobody_is_slow_or_hedged_against_for_being_far():
         before = far.counters()
         for kv in (far.member, far.client):
             assert max(far.trips(kv.put, 1) + far.trips(kv.get, consistency="ALL")) == 1
-            assert max(far.trips(kv.get) + far.trips(kv.touch, 100)) <= 2
+            assert max(far.trips(kv.get) + far.trips(kv.extend, 100)) <= 2
         client = far.client.session.process.state
         since = far.counters() - before + client.counters
         assert not since.keys() & {"peers_slow", "suspicions", "hedged_reads", "hedged_forwards"}

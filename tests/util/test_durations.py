@@ -48,7 +48,7 @@ def test_values_expire(ring):
     plain, atomic, sets = kv.bucket("b", ttl=MINUTE), kv.atomic(timeout=MINUTE), kv.sets("s")
     kv.put("put", 1, ttl=MINUTE, timeout=MINUTE)
     kv.put("touched", 1, ttl=1)
-    kv.touch("touched", MINUTE)
+    kv.extend("touched", MINUTE)
     plain.batch_put({"k": 1}, timeout=MINUTE)
     atomic.update("k", lambda _: 1, ttl=MINUTE, timeout=MINUTE)
     sets.add("k", 1, ttl=MINUTE, timeout=MINUTE)

@@ -119,8 +119,7 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
     ) -> IndexReport:
         """Store an index in the ring, build it, and return once it is ready. From its start, every
         write of any process keeps the index or is refused, also one through this object if the
-        index is by a function that ``indexes=`` lacks. Writers may go on meanwhile. This closes
-        the way back to release 0.7.
+        index is by a function that ``indexes=`` lacks. Writers may go on meanwhile.
 
         The call is safe at the start of many hosts at once. It returns an empty report at once if
         an equal index is ready. Otherwise one caller builds while the others wait, and any caller
@@ -139,7 +138,6 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
             UniqueViolation: items have the same value in a unique index, which stays unfinished.
                 Change its ``duplicates``, and call again.
             IndexNotReady: the timeout has passed. The text says why. Call again to go on.
-            UpgradeRequired: a member runs a release before 0.8.
         """
         from dynamokv.api.indexes.index_lifecycle import create_index
 
@@ -471,7 +469,6 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         selects others too, first gives a ``UserWarning``."""
         return self._run(batches.clear(self._session, self._scope, prefix))
 
-    touch = expire
     """The older name of ``expire``."""
 
 

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, cast
+from typing import Any
 
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.generics import StatusT
 from dynamokv.api.inspection import reports
 from dynamokv.api.max_stale.metrics import with_own_metrics
 from dynamokv.api.plumbing import ring_level
@@ -14,6 +13,7 @@ from dynamokv.api.plumbing.management_arguments import PLAN_SECONDS, checked_zon
 from dynamokv.runtime.reports.local_reads import with_own_reads
 from dynamokv.util.durations import Duration
 from dynamokv.wire.messages import Management
+from dynamokv.wire.status import Status
 
 
 class BlockingManagementMethods(BlockingStore):
@@ -95,13 +95,12 @@ class BlockingManagementMethods(BlockingStore):
         while a member is down, full or in doubt. ``plan`` shows what it would move.
 
         A ring also regroups by itself, once its members have been stable for ten minutes. One that
-        was upgraded from a release before 0.7 does so only after the first call of this method.
+        was founded before regrouping existed does so only after the first call of this method.
 
         Args:
             timeout: seconds to wait; None waits until the data has moved.
 
         Raises:
-            ChangeRefused: the ring's upgrade is not finished. Call ``finish_upgrade`` first.
             ChangeTimeout: the timeout passed. A regrouping that has begun continues in the
                 background. It is safe to repeat the call.
         """
@@ -112,8 +111,8 @@ class BlockingManagementMethods(BlockingStore):
         owners, or all members if they are fewer. The ring serves meanwhile. ``plan(n=...)`` shows
         what would move. To call a change off, change ``n`` back.
 
-        After the first change, the ring refuses members of releases before 0.8. A call with the
-        present ``n`` has the voters confirm it, and waits for copies that are still to come or go.
+        A call with the present ``n`` has the voters confirm it, and waits for copies that are still
+        to come or go.
 
         Args:
             n: copies in each region, 1 to 9 in all. With fewer than 3, calls fail while an owner is
@@ -123,7 +122,6 @@ class BlockingManagementMethods(BlockingStore):
         Raises:
             ChangeRefused: the regions would have too many copies, the members have no room for
                 them, or another call has changed ``n`` meanwhile.
-            UpgradeRequired: a member runs an earlier release, or has the setting ``rollback_to``.
             Unavailable: too few members answer to begin the change.
             ChangeTimeout: the timeout passed. A change that has begun continues in the background.
                 It is safe to repeat the call.
@@ -158,13 +156,10 @@ class BlockingManagementMethods(BlockingStore):
                 has ``copies``, ``moving`` and ``of`` for that, and the ``owner_sets`` at its end.
                 ``caveats`` has a text for each region in which copies would be left out, or would
                 make one zone indispensable.
-                A member before 0.8 answers only with these three and ``regrouping``.
 
         Raises:
             ChangeRefused: ``leaving`` names an unknown member, or all members of the ring or of a
                 region. Or the regions would have too many copies.
-            UpgradeRequired: a client passes ``n`` or ``zone``, and a member runs an earlier
-                release, or has the setting ``rollback_to``.
         """
         options = {"newcomers": joining, "n": n, "zone": checked_zone(zone)}
         return self._manage(Management.PLAN, leaving, PLAN_SECONDS, **options)
@@ -199,7 +194,7 @@ class BlockingMemberRoleMethods(BlockingManagementMethods):
 
         Raises:
             ChangeRefused: it has left already, its host is stopping, or its region is being
-                dropped. Or the member that decides runs a release before 0.8.
+                dropped.
             ChangeTimeout: the timeout passed. It is safe to repeat the call.
         """
         self._manage(Management.STAY, [self.node_id], timeout)
@@ -234,17 +229,17 @@ class BlockingClientRoleMethods(BlockingManagementMethods):
 
         Raises:
             ChangeRefused: it has left already, its host is stopping, or its region is being
-                dropped. Or the member that decides runs a release before 0.8.
+                dropped.
             ChangeTimeout: the timeout passed. It is safe to repeat the call.
         """
         self._manage(Management.STAY, [member], timeout)
 
-    def status(self) -> StatusT:  # type: ignore[type-var, unused-ignore]
+    def status(self) -> Status:
         """Ask a reachable member, of this client's region if possible, for its status: a dict with
         its health, its storage, and which members are up or down. Raises ``QuorumError`` if no
         member answers."""
         found = self._run(reports.ask_own_region(self._session, self._scope))
-        return cast("StatusT", with_own_reads(found, self._session.running()))
+        return with_own_reads(found, self._session.running())
 
     def metrics(self) -> dict[str, Any]:
         """Ask any reachable member for its metrics: a dict of its disk use, replication lag and

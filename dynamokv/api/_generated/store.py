@@ -79,7 +79,6 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
 
         Raises:
             ReadFailed: no member answered.
-            UpgradeRequired: the members that are up run an earlier release.
         """
         from dynamokv.api.inspection.explain import explain  # few applications need it
 
@@ -107,7 +106,6 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
 
         Raises:
             ReadFailed: no majority of the key's owners has answered for the store's timeout.
-            UpgradeRequired: a member of the ring runs a release without watches.
         """
         from dynamokv.api.watches.watch import Watch
         from dynamokv.api.watches.watcher import KeyWatcher
@@ -137,7 +135,6 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         Raises:
             Unavailable: no majority of the channel's owners is reachable. Nothing was sent.
             Indeterminate: no owner has answered, and subscribers may have got the message.
-            UpgradeRequired: a member of the ring runs a release without channels.
         """
         self._run(calls.publish(self._scope, channel, value, timeout))
 
@@ -148,7 +145,6 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
 
         Raises:
             Unavailable: the owners of a channel have not answered for the store's timeout.
-            UpgradeRequired: a member of the ring runs a release without channels.
         """
         from dynamokv.api.channels.messages import Subscription
 
@@ -566,7 +562,6 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
 
         return CacheDecorator(self, ttl, key, name, lock_ttl, max_wait, evict)
 
-    touch = extend
     """The older name of ``extend``."""
 
 

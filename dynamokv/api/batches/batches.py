@@ -399,9 +399,7 @@ def _batch_write(
                     assert type(reply) is m.Failed
                     result.errors[keys[at]] = error_of(reply)
                 elif reply.errors and reply.errors[position]:
-                    code = reply.errors[position]
-                    context = contexts[keys[at]]
-                    result.errors[keys[at]] = put_error(code, written[at], context)
+                    result.errors[keys[at]] = put_error(reply.errors[position], written[at])
                 else:
                     result[keys[at]] = receipt_of(reply, position, duration)
     fail_unsent(names, result)

@@ -249,8 +249,7 @@ class Lookup:
     def _store_large(self, claim: ResultClaim, data: bytes) -> Call[None]:
         large = LargeEntries(self._session, self._scope)
         ttl = self._scope.ttl_ms / 1000
-        # ``fulfil`` replaces the claim by the head, which names the parts. Earlier releases read
-        # ``UNDECODABLE`` in place of the result, and so compute it again.
+        # ``fulfil`` replaces the claim by the head, which names the parts.
         return large.write(self._key, data, ttl, claim.fulfil, heads.UNDECODABLE)
 
     @contextlib.contextmanager

@@ -148,7 +148,6 @@ class Subscription(BaseSubscription[V], BlockingFeed[Message[V]]):
 
         Raises:
             Unavailable: the owners of a channel have not answered for the store's timeout.
-            UpgradeRequired: a member of the ring runs a release without channels.
             Overloaded: a rate limit, or the limit of subscriptions, was reached.
             SerializationError: the next message cannot be decoded. It is skipped.
             HandleError: the subscription or its store is closed.

@@ -9,9 +9,8 @@ retry.
 from __future__ import annotations
 
 from contextvars import ContextVar
-from typing import Any, Final, Self, cast
+from typing import Any, Final, Self
 
-from dynamokv.api.generics import StatusT
 from dynamokv.api.max_stale.metrics import with_own_metrics
 from dynamokv.api.node import AsyncNode, Node, RealMember
 from dynamokv.api.plumbing import calls
@@ -49,9 +48,9 @@ class _Joining(RealMember):
     failed. At other times it returns None, and the base class answers.
     """
 
-    def status(self) -> StatusT:  # type: ignore[type-var]
+    def status(self) -> Status:
         """The state of this member, also while it joins."""
-        return cast("StatusT", self._session.view_join(_status, self.config) or super().status())
+        return self._session.view_join(_status, self.config) or super().status()
 
     def metrics(self) -> dict[str, Any]:
         """The figures of this member, also while it joins."""

@@ -139,7 +139,7 @@ class IndexCatalog(NamedTuple):
 
     def with_dropping(self, name: str) -> IndexCatalog:
         """With the index of this name as dropping. An unknown name counts as dropped, if the bucket
-        has ever had an index: release 0.8.0 forgot the names, but not all their entries."""
+        has ever had an index: a stored catalog may lack a dropped name whose entries remain."""
         found = self.named(name)
         version = self.version + 1
         if found and found.state != "dropping":
@@ -215,8 +215,7 @@ def catalog_name(scope: Scope) -> bytes:
 
 
 def fence_of(scope: Scope) -> int:
-    """A bucket's fence, as far as this process knows. A read of the catalog brings it up to date,
-    but members of 0.8.0 do not tell their clients."""
+    """A bucket's fence, as far as this process knows. A read of the catalog updates it."""
     return scope.catalogs.ring().fences.get(split_name(scope.prefix)[0], 0)  # type: ignore[no-any-return]
 
 

@@ -15,7 +15,7 @@ from typing import Any, Final
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.replies import error_of
 from dynamokv.api.plumbing.sessions.access import Access
-from dynamokv.types import LOCAL_MAJORITIES, REGIONAL, SLOPPY, Consistency
+from dynamokv.types import LOCAL_MAJORITIES, Consistency
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
@@ -24,11 +24,6 @@ from dynamokv.wire.status import Status
 TOO_FEW_OWNERS: Final = (
     "too few owners of some keys are reachable for this process's setting consistency: start the "
     "members that are down, or choose a lower level"
-)
-
-NO_SLOPPY_LEVELS: Final = (
-    "a member runs a release without this process's setting consistency, or has the setting "
-    "rollback_to: upgrade all members of the ring first, and use QUORUM until then"
 )
 
 
@@ -44,19 +39,11 @@ def status_in(document: Mapping[str, Any], level: int) -> Status:
     ``split`` describes a rival ring, if the member knows one.
     """
     found: Status = document["status"].copy()
-    # Members of earlier releases know no regions, so ``LOCAL_QUORUM`` and ``EACH_QUORUM`` mean
-    # ``QUORUM`` there. The earliest ones report no levels at all.
-    is_quorum = level in REGIONAL - SLOPPY and "regions" not in found
-    level = Consistency.QUORUM if is_quorum else level
-    if "healthy_at" in document:
-        found["healthy"] = level in document["healthy_at"] and not found.get("split")
-        found["ready"] = level in found.get("ready_at", document["healthy_at"])
-        # The member's reason refers to its own level.
-        reason = found.get("not_ready_because") or TOO_FEW_OWNERS
-        # A ring that has the sloppy levels serves ``ANY`` whenever it serves some level.
-        if level in SLOPPY and document["healthy_at"] and SLOPPY.isdisjoint(document["healthy_at"]):
-            reason = NO_SLOPPY_LEVELS
-        found["not_ready_because"] = "" if found["healthy"] else reason
+    found["healthy"] = level in document["healthy_at"] and not found["split"]
+    found["ready"] = level in found["ready_at"]
+    # The member's reason refers to its own level.
+    reason = found["not_ready_because"] or TOO_FEW_OWNERS
+    found["not_ready_because"] = "" if found["healthy"] else reason
     return found
 
 

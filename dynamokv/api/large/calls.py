@@ -19,7 +19,7 @@ Rules:
       follows the new head, or deletes the broken one, so that ``add`` finds the key free.
     - Parts get a later expiry before their head does, and an earlier one after it. So a call that
       stops at any step leaves a head whose parts last as long as it does. A reader extends parts
-      that would still expire too early, such as those of a killed writer of an earlier release.
+      that would still expire too early.
     - Parts expire soon until all are written, so most killed writers leave nothing. Before a writer
       extends them, it takes a lease and writes a pending label, by which a sweep finds them.
     - A write that ends before its label is rolled back (``abandoned.py``).
@@ -141,9 +141,9 @@ class LargeEntries:
         is_lasting: bool = False,
     ) -> Call[T]:
         """Store an encoded value. ``commit`` writes the head to the key, or finds that it may not.
-        Returns its result. Raises the errors of a write. ``stand_in`` is what earlier releases
-        decode in place of the value. ``is_lasting``: without a ``ttl``, the parts stay even if
-        nobody reads them."""
+        Returns its result. Raises the errors of a write. ``stand_in`` begins the head
+        (``heads.py``). ``is_lasting``: without a ``ttl``, the parts stay even if nobody reads them.
+        """
         head, parts = heads.split(data, gil.urandom(heads.TOKEN_BYTES), is_lasting=is_lasting)
         token = sized_token(sum(map(len, parts)), head.token)
         head = head._replace(token=token, is_evictable=self._scope.evict)
@@ -271,7 +271,7 @@ class LargeEntries:
         """Give the parts their full time to live, under a lease and a pending label."""
         scope = self._parts.evicting(head.is_evictable)
         yield from atomic_calls.write(scope, _lease_name(head.token), None, ttl=UNCOMMITTED_SECONDS)
-        # Earlier releases know no lease. With a negative count, their sweeps delete no part.
+        # A negative count marks the label as pending.
         pending = [key, head.token, -head.parts]
         yield from atomic_calls.write(scope, self.label_name(key, head), pending, ttl=seconds)
         if not (yield from self._touch(part_names(head.token, head.parts), seconds)):

@@ -5,7 +5,7 @@ later (``protocol/extensions/clearing/``). Entries over 1 MiB also have parts in
 which ``LargeEntries.sweep`` deletes once their keys are gone.
 
 Rules:
-    - If the ring can make no mark, as with members of earlier releases, all keys are deleted.
+    - If the ring can make no mark, all keys are deleted.
     - A call that has asked for a mark ends with one, or fails. If it deleted the keys instead, the
       mark might still come, and clear what was written after the call.
     - A call does not rely on the mark of another one, which may not be in force yet. It clears the

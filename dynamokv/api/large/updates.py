@@ -108,7 +108,6 @@ class _LargeAttempts(Attempts):
             return ask(Action.WRITE, head, version, ttl_ms, keeps_expiry)
 
         data = content[len(VALUE) :]
-        # ``heads.NONE`` is what releases without large entries decode in place of the value. With
-        # ``is_lasting``, parts without an expiry stay even if nobody reads them.
+        # With ``is_lasting``, parts without an expiry stay even if nobody reads them.
         write = self._large.write(self._key, data, seconds, commit, heads.NONE, is_lasting=True)
         return (yield from write)

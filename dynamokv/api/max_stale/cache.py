@@ -57,7 +57,7 @@ OVERLOADED_SECONDS: Final = 2.0
 """No copies are added for this long after a watch was refused for a rate limit or lack of room."""
 
 REFUSED_SECONDS: Final = 30.0
-"""The same after any other refusal, such as by a member of an earlier release."""
+"""The same after any other refusal."""
 
 QUORUM_SECONDS: Final = 1.0
 """How long a miss at ``ANY`` waits for a quorum: a few round trips between regions."""

@@ -8,7 +8,6 @@ from typing import Any, Final
 from dynamokv import errors
 from dynamokv.api.receipts import Receipt
 from dynamokv.api.serializers.key_names import whole_key
-from dynamokv.records.context import NOTHING_SEEN
 from dynamokv.wire import messages as m
 from dynamokv.wire.schema import code_without_answer
 
@@ -62,20 +61,13 @@ def error_without_answer(requests: Sequence[Any], detail: str) -> errors.DynamoK
     )
 
 
-def put_error(code: int, name: bytes = b"", context: bytes = b"") -> errors.UsageError:
-    """The exception for a refused name of a write, which was sent with this context."""
+def put_error(code: int, name: bytes = b"") -> errors.UsageError:
+    """The exception for a refused name of a write."""
     if code == m.PutError.SIBLINGS:
         return errors.TooManySiblings(
             f"{errors.key_phrase(*whole_key(name))} has too many concurrent values "
             "(siblings), so nothing was written: read() the key, merge .values, and put() the "
             "result with the new .context"
-        )
-    # ``NOTHING_SEEN`` is sent for the caller's ``REPLACE_NOTHING``. Only earlier releases refuse
-    # it.
-    if context == NOTHING_SEEN:
-        return errors.UpgradeRequired(
-            "the key's coordinator runs a release without REPLACE_NOTHING, so nothing was written: "
-            "upgrade all members, or pass read(key).context"
         )
     return errors.InvalidContext(
         "the context is damaged, or belongs to another key or ring: pass read(key).context "
@@ -89,7 +81,7 @@ def receipt_in(reply: m.PutDone | m.Failed, duration: float, request: m.PutReque
         assert type(reply) is m.Failed
         raise error_of(reply)
     if reply.errors:
-        raise put_error(reply.errors[0], request.names[0], *request.contexts[:1])
+        raise put_error(reply.errors[0], request.names[0])
     return receipt_of(reply, 0, duration)
 
 

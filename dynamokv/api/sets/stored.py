@@ -1,9 +1,9 @@
 """The stored form of a set, and the set in a record. ``docs/formats/value.md`` has the layout.
 
 Rules:
-    - A set is an ordinary value to the members, so those of earlier releases store it too.
+    - A set is an ordinary value to the members.
     - It begins with a CBOR tag that no other value has, and ends with the mark of the default
-      serializer. So an ordinary read refuses it, with any serializer and in any release.
+      serializer. So an ordinary read refuses it, with any serializer.
     - Each item is a stored value of its own, made by the application's serializer.
 """
 

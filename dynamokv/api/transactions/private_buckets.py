@@ -34,7 +34,7 @@ _RESERVED: Final = "dynamokv."
 
 _WRITES: Final = (
     *("put", "delete", "add", "compare_and_set", "pop", "incr", "decr"),
-    *("expire", "touch", "update", "batch_put", "batch_delete"),
+    *("expire", "update", "batch_put", "batch_delete"),
 )
 
 

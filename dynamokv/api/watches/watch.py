@@ -89,7 +89,6 @@ class Watch(BaseWatch[E], BlockingFeed[E]):
 
         Raises:
             ReadFailed: no majority of the key's owners has answered for the store's timeout.
-            UpgradeRequired: a member of the ring runs a release without watches.
             Overloaded: a rate limit, or the limit of watched keys, was reached.
             HandleError: the watch or its store is closed.
         """

@@ -31,8 +31,6 @@ from dynamokv.cli.text import ProgressBar, show
 CLEAR_ATTEMPTS: Final = 3
 """Clearing goes on after an error or a Ctrl-C, but a user who insists can end it."""
 
-ONE_WAY: Final = "a ring that has used ordered keys cannot go back to dynamokv 0.5.0"
-
 _COUNTS: Final = (
     ("records", 1, 10_000, "records to load"),
     ("size", CHECKSUM_BYTES, RECORD_BYTES, "bytes of a record"),
@@ -47,10 +45,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--workloads",
         type=_workloads,
+        default=list(WORKLOADS),
         metavar="LETTERS",
         help="A: half updates, B: 5%% updates, C: only reads, D: 5%% inserts and reads of the "
-        "latest, E: 5%% inserts and short scans, F: half read-modify-writes (default: all, but "
-        f"with RING not E, because {ONE_WAY})",
+        "latest, E: 5%% inserts and short scans, F: half read-modify-writes (default: all)",
     )
     for name, least, default, text in _COUNTS:
         text += f" (default: {default})"
@@ -91,13 +89,9 @@ def run(arguments: argparse.Namespace) -> int:
         if arguments.ring is None:
             if arguments.config or arguments.cluster or arguments.region or arguments.secret_file:
                 raise UsageError("these options are for a running ring: pass its URL or '-' too")
-            arguments.workloads = arguments.workloads or list(WORKLOADS)
             return _measure(arguments, None, bucket)
         with connection.connected(arguments, [arguments.ring]) as store:
             print(f"Writing to the temporary bucket {bucket}.", file=sys.stderr)
-            if not arguments.workloads:
-                arguments.workloads = [it for it in WORKLOADS if it != "E"]
-                print(f"E runs only with --workloads E, because {ONE_WAY}.", file=sys.stderr)
             try:
                 return _measure(arguments, store.config, bucket)
             finally:

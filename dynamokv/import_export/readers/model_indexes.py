@@ -1,7 +1,7 @@
 """The secondary indexes of a NoSQL Workbench model, as commands that create them.
 
-An import only offers them. A stored index makes each write of its bucket a transaction, and keeps
-out the writers of earlier releases, which is for the user to decide.
+An import only offers them. A stored index makes each write of its bucket a transaction, which is
+for the user to decide.
 """
 
 from __future__ import annotations

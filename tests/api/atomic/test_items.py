@@ -4,12 +4,8 @@ import asyncio
 
 import pytest
 
-import dynamokv
 from dynamokv.api.atomic import ranges
 from dynamokv.testing import Ring
-from dynamokv.wire.messages.features import Feature
-from tests.support.handles import runtime_of
-from tests.support.upgraded import founded_earlier
 
 
 def test_an_item_has_the_atomic_calls(store, key):
@@ -87,37 +83,3 @@ def test_the_asyncio_view_is_ordered_too(kv, key):
         return [it async for it in items.keys(reverse=True)]
 
     assert asyncio.run(use(kv.atomic(key).ordered("p").asyncio)) == [*"cba"]
-
-
-def test_items_and_transactions_keep_the_way_back_open():
-    with Ring(3, partitions=8, rollback_to="0.6.0") as ring:
-        bucket = ring[0].atomic("b")
-        indexed = ring[0].atomic("b", indexes=[dynamokv.Index("self", str)])
-        for call in (
-            lambda: bucket.ordered("p").put("k", 1),
-            lambda: indexed.put("k", 1),
-            lambda: ring[0].transact(lambda tx: tx[bucket].put("k", 1)),
-        ):
-            with pytest.raises(dynamokv.UpgradeRequired, match="rollback_to"):
-                call()
-        assert bucket.add("k", 1)
-
-
-@pytest.mark.slow
-def test_no_read_of_an_indexed_bucket_closes_the_way_back():
-    """One ``get`` raised the level of the ring."""
-    with founded_earlier(), Ring(3, partitions=4) as ring:
-        ring[0].atomic("b").batch_put({"k": 1, "twin": 1}).raise_for_errors()
-        indexes = [dynamokv.Index("self", str, unique=True)]
-        bucket, late = (ring.client().atomic("b", indexes=indexes) for _ in range(2))
-        assert (bucket["k"], dict(bucket.items())) == (1, {"k": 1, "twin": 1})
-        assert ([*bucket.query("self", "1")], [*late.query("self", "1")]) == ([], [])
-        report = bucket.check_index("self")
-        assert (*report[:3], len(report.duplicates)) == (2, 1, 0, 1)
-        with pytest.raises(dynamokv.UsageError, match="other"):
-            [*bucket.query("other", "1")]
-        assert not bucket.indexes()
-        assert runtime_of(ring[0]).state.ring.record.level < Feature.KEY_KINDS
-        bucket["k"] = 2
-        assert runtime_of(ring[0]).state.ring.record.level == Feature.TRANSACTIONS
-        assert [it.key for it in late.query("self", "2")] == ["k"]

@@ -9,7 +9,6 @@ import dynamokv
 from dynamokv.api.inspection.census import census
 from dynamokv.protocol.repair.hinted_handoff.delivery import HintDelivery
 from dynamokv.testing import Ring
-from dynamokv.wire.messages.features import Feature
 from tests.support.handles import runtime_of
 
 
@@ -72,11 +71,6 @@ def test_explain_shows_a_difference_and_repairs_nothing(ring):
     for member in ring:
         found = member.explain("k")
         assert (states(found), found["agree"]) == (["missing", "value", "value"], False)
-
-
-def test_a_member_of_an_earlier_release_is_named(ring):
-    ring[0].session.process.state.features.levels[bytes.fromhex(ring[1].node_id)] = Feature.LOANS
-    assert ring[0].explain("k")["unanswered"] == {ring[1].address: "runs an earlier release"}
 
 
 def test_no_answer_at_all_is_an_error(ring):

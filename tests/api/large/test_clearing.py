@@ -117,7 +117,7 @@ def test_a_call_that_has_asked_for_a_mark_does_not_fall_back():
     call = clearing.mark_cleared(Scope(budget_ms=100, clock=NodeClock(schedule), copies={}))
     next(call)
     assert call.send(ClearReply(0, False, 7)).after == 7
-    call.send(Failed.because(0, FailedCode.UNSUPPORTED, "an earlier release"))
+    call.send(Failed.because(0, FailedCode.UNSUPPORTED, "no room for a mark"))
     schedule.run_until(SECOND)
     with pytest.raises(Indeterminate):
         next(call)

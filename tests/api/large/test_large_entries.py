@@ -189,7 +189,7 @@ def test_the_parts_follow_the_expiry_of_their_head(ring):
     bucket.put("key", TEXT, ttl=30)
     assert ttls(ring) == [pytest.approx(35, abs=1)] * 2
     for ttl, expected in ((9000, 9005), (None, calls.UNREAD_SECONDS), (10, 15)):
-        assert bucket.touch("key", ttl)
+        assert bucket.expire("key", ttl)
         assert ttls(ring) == [pytest.approx(expected, abs=1)] * 2
 
 
@@ -208,11 +208,11 @@ def test_without_an_expiry_parts_stay_while_they_are_read_or_if_they_are_no_cach
     assert ("unread" in bucket, "lasting" in bucket, len(ttls(ring))) == (False, True, 4)
 
 
-def test_a_reader_extends_the_parts_that_a_killed_writer_of_an_earlier_release_has_left(ring):
+def test_a_reader_extends_the_parts_that_would_expire_too_early(ring):
     bucket_at(ring[0], is_lasting=True).put("key", TEXT)
     parts = parts_of(ring)
     parts.delete(next(parts.keys("label:")))
-    parts.touch(next(parts.keys("part:")), calls.UNCOMMITTED_SECONDS)
+    parts.expire(next(parts.keys("part:")), calls.UNCOMMITTED_SECONDS)
     assert (bucket_at(ring[1]).get("key") == TEXT, ttls(ring)) == (True, [None, None])
 
 

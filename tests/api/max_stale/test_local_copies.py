@@ -222,7 +222,7 @@ def test_an_own_touch_is_seen_before_the_watch_reports_it(ring, kv, monkeypatch)
     kv.bucket("flags").put("k", 1, ttl=1)
     flags = copied(ring, kv, "k")
     mute_watches(monkeypatch)
-    assert kv.bucket("flags").touch("k", 60)
+    assert kv.bucket("flags").extend("k", 60)
     ring.advance(2)
     assert [flags.get("k"), flags.get("k")] == [1, 1]
 
@@ -264,7 +264,7 @@ def test_a_write_that_is_cancelled_is_seen_at_once(ring, kv, monkeypatch):
 def test_a_read_that_began_before_an_own_write_does_not_clear_it(ring, kv, monkeypatch):
     flags = copied(ring, kv, "k")
     mute_watches(monkeypatch)
-    flags.touch("k", 1)
+    flags.extend("k", 1)
     call = session_of(kv).call
 
     def overtaken(request):

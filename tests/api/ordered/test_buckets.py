@@ -15,7 +15,6 @@ from dynamokv.records.key_kinds import COUNTERS, SEPARATOR, item_key
 from dynamokv.testing import Ring
 from dynamokv.wire.messages.ranges import ListRange
 from tests.api.shared_workers import sharing
-from tests.support.upgraded import founded_earlier
 
 
 @dataclass
@@ -223,45 +222,9 @@ def test_a_simulated_ring_names_the_owners_of_a_partition_key(ring, client):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("max_stale", [None, 1])
-def test_no_call_goes_before_the_level(max_stale):
-    async def each_call(items):
-        for call in (items.get("k"), items.put("k", 1), anext(items.keys()), items.wait("k", None)):
-            with pytest.raises(dynamokv.UpgradeRequired, match="rollback_to"):
-                await call
-
-    with dynamokv.join(rollback_to="0.5.0") as kv:
-        items = kv.bucket("b", max_stale=max_stale).ordered("p")
-        asyncio.run(each_call(items.asyncio))
-        for call in (items.get, items.delete, items.subscribe, lambda it: items.wait(it, None)):
-            with pytest.raises(dynamokv.UpgradeRequired, match="rollback_to"):
-                call("k")
-        assert kv.buckets() == []
-
-
-@pytest.mark.slow
-@founded_earlier()
-def test_the_first_use_needs_most_members_and_later_ones_do_not():
-    with Ring(3, partitions=8) as ring:
-        ring.partition([2])
-        ring.advance(30)
-        with pytest.raises(dynamokv.Unavailable, match="finish-upgrade"):
-            ring[2].ordered("p").put("a", 1, consistency="ANY")
-        ring[1].ordered("p").put("b", 1)
-        assert ring[1].status()["rollback"]["open"]
-        ring.heal()
-        ring.partition([2])
-        ring[2].ordered("p").put("c", 1, consistency="ANY")
-        ring.heal()
-        ring.advance(5)  # until its hints are delivered, a quorum may lack the write
-        assert [*ring[0].ordered("p")] == ["b", "c"]
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "engine", ["memory", "lsm", "rocksdb", "examples.sqlite_engine:SQLiteEngine"]
 )
-@founded_earlier()
 def test_real_clients_page_on_each_engine(tmp_path, engine):
     if engine == "rocksdb":
         pytest.importorskip("rocksdict")
@@ -283,8 +246,7 @@ def test_real_clients_page_on_each_engine(tmp_path, engine):
 
 
 @pytest.mark.slow
-def test_a_worker_makes_the_first_use(tmp_path):
-    dynamokv.join(data_dir=tmp_path, rollback_to="0.5.0").close()
+def test_a_worker_writes_and_lists_items(tmp_path):
     with sharing(2, data_dir=str(tmp_path)) as workers:
         worker = next(it for it in workers if not it.ask("runs()"))
         assert worker.ask("len(kv.ordered('p').batch_put({'b': 2, 'a': 1}))") == 2

@@ -27,36 +27,36 @@ def kv(request: pytest.FixtureRequest, ring: Ring) -> Face:
 def test_a_value_lives_longer(ring: Ring, kv: Face) -> None:
     for store in (kv, kv.bucket("b")):
         store.put("k", 1, ttl=10)
-        assert store.touch("k", 60) is True
+        assert store.extend("k", 60) is True
         assert 59 < store.read("k").ttl <= 60
-        assert store.touch("k", 5) is True, "its life is not shortened"
+        assert store.extend("k", 5) is True, "its life is not shortened"
         assert store.read("k").ttl > 59
     ring.advance(30)
     assert kv.get("k") == 1
     ring.advance(40)
-    assert kv.touch("k", 60) is False
+    assert kv.extend("k", 60) is False
     assert kv.get("k") is None
 
 
 def test_what_is_not_there_stays_away(kv: Face) -> None:
-    assert kv.touch("absent", 60) is False
+    assert kv.extend("absent", 60) is False
     assert not kv.read("absent").exists
     kv.put("deleted", 1, ttl=60)
     kv.delete("deleted")
-    assert kv.touch("deleted", 60) is False
+    assert kv.extend("deleted", 60) is False
     assert not kv.read("deleted").exists
 
 
 def test_a_value_without_a_ttl_lives_for_ever(kv: Face) -> None:
     kv.put("lasting", 1)
-    assert kv.touch("lasting", 60) is True
+    assert kv.extend("lasting", 60) is True
     assert kv.read("lasting").ttl is None
 
 
 def test_it_makes_no_version(kv: Face) -> None:
     kv.put("k", 1, ttl=10)
     before = kv.read("k")
-    assert kv.touch("k", 60)
+    assert kv.extend("k", 60)
     assert kv.read("k").context == before.context
     kv.put("k", 2, context=before.context)
     assert kv.read("k").values == [2]
@@ -69,9 +69,9 @@ def test_a_concurrent_logout_stays() -> None:
         ring.partition([a, b], [c])
         a.delete("session")
         with pytest.raises(dynamokv.DynamoKVError):
-            c.touch("session", 600, timeout=1)
+            c.extend("session", 600, timeout=1)
         ring.heal()
-        assert [kv.touch("session", 600) for kv in ring] == [False] * 3
+        assert [kv.extend("session", 600) for kv in ring] == [False] * 3
 
 
 @pytest.mark.slow
@@ -80,7 +80,7 @@ def test_an_owner_that_missed_it_learns_of_it() -> None:
         a, _, c = ring
         a.put("session", "ada", ttl=30)
         ring.crash(c)
-        assert a.touch("session", 600)
+        assert a.extend("session", 600)
         ring.heal()
         ring.advance(100)
         assert [kv.get("session", consistency="ONE") for kv in ring] == ["ada"] * 3
@@ -94,14 +94,14 @@ def test_a_former_owner_does_not_take_its_old_writes_for_lost() -> None:
         first.batch_put(dict.fromkeys(keys, 1), ttl=600).raise_for_errors()
         ring.add()
         ring.advance(30)
-        assert all(first.touch(key, 900) for key in keys)
+        assert all(first.extend(key, 900) for key in keys)
         assert first.metrics()["counters"]["amnesia"] == 0
 
 
 @pytest.mark.parametrize("ttl", [0, -1, None, "60", True])
 def test_a_ttl_is_a_positive_number(kv: Face, ttl: Any) -> None:
     with pytest.raises(dynamokv.UsageError, match="ttl"):
-        kv.touch("k", ttl)
+        kv.extend("k", ttl)
 
 
 def test_an_update_is_written_if_only_an_extension_has_kept_its_key_alive() -> None:

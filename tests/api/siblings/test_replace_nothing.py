@@ -7,13 +7,9 @@ import pytest
 
 import dynamokv
 from dynamokv import REPLACE_NOTHING, Consistency, limits
-from dynamokv.api.batches import batches
-from dynamokv.api.plumbing import calls
 from dynamokv.records.context import NOTHING_SEEN
 from dynamokv.testing import Ring
-from dynamokv.wire import messages as m
 from tests.api.shared_workers import sharing
-from tests.support.handles import scope_of, session_of
 
 
 @dataclass
@@ -108,17 +104,3 @@ def test_an_atomic_key_refuses_it(node, key):
     with pytest.raises(dynamokv.UsageError, match="compare_and_set"):
         node.atomic().batch_put({key: 1}, contexts=REPLACE_NOTHING)
     assert node.atomic().get(key) is None
-
-
-def test_a_member_that_does_not_know_it_needs_an_upgrade(node):
-    refusal = m.PutDone(0, 1, 1, [], False, [], [b""], [m.PutError.CONTEXT])
-    options = calls.writing(scope_of(node), None, None, None, None)
-    put = calls.put(options, "key", 1, REPLACE_NOTHING)
-    next(put)
-    with pytest.raises(dynamokv.UpgradeRequired):
-        put.send(refusal)
-    batch = batches.batch_put(session_of(node), options, {"key": 1}, None, REPLACE_NOTHING)
-    next(batch)
-    with pytest.raises(StopIteration) as done:
-        batch.send([refusal])
-    assert type(done.value.value.errors["key"]) is dynamokv.UpgradeRequired

@@ -53,11 +53,11 @@ def test_the_calls(kv: Store) -> None:
     assert not stock.compare_and_set("b", "newer", version)
     assert (stock.pop("b"), stock.pop("b", "gone")) == ("new", "gone")
     stock.put("d", 1, ttl=50)
-    assert stock.touch("d", 5_000)
+    assert stock.expire("d", 5_000)
     assert 4_000 < (stock.read("d").ttl or 0) < 5_001
-    assert stock.touch("d")
+    assert stock.expire("d")
     assert stock.read("d").ttl is None
-    assert not stock.touch("e")
+    assert not stock.expire("e")
     assert stock.update("c", lambda value: [*value, 1], default=[]) == [1]
     assert stock.update("c", lambda value: [*value, 2]) == [1, 2]
     assert repr(stock.read("c")).startswith("AtomicEntry(value=[1, 2], version=")

@@ -135,7 +135,7 @@ async def test_the_blocking_twin_belongs_to_the_transaction(key):
 # --- all attributes -------------------------------------------------------------------------------
 
 WORKING = {
-    **dict.fromkeys(["get", "read", "pop", "delete", "incr", "decr", "expire", "touch"], ("k",)),
+    **dict.fromkeys(["get", "read", "pop", "delete", "incr", "decr", "expire"], ("k",)),
     "put": ("k", 1),
     "add": ("k", 1),
     "compare_and_set": ("k", 1, 0),

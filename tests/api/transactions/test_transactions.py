@@ -8,9 +8,8 @@ import pytest
 
 from dynamokv import Index, Overloaded, UsageError, ValueTooLarge
 from dynamokv.api.plumbing.held_keys import HeldKeys
-from dynamokv.testing import Ring
-from dynamokv.wire.messages.atomic import COMMIT, Action
-from tests.api.atomic.callers import SteppedCaller, elsewhere
+from dynamokv.wire.messages.atomic import Action
+from tests.api.atomic.callers import elsewhere
 
 CALLS = (
     lambda b, k: b.get(k),
@@ -131,21 +130,6 @@ def test_a_value_that_can_be_stored_can_be_changed(node, key):
         reports["march"] = [state, bytes(2**20 - 11)]
     assert [it.key for it in reports.query("state", "old")] == ["march"]
     assert reports.delete("march")
-
-
-@pytest.mark.slow
-def test_a_ring_that_admits_0_7_takes_neither_large_intents_nor_one_write_commits():
-    with Ring(1, partitions=2, rollback_to="0.7.0") as ring:
-        kv, bucket = ring[0], ring[0].atomic("b")
-        version = bucket.put("large", bytes(600_000))
-        for fn in (
-            lambda tx: tx[bucket].batch_put({"a": 1, "large": bytes(600_000)}),
-            lambda tx: tx[bucket].update("large", lambda it: it),
-        ):
-            with pytest.raises(ValueTooLarge):
-                kv.transact(fn)
-        assert ([*bucket], bucket.read("large").version) == (["large"], version)
-        assert SteppedCaller(kv, lambda tx: tx[bucket].incr("a")).before(COMMIT).finish() == 1
 
 
 def test_one_key_takes_one_write(node, key, monkeypatch):

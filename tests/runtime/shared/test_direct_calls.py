@@ -110,7 +110,7 @@ def interrupt():
 def test_reads_and_writes_go_past_the_core(kv):
     def calls():
         kv.put("key", 1)
-        assert (kv.get("key"), kv.touch("key", 60)) == (1, True)
+        assert (kv.get("key"), kv.extend("key", 60)) == (1, True)
         assert kv.atomic("n").incr("n") == kv.atomic("n").get("n")
         kv.delete("key")
 

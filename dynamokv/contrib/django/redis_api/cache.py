@@ -330,7 +330,7 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         """Remove the expiry of a key. Returns whether it had one."""
         name = self._key(key, version)
         with self._ignoring(key):
-            return self._bucket.read(name).ttl is not None and self._bucket.touch(name, None)
+            return self._bucket.read(name).ttl is not None and self._bucket.expire(name, None)
         return None
 
     @command

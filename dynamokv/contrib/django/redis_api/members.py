@@ -6,7 +6,7 @@ both, and hold them as one member. In a sorted set, django-redis serializes all 
 the same happens with msgpack.
 
 So a serialized member that equals an integer is compared as that integer. But it keeps its stored
-bytes: workers of earlier releases compare those, and would not find a member that was rewritten.
+bytes: a read returns the member as it was added.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ SORTED_SET: Final = "sorted set"
 
 
 class SerializedInteger(int):
-    """A member that equals an integer, and is stored as these ``encodings``. Earlier releases may
-    have stored it under more than one."""
+    """A member that equals an integer, and is stored as these ``encodings``. A stored set may
+    have it under more than one."""
 
     encodings: tuple[Any, ...]
 

@@ -6,7 +6,7 @@ compaction  merges SSTables (a ``Merge``), or moves one to the next level unchan
 purge       rewrites one SSTable without its overwritten and deleted rows
 salvage     replaces a damaged SSTable by its readable rows
 scrub       verifies an SSTable
-upgrade     rewrites an SSTable of an earlier release, whose index is slow to read
+upgrade     rewrites an SSTable without parts, whose index is slow to read
 =========== ========================================================================
 
 Flushes have one thread. All other jobs share another, and count as the kind ``"merge"``.

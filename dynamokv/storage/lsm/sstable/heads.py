@@ -4,7 +4,7 @@ Those bytes hold a record's vector clock, which is all that a delete, an overwri
 to read. This is key-value separation with the purpose of Pebble's value blocks, but it is the heads
 that move. A large row has an ordinary block of its own, so the table's index has its key.
 
-The heads are the value of one property of the table, which earlier releases ignore
+The heads are the value of one property of the table, which is optional
 (``docs/formats/table.md``). It consists of *pieces*, which each have a checksum::
 
     heads = layout page... index

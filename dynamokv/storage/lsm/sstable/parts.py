@@ -2,7 +2,7 @@
 
 After RocksDB's two-level index. A large table holds its index a second time, cut into parts, with a
 top-level index of these parts. It also holds a checksum for each page of its Bloom filter. All of
-this is the value of one property, which earlier releases ignore (``docs/formats/table.md``)::
+this is the value of one property, which is optional (``docs/formats/table.md``)::
 
     parts = index_part... top_index page_checksums layout
 

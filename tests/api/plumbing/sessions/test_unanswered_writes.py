@@ -18,9 +18,9 @@ from tests.waiting import until
 
 WRITES = {
     "put": lambda kv, **options: kv.put("key", 1, **options),
-    "touch": lambda kv, **options: kv.touch("key", 60, **options),
+    "touch": lambda kv, **options: kv.extend("key", 60, **options),
     "incr": lambda kv, **options: kv.atomic("counters").incr("key", **options),
-    "atomic touch": lambda kv, **options: kv.atomic("counters").touch("key", 60, **options),
+    "atomic touch": lambda kv, **options: kv.atomic("counters").expire("key", 60, **options),
 }
 READS = {
     "get": lambda kv, **options: kv.get("key", **options),

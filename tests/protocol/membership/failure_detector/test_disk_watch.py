@@ -52,7 +52,7 @@ def test_all_calls_succeed_beside_a_stalled_disk_and_nothing_queues_for_it(ring)
         assert sick.atomic("a").get(f"k{number}") == number
         with kv.lock(f"l{number}"):
             assert list(kv.keys()) == ["k"]
-    assert sick.touch("k", 1000)
+    assert sick.extend("k", 1000)
     assert sick.batch_get(["k", "none"])["k"] == number
     assert sick.atomic("a").batch_get(["k0", "k1"]) == {"k0": 0, "k1": 1}
     assert ring.seconds - began < 2

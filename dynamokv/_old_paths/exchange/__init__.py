@@ -1,1 +1,0 @@
-"""``dynamokv.backup.exchange``, for the pickles of release 0.8."""

@@ -1,1 +1,0 @@
-"""``dynamokv.api.feeds``, for the pickles of release 0.8."""

@@ -1,1 +1,0 @@
-"""``dynamokv.api.sessions``, for the pickles of release 0.8."""

@@ -1,1 +1,0 @@
-"""``dynamokv.wire.stored``, for the pickles of release 0.8."""
