@@ -114,7 +114,7 @@ def test_the_partition_table_names_files_by_position() -> None:
 
 def test_the_items_are_what_they_were_made_of() -> None:
     assert list(lists.entries_in(FILES[BackupFileKind.LIST])) == ENTRIES
-    assert manifest_in(FILES[BackupFileKind.MANIFEST]) == MANIFEST
+    assert manifest_in(FILES[BackupFileKind.MANIFEST]) == MANIFEST._replace(has_catalogs=True)
 
 
 @pytest.mark.parametrize("kind", BackupFileKind)
@@ -177,6 +177,7 @@ def test_an_item_with_one_wrong_part_is_refused(kind: BackupFileKind, parse: Any
         part = item
         for at in way:
             part = part[at]
-        part[last] = True
+        is_level = kind is BackupFileKind.MANIFEST and part is item and last == len(item) - 1
+        part[last] = not is_level  # version 3 has True as its level
         with pytest.raises(ValueError, match=r"\w"):
             list(parse(item))

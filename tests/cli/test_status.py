@@ -9,8 +9,8 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import nullcontext
-from types import SimpleNamespace
-from typing import Any
+from types import SimpleNamespace, UnionType
+from typing import Any, is_typeddict
 
 import pytest
 
@@ -18,6 +18,7 @@ import dynamokv
 from dynamokv.cli import main
 from dynamokv.cli.status import status_of
 from dynamokv.cli.status_summary import summary
+from dynamokv.wire.status import Status, StatusOfChange, StatusOfMember
 from tests.support.ports import free_addresses
 from tests.waiting import until
 
@@ -54,6 +55,13 @@ def test_the_member_at_the_address_answers(
         assert json.loads(capsys.readouterr().out)["status"]["node_id"] == ring[number].node_id
 
 
+def blank(kind: Any) -> Any:
+    """The empty value of a type in ``status()``."""
+    if is_typeddict(kind):
+        return {name: blank(its) for name, its in kind.__annotations__.items()}
+    return None if isinstance(kind, UnionType) else kind()
+
+
 class FirstMemberOnly(dynamokv.Client):
     """A client of two members, of which only the first one answers."""
 
@@ -61,8 +69,8 @@ class FirstMemberOnly(dynamokv.Client):
         pass
 
     def status(self) -> dict[str, object]:
-        members = {"11": {"address": HERE}, "22": {"address": THERE}}
-        return {"node_id": "11", "members": members}
+        members = {"11": {"address": HERE, "refused": ""}, "22": {"address": THERE, "refused": ""}}
+        return {"node_id": "11", "members": members, "regions": {}}
 
 
 def test_a_member_that_does_not_answer_is_named() -> None:
@@ -77,22 +85,48 @@ def test_any_member_answers_for_an_unknown_address() -> None:
 
 
 ONE, OTHER = "11" * 16, "22" * 16
-CHANGE = {"change": "leaving", "partitions": 40, "rows": 12000, "blocked_by": "waits for a:2"}
+CHANGE = blank(StatusOfChange) | {
+    "change": "leaving",
+    "partitions": 40,
+    "rows": 12000,
+    "blocked_by": "waits for a:2",
+}
+
+LEASES = {
+    "local_share": 0.9,
+    "held_from": [OTHER],
+    "mean_wait": 0.004,
+    "why_not": "a:3 is down",
+    "without": [],
+    "settled_share": 1.0,
+    "why_no_loans": "",
+    **dict.fromkeys(
+        ["unsettled_keys", "borrowers", "paused_borrowers", "lent_keys", "borrowed_keys"], 0
+    ),
+}
 
 
 class OneMemberDown:
     """A client of two members, one of which is down."""
 
     def status(self) -> dict[str, Any]:
-        member = {"address": "a:1", "membership": "up", "state": "up"}
-        return {
+        member = blank(StatusOfMember) | {
+            "address": "a:1",
+            "membership": "up",
+            "state": "up",
+            "durable": True,
+        }
+        return blank(Status) | {
             "node_id": ONE,
             "cluster": "ring",
             "cluster_id": "c" * 32,
             "state": "serving",
             "healthy": True,
             "epoch": 3,
+            "n": 2,
             "replicas": 2,
+            "replicas_max": 2,
+            "write_copies": 2,
             "partitions": 512,
             "members": {ONE: member, OTHER: {**member, "address": "a:2", "state": "down"}},
             "hints": {OTHER: {"keys": 17, "bytes": 3072, "oldest_seconds": 90.0}},
@@ -105,6 +139,9 @@ class OneMemberDown:
     def metrics(self) -> dict[str, Any]:
         return {
             "node_id": ONE,
+            "version": "1.2.3",
+            "counters": {"lease_waits": 7},
+            "read_leases": LEASES,
             "read_latency_p99": 0.0,
             "write_latency_p99": 0.002,
             "cache_hit_rate": 0.5,
@@ -124,7 +161,7 @@ def test_hints_trees_and_horizons_are_shown(
     assert main(["status", "--all", "a:1"]) == 0
     lines = capsys.readouterr().out.splitlines()
     at = next(at for at, line in enumerate(lines) if "hints for others" in line)
-    headings, row, *_, hints, change = lines[at:]
+    headings, row, *_, hints, change, _ = lines[at:]
     expected = {
         "member": "11111111",
         "hints for others": "17",
@@ -141,22 +178,8 @@ def test_hints_trees_and_horizons_are_shown(
     assert change == "a:2 is leaving: 40 partitions left, about 12,000 rows; waits for a:2"
 
 
-LEASES = {"local_share": 0.9, "held_from": [OTHER], "mean_wait": 0.004, "why_not": "a:3 is down"}
-
-
-@pytest.mark.parametrize(
-    ("figures", "expected"),
-    [
-        (
-            {"read_leases": LEASES, "counters": {"lease_waits": 7}},
-            "11111111 90% 1 4.000 ms 7 a:3 is down",
-        ),
-    ],
-)
-def test_read_leases_are_shown(figures, expected, monkeypatch, capsys) -> None:
-    client = OneMemberDown()
-    metrics = client.metrics() | figures
-    monkeypatch.setattr(client, "metrics", lambda: metrics)
+def test_read_leases_are_shown(monkeypatch, capsys) -> None:
+    client, expected = OneMemberDown(), "11111111 90% 1 4.000 ms 7 a:3 is down"
     monkeypatch.setattr(dynamokv, "connect", lambda *_, **__: nullcontext(client))
     assert main(["status", "--all", "a:1"]) == 0
     assert expected in [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()]
@@ -170,18 +193,19 @@ def test_it_starts_with_what_a_newcomer_asks(
     lines = capsys.readouterr().out.splitlines()
     assert lines[0] == "ring 'ring' is degraded: 1 of 2 members are up"
     assert lines.pop(1) == "requests succeed, but a:2 is down"
-    assert [" ".join(line.split()) for line in lines[2:-3]] == [
+    assert [" ".join(line.split()) for line in lines[2:-4]] == [
         "member address state version share data requests/s read p99 write p99",
-        "11111111 a:1 up 0.1.0 50% 1.0 MiB 0 - 2.000 ms",
+        "11111111 a:1 up 1.2.3 50% 1.0 MiB 0 - 2.000 ms",
         "22222222 a:2 down - 50% - - - -",
         "",
         "hints 17 waiting, 0 delivered, 0 dropped",
         "repair 0 read repairs; anti-entropy: 0 rows, first full round under way",
         "siblings 0 puts refused for too many; `buckets` counts keys with siblings",
         "disks 1.0 MiB stored",
+        "copies n=2",
         "(sums of only 1 of 2 members)",
     ]
-    assert lines[-1].startswith("a:2 is leaving")
+    assert lines[-2].startswith("a:2 is leaving")
 
 
 @pytest.mark.parametrize(("later", "rate"), [(160, "30"), (5, "-")], ids=["busy", "restarted"])
@@ -205,6 +229,7 @@ def test_the_summary_adds_up_members_and_shows_caches_and_leases_once_used() -> 
         "repair    2 read repairs; anti-entropy: 0 rows, replicas compared 9.0 s ago",
         "siblings  0 puts refused for too many; `buckets` counts keys with siblings",
         "disks     2.0 MiB stored; the fullest member is a:2, at 80%",
+        "copies    n=2",
         "cache     8 entries evicted; a:1 evicts near 1.0 GiB",
         "leases    75% of reads were local",
     ]
@@ -285,7 +310,7 @@ def test_a_directory_shows_the_peers_or_says_what_it_needs(has_secret, tmp_path,
 
 def test_check_fails_while_data_moves(monkeypatch, capsys) -> None:
     with dynamokv.join() as kv:
-        change = {"change": "joining", "partitions": 3, "rows": None, "blocked_by": ""}
+        change = CHANGE | {"change": "joining", "partitions": 3, "rows": None, "blocked_by": ""}
         status = kv.status() | {"changes": {kv.node_id: change}}
         monkeypatch.setattr("dynamokv.cli.status.status_of", lambda *_: status)
         assert main(["status", "--check", kv.address]) == 1
@@ -343,7 +368,7 @@ class OneMemberSilent(OneMemberDown):
         self.answers, self.asked = answers, 0
 
     def status(self) -> dict[str, Any]:
-        status = super().status() | {"hints": {}, "changes": {}, "n": 2}
+        status = super().status() | {"hints": {}, "changes": {}}
         status["members"][OTHER]["state"] = "up"
         return status | {"node_id": OTHER if self.asked == self.answers else ONE}
 

@@ -51,7 +51,7 @@ class Lost:
     """A member whose ring has gone."""
 
     def status(self) -> dict[str, Any]:
-        return {"healthy": False, "not_ready_because": "too few owners"}
+        return {"ready": False, "not_ready_because": "too few owners"}
 
     def metrics(self) -> dict[str, Any]:
         raise dynamokv.ClosedError("closed")

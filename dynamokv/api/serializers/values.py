@@ -18,9 +18,9 @@ Rules:
     - A mark (the trailer or the header) identifies the serializer that wrote a value. Without it
       the JSON text ``5`` is the CBOR number -22, and a reader with another serializer gets a wrong
       value instead of an error.
-    - The default mark is a trailer, because decoders of earlier versions stop at the end of the
-      item. So they can read the values of this version.
-    - Values without a mark come from earlier versions and stay readable. Their CBOR item must end
+    - The default mark is a trailer, so a CBOR decoder that stops at the end of the item can read
+      the value.
+    - Stored values without a mark stay readable. Their CBOR item must end
       where the value ends, which is the only evidence that they are CBOR.
     - If a mark would take a value over the size limit, it is left out. The header of a value that
       may be evicted never is, because the value would stay for ever.
@@ -89,9 +89,9 @@ a signal handler raises there (Ctrl-C)."""
 _DEFAULT: Final = bytes.fromhex("ff8e1d6ac35b97f0")
 _DEFAULT_WITH_TUPLES: Final = bytes.fromhex("ff8e1d6ac35b97f1")
 _OWN: Final = bytes.fromhex("ff3ce7904ab21df8")
-"""Marks, which are stored forever. They are random, so that no value of an earlier version has one
-by chance. Their first byte starts no CBOR item, so earlier versions refuse a value with this
-header."""
+"""Marks, which are stored forever. They are random, so that no unmarked value has one by
+chance. Their first byte starts no CBOR item, so a value with this header is never taken for CBOR.
+"""
 
 SET_TRAILER: Final = _DEFAULT
 """Ends a set of ``kv.sets``, which begins with ``SET_HEADER``. ``decode_value`` refuses it."""
@@ -577,7 +577,7 @@ def _with_tuples(value: Any, shape: Iterator[str]) -> Any:
 
 
 def _load_unmarked(data: bytes) -> object:
-    """Decode a value of an earlier version, and refuse one of another serializer. cbor2 ignores
+    """Decode a value without a mark, and refuse one of another serializer. cbor2 ignores
     bytes behind an item, and text and numbers of other formats often begin with a valid item."""
     if data[:1] < _NESTED:
         value = _loads(data)
