@@ -3,8 +3,7 @@
 Text comes from the environment, a file or a caller. Editors, secret stores and ``--env-file`` leave
 blanks, line ends and quotes around it, which are removed. Every unambiguous spelling is accepted.
 They also leave a *remark*: a comment at the end of the line, as in ``/srv/ring  # the data``. That
-is refused and not removed, because an earlier release may have made a directory or a ring of that
-name.
+is refused and not removed, because a directory or a ring of that name may exist.
 
 If a value is invalid, the parser raises ``ValueError``. The caller puts the name of the setting
 before the message: "weight" and "must be a whole number, not 'x'".
@@ -34,7 +33,7 @@ from dynamokv.types import Consistency, Durability, RateLimit
 from dynamokv.util.addresses import is_only_for_binding, spelled, split_address, with_port
 from dynamokv.util.durations import in_seconds
 from dynamokv.util.interrupts import ignoring, raise_interrupt
-from dynamokv.version import ROLLBACK_RELEASES
+from dynamokv.version import PREVIOUS_RELEASE
 
 Parser: TypeAlias = Callable[[Any], Any]
 
@@ -176,15 +175,14 @@ def region(value: Any) -> str:
 
 
 def rollback_release(value: Any) -> str:
-    """A release to which a ring can go back, with or without its last number."""
+    """The previous release, with or without its last number."""
     word = unquoted(value if isinstance(value, str) else repr_of(value))
-    for release in ROLLBACK_RELEASES:
-        if word in (release, release.rpartition(".")[0]):
-            return release
-    releases = " or ".join(map(repr, ROLLBACK_RELEASES))
-    raise ValueError(
-        f"must be the release from which you upgrade, {releases}, not {repr_of(value)}"
-    )
+    if word not in (PREVIOUS_RELEASE, PREVIOUS_RELEASE.rpartition(".")[0]):
+        raise ValueError(
+            f"must be {PREVIOUS_RELEASE!r}, the only release to which a ring can go back, not "
+            f"{repr_of(value)}"
+        )
+    return PREVIOUS_RELEASE
 
 
 def integer(value: Any) -> int:
@@ -420,7 +418,7 @@ def path(value: Any) -> Path:
         ) from None
     is_template = re.search(r"://|\$[\w({]", word) is not None
     if typed != meant or is_template:
-        # Earlier versions took the path literally, and then the data is there.
+        # A directory with this literal name may hold the data of a ring.
         with ignoring(OSError):
             if typed.exists():
                 return typed

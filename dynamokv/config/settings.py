@@ -9,7 +9,7 @@ docstring (``docs/configuration_tables.py``).
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, Final, Literal, Self
@@ -466,10 +466,10 @@ class NodeConfig(CommonConfig):
     All members must agree to the collection. A shorter period frees space sooner."""
 
     rollback_to: str | None = None
-    """An earlier release, from ``"0.3.0"`` to ``"0.8.0"``, to keep a rollback possible.
+    """``"0.9.0"``, the previous release, to keep a rollback to it possible.
 
-    While any member has this setting, the ring stores nothing which that release would misread, and
-    refuses the calls that it lacks."""
+    While any member has this setting, the upgrade cannot be finished. A ring that is founded with
+    it admits members of that release."""
 
     memtable_bytes: int = field(default=_DefaultBytes(32 * limits.MiB))
     """Bytes of new rows in memory before they are written to an SSTable; up to three memtables of
@@ -613,10 +613,12 @@ def has_files(member: NodeConfig) -> bool:
     return member.data_dir is not None and member.engine != MEMORY
 
 
-def client_of(member: NodeConfig) -> ClientConfig:
-    """The settings of a client of a member's ring. Raises ``ConfigError`` if it has no seeds."""
+def client_of(member: NodeConfig, also: Sequence[str] = ()) -> ClientConfig:
+    """The settings of a client of a member's ring, which asks its seeds, and ``also`` these
+    addresses. Raises ``ConfigError`` if that leaves none."""
     names = [field.name for field in fields(ClientConfig) if field.name != "nodes"]
-    return ClientConfig(nodes=member.seeds, **{name: getattr(member, name) for name in names})
+    nodes = tuple(dict.fromkeys((*member.seeds, *also)))
+    return ClientConfig(nodes=nodes, **{name: getattr(member, name) for name in names})
 
 
 def _overridden(values: dict[str, Any], later: Mapping[str, Any]) -> dict[str, Any]:
@@ -773,11 +775,6 @@ def _member_conflicts(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
     """Contradictions among a member's other settings, in the same form."""
     if config.shared == "attach":
         return  # the process that runs the member has these settings
-    if config.rollback_to == "0.3.0" and config.region:
-        yield (
-            ["rollback_to", "region"],
-            f"release {config.rollback_to} has no regions: remove either region or rollback_to",
-        )
     # The number of regions is not known here, so allow for as many as ``REPLICAS_MAX`` permits.
     copies = config.n * (limits.REPLICAS_MAX // config.n if config.region else 1)
     if (

@@ -30,7 +30,7 @@ Rules:
     - The few sets that a join or removal adds are left alone, unless gathering them yields disjoint
       teams or moves at most one member's share. Regrouping after each change would triple its cost,
       whereas n newcomers in a row form a team almost by themselves.
-    - Each *round* ends in a balanced table. So no ordinary plan, of any release, undoes it.
+    - Each *round* ends in a balanced table. So no ordinary plan undoes it.
     - Each round adds to the pairs of partitions with the same owners. So regrouping ends.
 
 Sources: Cidon et al., "Copysets" (USENIX ATC 2013). The choice of sets is the greedy decomposition

@@ -5,7 +5,7 @@
     ring id = 6 random bytes | founding time, u48 in ms since 1970 | "seed" or "solo"
 
 ``seed`` says that the founder had seeds, none of which knew of a ring. That is a guess, because the
-site's ring may only have been down. The ids of earlier releases are 16 random bytes. Such a ring
+site's ring may only have been down. An old stored id may be 16 random bytes. Such a ring
 counts as founded on purpose, and before all others.
 """
 

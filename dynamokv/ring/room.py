@@ -15,8 +15,8 @@ Rules:
     - A partition whose copy was stopped counts as larger from then on. Otherwise it would be
       copied and deleted for ever.
     - Cache entries take no room, because eviction removes them.
-    - A member that has told nothing has room: its store is in memory and has no limit, or it is of
-      an earlier release, or has only just joined.
+    - A member that has told nothing has room: its store is in memory and has no limit, or it has
+      only just joined.
 """
 
 from __future__ import annotations

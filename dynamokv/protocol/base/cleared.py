@@ -73,9 +73,9 @@ def emptied(
 
 
 def as_listed(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
-    """Return a record as a listing of keys shows it: cleared versions appear as expired long ago,
-    which every release understands. The row is still listed, because a Paxos Prepare for a whole
-    partition compares the vector clocks of its rows."""
+    """Return a record as a listing of keys shows it: cleared versions appear as expired long ago.
+    The row is still listed, because a Paxos Prepare for a whole partition compares the vector
+    clocks of its rows."""
     if not is_marked(marks, key):
         return record
     versions, context = records.decode(record)

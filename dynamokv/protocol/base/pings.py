@@ -1,7 +1,7 @@
 """Measures round trips to members, in a process that runs no failure detector: a client, or a
 member that is still joining.
 
-The ping is the question for a member's feature level (its protocol version). Every release answers
+The ping is the question for a member's feature level (its protocol version). A member answers
 it at once, and each connection begins with it anyway.
 """
 

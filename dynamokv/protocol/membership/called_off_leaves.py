@@ -11,8 +11,7 @@ asked for::
     UP                      a leaving member that has restarted    never
     STAYING                 an operator's ``stay``                 never
     LEAVING, with the id 0  a host that shuts down                 never
-    LEAVING                 an operator's ``leave``, before 0.9    it was first heard before a stay
-    LEAVING_SINCE + epoch   the same, with the epoch of its call   the call began before a stay
+    LEAVING_SINCE + epoch   an operator's ``leave`` of that epoch  the call began before a stay
     LEAVING_AGAIN           a ``leave`` whose member was leaving,  it was first heard before a stay,
                             and is ``UP`` again                    or no restart is known
 
@@ -62,8 +61,6 @@ class CalledOffLeaves:
             return heard.setdefault(origin, began_before_stay)
         elif asked_for == LEAVING_AGAIN:
             return heard.get(origin, False) or member not in self._restarted
-        elif asked_for == MemberState.LEAVING and origin.id:
-            return heard.setdefault(origin, False)
         return False
 
     def _forget_former_members(self) -> None:

@@ -1,1 +1,1 @@
-"""Placement by tokens, which the first release used. It only converts old data directories."""
+"""What is needed only to read the ring records of earlier releases."""

@@ -50,7 +50,7 @@ def all_linked(state: ProcessState, *, member: bool) -> bool:
         return True  # it has left, and needs no links
     peers = state.peers
     linked = (peers.linked & peers.greeted_by) - peers.slow if member else peers.linked
-    linked = linked - state.features.awaited  # these have yet to say which messages they know
+    linked = linked - state.features.awaited  # these have yet to name their releases
     return all(peer in linked or peer == state.node_id for peer in members)
 
 

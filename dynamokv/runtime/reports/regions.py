@@ -47,5 +47,5 @@ def _lag(core: MemberNode, region: RegionHealth) -> float:
 
 
 def region_notices(status: Status) -> list[str]:
-    """What needs an operator, for each region. Members of earlier releases report no regions."""
-    return [it["notice"] for it in status.get("regions", {}).values() if it["notice"]]
+    """What needs an operator, for each region."""
+    return [it["notice"] for it in status["regions"].values() if it["notice"]]

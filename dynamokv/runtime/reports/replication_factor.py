@@ -34,15 +34,15 @@ def adds_extra_copies(record: RingRecord) -> bool:
 
 
 def safe_n(status: Status) -> int:
-    """The copies below which some are missing, from the status of any release."""
-    return min(status.get("n", 0), limits.SAFE_COPIES)
+    """The copies below which some are missing."""
+    return min(status["n"], limits.SAFE_COPIES)
 
 
 def copies_wanted(status: Status) -> int:
     """How many owners a write should reach: in each region that serves, all that it has, and at
     least ``safe_n``."""
-    serving = sum(it["stage"] == "serving" for it in status.get("regions", {}).values())
-    return max(safe_n(status), status.get("replicas", 0)) * max(1, serving)
+    serving = sum(it["stage"] == "serving" for it in status["regions"].values())
+    return max(safe_n(status), status["replicas"]) * max(1, serving)
 
 
 def copies_now(status: Status) -> str:

@@ -4,8 +4,7 @@ call.
 The member sends a greeting on each new connection to its socket for direct calls, and attaches two
 file descriptors: those of the table, and of the *stamp*, which shows whether that table is still
 the current one. A worker opens one such connection only for that. A plain read of the greeting
-discards the files, and an earlier release attaches none, so neither side needs to know the other's
-release.
+discards the files.
 
 Rules:
     - The member reads its monotonic clock between the worker's question and the answer. A worker

@@ -489,11 +489,7 @@ async def _until_at_fixed_address(worker: WorkerRuntime, timeout: float) -> None
 
 def _warn_of_differences(directory: SharedDirectory, worker: WorkerRuntime) -> None:
     config = directory.config
-    running = worker.document.get("settings")
-    if running is None:
-        # An earlier release reports no settings, but its address is known.
-        is_comparable = is_fixed(config.address) and config.advertise is None
-        running = {"address": worker.address} if is_comparable else {}
+    running = worker.document.get("settings", {})  # absent if the member has not answered
     if found := differences(config, running):
         cure = (
             "The member's settings apply, except that each process uses its own serializer"

@@ -7,8 +7,8 @@ Rules:
     - A copy of the directory takes a new port. At that of a stopped original, the ring would take
       it for the member. So a stamp names the directory in which the member last served at its
       recorded address, by inode and by path. A directory that matches neither is a copy.
-    - A directory without a stamp is of an earlier release, and counts as the original, unless it
-      holds a store that was set aside.
+    - A directory without a stamp counts as the original, unless it holds a store that was set
+      aside.
     - An only member records a new address by itself, and takes any port.
 """
 

@@ -52,6 +52,7 @@ from dynamokv.runtime.startup import (
     boot,
     former_port,
     lost_directory,
+    old_ring,
     other_site,
     own_address,
     seedless,
@@ -185,12 +186,15 @@ async def _build_member(
     rng = SystemRng()
     keys = await open_keys(config)
     budget = memory_budget(config)
+    await old_ring.check_directory(config)
     engine = await _open_store(config, in_memory=in_memory)
     copies = MemberCopyTable()
     cold_reads = ColdReadSetup(engine, budget.read_threads)
     try:
         known = await in_thread("dynamokv-open", partial(cold_reads.load, rng))
         compare(config, known.topology)
+        if known.is_lifted:
+            await old_ring.check_engine(config, engine)
         await copies.open(config, budget.read_table_bytes, follows_kill=follows_kill)
         transport = ZeroMQTransport(loop, keyring=keys.ring if keys else None)
         forked.watch(transport)  # so that forked children drop its sockets
@@ -393,8 +397,8 @@ def compare(config: NodeConfig, topology: RingRecord | None) -> None:
 
 
 def _own_address(known: boot.Remembered, address: str) -> str:
-    """This member's address, spelled as in the stored topology. Earlier versions stored addresses
-    as people typed them, and the protocol takes another spelling for another address."""
+    """This member's address, spelled as in the stored topology. That may have an address
+    as it was typed, and the protocol takes another spelling for another address."""
     with suppress(ValueError, IndexError):
         if spelled(known.addresses[0]) == address:
             return known.addresses[0]

@@ -7,7 +7,7 @@ Rules:
     - The evidence is a member at that address with the same secret and cluster name. Any other
       program there is an ordinary conflict of ports, which may pass.
     - A directory of the same path means the same URL, and so the same site: a sidecar without the
-      member's volume, or the container that replaces it. Earlier releases do not name their path.
+      member's volume, or the container that replaces it.
     - The refusal is noted in the directory, and holds for that cluster and address. Once the
       member has stopped, nothing else tells this process from its replacement.
     - A directory that has had a place in the ring is not refused: the other one may be the

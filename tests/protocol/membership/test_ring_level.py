@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.base.features import needed_level, why_too_old
+from dynamokv.protocol.base.features import needed_level, why_member_is_refused
 from dynamokv.protocol.membership.agreeing.ring_level import RAISED_LEVEL
 from dynamokv.ring.record_codec import decode
 from dynamokv.runtime.reports.rollback import rollback, rollback_text
@@ -216,7 +216,7 @@ def test_the_highest_need_counts():
     cleared = RING.cleared([(b"cache", ())], [])
     records = None, RING, cleared, cleared.renamed("eu"), cleared.renamed("eu").needing(99)
     assert [needed_level(it)[0] for it in records] == [0, 0, Feature.CLEARS, Feature.REGIONS, 99]
-    assert "a later release" in why_too_old(records[-1], FEATURE_LEVEL)
+    assert "a later release" in why_member_is_refused(records[-1], FEATURE_LEVEL)
 
 
 @pytest.mark.parametrize(("id", "level"), [(0, 0), (NAMES_LEVEL, RAISED_LEVEL)])
@@ -291,7 +291,7 @@ def test_a_client_learns_of_the_level_in_a_format_that_it_reads():
     assert only(m.Refresh, lone.receive(CLIENT, RAISE)).epoch == lone.state.ring.epoch
     formats = [lone.node.life.gossip.topology_for(CLIENT, level)[0] for level in (13, 14, 15)]
     assert formats == [4, 4, 5]
-    assert "0.6.0" in why_too_old(lone.state.ring.record, 14)
+    assert "0.6.0" in why_member_is_refused(lone.state.ring.record, 14)
 
 
 def test_a_client_gets_the_format_of_its_release():

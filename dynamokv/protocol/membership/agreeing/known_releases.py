@@ -1,18 +1,18 @@
 """Durable version negotiation: the feature level that each other member has last named.
 
-The ring's level is the lowest feature level that it admits, and rises to ``FINISHED_LEVEL``, that
+The ring's level is the lowest feature level that it admits, and rises to ``FEATURE_LEVEL``, that
 of this release, when an operator finishes an upgrade. The mechanism ``RingLevel`` raises it only if
 the level of every member is known, also of those that are down. So each member stores the levels
 that it has heard (``features.last_levels``) in one row. The row is loaded at the start, and
 ``RingLevel`` calls ``store`` once a second. It uses ``of_absent`` if ``may_count``.
 
 Without this row, a deploy would make the ring forget the release of a member that is down. The ring
-record cannot hold the levels, because the earlier release has to read it until the upgrade is
+record cannot hold the levels, because the previous release has to read it until the upgrade is
 finished.
 
 Rules:
     - The row is written only while the ring's level can still rise.
-    - It may be outdated, because an earlier release can have run on this store since. So it speaks
+    - It may be outdated, because the member may have been rolled back since. So it speaks
       only for members that are down, while most voters are up, and not just after a start.
     - A row that cannot be read counts as empty, which keeps the ring's level down.
 """
@@ -28,7 +28,7 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect, Write
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.records.keys import RELEASES_ROW
-from dynamokv.wire.messages.features import FINISHED_LEVEL
+from dynamokv.wire.messages.features import FEATURE_LEVEL
 
 CONNECT_SECONDS: Final = 2.0
 """Time for running members to connect after a start. It is shorter than the usual timeout, so a
@@ -69,7 +69,7 @@ class KnownReleases:
         """Write the row, if it has changed or the disk may have refused it."""
         state = self._state
         record = state.ring.topology
-        if record is None or record.level >= FINISHED_LEVEL:
+        if record is None or record.level >= FEATURE_LEVEL:
             return []
         known = self._levels | state.features.last_levels
         levels = {peer: level for peer, level in known.items() if state.ring.is_member(peer)}

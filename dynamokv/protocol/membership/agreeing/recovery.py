@@ -186,8 +186,7 @@ class VotedRecovery:
         is_refusal = type(message) is m.JoinAnswer or (
             type(message) is m.Failed and message.code == m.FailedCode.USAGE
         )
-        # A leader of 0.4.0 or earlier takes a repeated request for a new call, and refuses the
-        # first as superseded. Its recovery goes on, so that refusal does not count.
+        # The recovery that supersedes this call may give up the same members, so the call goes on.
         if is_refusal and m.Cause.SUPERSEDED not in message.cause:
             return self._end(origin, refused(origin, message.detail))
         return []

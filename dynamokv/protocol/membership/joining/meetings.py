@@ -36,8 +36,7 @@ Rules:
       rival only at a seed, or if all hosts have the same settings.
 
 A fellow objects by answering that it still serves, or has writes in a ring that seemed unwritten.
-That changes the facts of ``me``, and so the verdict. A member of release 0.3 or earlier only names
-its id and epoch, and judges no meeting.
+That changes the facts of ``me``, and so the verdict.
 """
 
 from __future__ import annotations
@@ -404,9 +403,8 @@ class Meetings:
             # An ignored process stays so, and a fellow that is not ahead has nothing new to say.
             if it and (meet(me, it) is IGNORE or (is_fellow(me, it) and it.epoch <= me.epoch)):
                 continue  # any other verdict may change: a process without a ring may found one
-            # The other side has to judge too, unless it is of an earlier release, which names no
-            # start time. A request for its record would not do: the answer to a copy goes to the
-            # original.
+            # The other side has to judge too, unless its facts are made up, without a start time. A
+            # request for its record would not do: the answer to a copy goes to the original.
             if it and it.started_ms:
                 told.append(link)
             else:

@@ -12,8 +12,8 @@ Only one rival may serve. Two facts weigh most in that choice:
   no seeds, so it was never told to join another ring), or ``WRITES``.
 - ``reach`` is how much of the ring is there: a ``MINORITY``, a ``MAJORITY``, or it is ``SERVING``.
 
-Some processes cannot introduce themselves. ``of_earlier`` and ``of_other_ring`` make up facts for
-them. Their ``run ^ 1`` is just a number that differs from this process's.
+A process of another ring may not have introduced itself. ``of_other_ring`` makes up facts for it.
+Its ``run ^ 1`` is just a number that differs from this process's.
 """
 
 from __future__ import annotations
@@ -34,7 +34,6 @@ from dynamokv.ring.record import RingRecord, addresses_of
 from dynamokv.ring.ring_id import is_provisional
 from dynamokv.ring.service import GroupService
 from dynamokv.types import Consistency
-from dynamokv.wire.messages import Identified
 from dynamokv.wire.messages.introductions import Introduction, Reach, Stake
 
 _TRACES: Final = (
@@ -127,28 +126,8 @@ class Profile:
         except (StorageError, WouldBlock):  # only writes put these ranges into a table
             return True
 
-    def of_earlier(self, address: str, it: Identified) -> Introduction:
-        """The introduction that stands for a process of an earlier release, which only names its id
-        and epoch. That process never gives way. So it gets the best facts of a copy: it serves, is
-        at home, and has run since the time 0.
-
-        The exception is a clear copy of this member, such as a disk image from before an upgrade,
-        which boots the old release. It keeps the lowest reach and is not at home, so this member
-        goes on. It is left to the checks of the old release to refuse that copy.
-        """
-        me = self.sketch()
-        known = me._replace(member=it.node_id, address=address, run=me.run ^ 1, epoch=it.epoch)
-        # The epoch 0 means that it has no ring. Otherwise it is taken to be in this one.
-        known = known._replace(ring=me.ring if it.epoch else b"", is_home=False, started_ms=0)
-        # This process is the original if it is at home and not behind, or other members already
-        # count on it.
-        is_original = (me.is_home and it.epoch <= me.epoch) or (self.has_served and me.size > 1)
-        is_copy = it.node_id == me.member and is_original
-        return known if is_copy else known._replace(reach=Reach.SERVING.value, is_home=True)
-
     def of_other_ring(self, address: str, cluster: str) -> Introduction:
-        """A process of another ring that has not introduced itself, and never will if it is of an
-        earlier release.
+        """A process of another ring that has not introduced itself.
 
         It may hold data, so it gets ``WRITES``, and outranks an unwritten ring. Against a written
         one, ``MAJORITY``, the size 1 and the highest id let it outrank only a minority, or an only

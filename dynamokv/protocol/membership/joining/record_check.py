@@ -3,7 +3,7 @@ so that it does not serve beside a copy of its directory that has taken its plac
 
 A peer sends all that is meant for a member to the address in its own record. So a process at an
 earlier address gets neither answers nor gossip. But two questions are answered on the connection by
-which they came, by every release: the greeting of a new link, whose answer names the peer's epoch,
+which they came: the greeting of a new link, whose answer names the peer's epoch,
 and an *anonymous* request for the record, which has no node id, as if from a client.
 
 For example, the directory of member M is copied from host A to host B. It starts there, and the

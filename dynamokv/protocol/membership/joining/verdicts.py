@@ -102,8 +102,7 @@ def meet(me: Introduction, it: Introduction) -> RingVerdict:
 def same_name(ours: object, theirs: object) -> bool:
     """Whether two settings agree, apart from quotes and line ends around the cluster's name.
 
-    Earlier versions kept those when they read the name from a file, and a ring keeps the name that
-    it was founded with.
+    A stored ring record may have those, because a ring keeps the name that it was founded with.
     """
     one, other = (it.strip(" \t\r\n\"'") if isinstance(it, str) else it for it in (ours, theirs))
     return one == other

@@ -1,0 +1,20 @@
+"""The releases behind the feature levels that old ring records and old processes name."""
+
+from __future__ import annotations
+
+from typing import Final
+
+_HIGHEST_LEVELS: Final = {
+    "0.3.0 or earlier": 9,
+    "0.4.0": 13,
+    "0.5.0": 14,
+    "0.6.0": 15,
+    "0.7.0": 17,
+    "0.8.0": 18,
+    "0.9.0": 19,
+}
+
+
+def release_of(level: int) -> str:
+    """The release that has this level, which is below that of the present one."""
+    return next(name for name, highest in _HIGHEST_LEVELS.items() if level <= highest)
