@@ -18,7 +18,13 @@ from dynamokv.records import record as records
 from dynamokv.records.intents import HELD_MS, Release, intent_in
 from dynamokv.records.registers import Register
 from dynamokv.wire.messages import Cause, FailedCode
-from dynamokv.wire.messages.atomic import Action, dated_token, decode_outcome, integer
+from dynamokv.wire.messages.atomic import (
+    CONTENT_BYTES_MAX,
+    Action,
+    dated_token,
+    decode_outcome,
+    integer,
+)
 from tests.protocol.extensions.leases.leasing import Leasing
 from tests.protocol.extensions.paxos.coordinating import Coordinator, elsewhere
 from tests.protocol.extensions.paxos.requests import (
