@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, cast
 
 from dynamokv.api._generated.management import (
     BlockingClientRoleMethods,
@@ -344,7 +344,7 @@ class AsyncClientRole(AsyncManagement):
         its health, its storage, and which members are up or down. Raises ``QuorumError`` if no
         member answers."""
         found = await self._run(reports.ask_own_region(self._session, self._scope))
-        return with_own_reads(found, self._session.running())
+        return cast("Status", with_own_reads(found, self._session.running()))
 
     async def metrics(self) -> dict[str, Any]:
         """Ask any reachable member for its metrics: a dict of its disk use, replication lag and

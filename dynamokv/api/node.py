@@ -147,7 +147,7 @@ class RealMember(MemberRole):
         - ``mean_wait``: the mean delay of those answers that waited for a holder.
         """
         found = self._report("status") or self._session.view(status.node_status, self.config)
-        return found
+        return cast("Status", found)
 
     def metrics(self) -> dict[str, Any]:
         """Return a dict of this member's latencies, disk use, replication lag and event

@@ -33,6 +33,7 @@ A, B = "127.0.0.1:1", "127.0.0.1:2"
 
 def status(left: int, blocked_by: str = "") -> dict[str, Any]:
     change = {"change": "leaving", "partitions": left, "rows": None, "blocked_by": blocked_by}
+    change |= {"rows_per_second": None, "seconds_left": None}
     return {"members": {"aa": {"address": A}}, "changes": {"aa": change} if left else {}}
 
 

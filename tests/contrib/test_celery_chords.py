@@ -86,14 +86,15 @@ def test_slots_are_renewed_only_now_and_then(shop_of, url, node):
 
 
 @since("celery", "5.7")
-def test_results_stay_as_long_as_their_chord_and_no_longer(shop_of, url, node):
+def test_a_chord_outlasts_the_results_of_its_parts(shop_of, url, node):
     shop = shop_of(url, result_expires=1000, result_chord_expires=9000)
     _, (first, second) = shop.chord(shop.echo.s(1), shop.echo.s(2))
     key = f"celery-task-meta-{first.headers['id']}"
     shop.run(first)
-    assert node.atomic("celery").read(key).ttl == pytest.approx(9000, abs=100)
-    shop.finish(second)
     assert node.atomic("celery").read(key).ttl == pytest.approx(1000, abs=100)
+    node.atomic("celery").delete(key)
+    shop.finish(second)
+    assert shop.bodies == [[1, 2]]
 
 
 @pytest.mark.sampled
@@ -333,6 +334,7 @@ def old_scheme(tmp_path_factory):
     module = SimpleNamespace(**runpy.run_path(str(path)))
     with pytest.MonkeyPatch.context() as patch:
         patch.setitem(sys.modules, "old_backend", module)
+        patch.setattr(dynamokv.AtomicBucket, "touch", dynamokv.AtomicBucket.expire, raising=False)
         yield "old_backend:DynamoKVBackend+"
     module.worker_ready.disconnect(module._start_member)
 

@@ -219,7 +219,9 @@ def status_has_declared_fields(kv: dynamokv.Node | dynamokv.Client) -> None:
     status["helthy"]  # type: ignore[typeddict-item]
 
 
-async def status_is_also_a_dict(kv: dynamokv.Node, client: dynamokv.AsyncClient) -> dict[str, Any]:
+async def status_is_also_a_mapping(
+    kv: dynamokv.Node, client: dynamokv.AsyncClient
+) -> Mapping[str, Any]:
     assert_type((await client.status())["epoch"], int)
     status: Mapping[str, Any] = await client.status()
     if status["healthy"]:

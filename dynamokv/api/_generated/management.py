@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, cast
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.inspection import reports
@@ -239,7 +239,7 @@ class BlockingClientRoleMethods(BlockingManagementMethods):
         its health, its storage, and which members are up or down. Raises ``QuorumError`` if no
         member answers."""
         found = self._run(reports.ask_own_region(self._session, self._scope))
-        return with_own_reads(found, self._session.running())
+        return cast("Status", with_own_reads(found, self._session.running()))
 
     def metrics(self) -> dict[str, Any]:
         """Ask any reachable member for its metrics: a dict of its disk use, replication lag and
