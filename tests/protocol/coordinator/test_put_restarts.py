@@ -166,11 +166,11 @@ def test_a_write_that_moved_away_from_its_coordinator_is_not_made_again(returns:
         moved = joint_with(moved, *ids(0, 1, 2))
     effects = lone.refresh(lone.peers[0], id, moved)
     id = request_id(effects)
-    later = acknowledge(lone, node_id(1), id) + acknowledge(lone, node_id(3), id)
-    later += lone.receive(node_id(2), m.Siblings(id, [records.context_bytes(ELSEWHERE)]))
+    later = lone.receive(node_id(2), m.Siblings(id, [records.context_bytes(ELSEWHERE)]))
+    later += acknowledge(lone, node_id(1), id) + acknowledge(lone, node_id(3), id)
+    later += invalidated(lone, later)
     assert not sent(m.Replicate, later)
-    effects += later
-    assert failed(effects) == FailedCode.INDETERMINATE
+    assert failed(effects + later) == FailedCode.INDETERMINATE
 
 
 def test_a_put_that_waits_for_a_topology_keeps_its_deadline() -> None:

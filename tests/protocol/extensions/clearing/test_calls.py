@@ -206,3 +206,15 @@ def test_a_client_clears() -> None:
 
 def test_a_worker_asks_its_member() -> None:
     assert sent(Worker().ask(ASK)).prefix == PREFIX
+
+
+@pytest.mark.slow
+def test_no_mark_is_asked_for_while_too_few_members_can_store_it() -> None:
+    ring = CacheRing()
+    caller, *others = ring.owners
+    for member in others:
+        ring.cluster.kill(member)
+    ring.cluster.run(5)
+    version = caller.state.ring.version
+    assert type(ring.ask(caller, ASK._replace(after=version, budget_ms=100))) is m.Failed
+    assert not caller.state.ring.clears

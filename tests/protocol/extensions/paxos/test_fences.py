@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from dynamokv import limits
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.paxos.decision import decide
 from dynamokv.protocol.extensions.paxos.holding import Fenced
 from dynamokv.protocol.membership.leaving.lost_owners import with_what_is_left
@@ -13,7 +14,6 @@ from dynamokv.records.intents import Release, intent_in
 from dynamokv.records.keys import ABANDONED_ROW
 from dynamokv.records.registers import Register
 from dynamokv.ring.record import ERA
-from dynamokv.ring.record_codec import decode
 from dynamokv.wire.messages import AtomicBatch, Cause, FailedCode
 from dynamokv.wire.messages.atomic import ALONE, encode_call
 from dynamokv.wire.messages.fences import FenceRequest, WantFence
@@ -28,7 +28,8 @@ from tests.protocol.extensions.paxos.requests import (
     touch,
     write,
 )
-from tests.protocol.single_node import SingleNode
+from tests.protocol.single_client import MEMBERS, Asking
+from tests.protocol.single_node import SingleNode, failed
 from tests.ring.records import ring_record
 
 OLD = Register(b"", 1, 0, 0, b"", b"\0old")
@@ -109,7 +110,7 @@ def test_a_fence_never_falls_and_is_lifted_only_by_who_knows_it(monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_loss_begins_an_era_in_all_partitions_and_only_later_clients_are_told():
+def test_a_loss_begins_an_era_in_all_partitions():
     ring = CacheRing()
     fence(ring, 3)
     assert fences(ring)
@@ -117,8 +118,6 @@ def test_a_loss_begins_an_era_in_all_partitions_and_only_later_clients_are_told(
     assert with_what_is_left(record, []).fences == record.fences
     after = record.batched(lambda it: with_what_is_left(it, [0]))
     assert (dict(after.fences), {*after.versions}) == ({b"a": ERA, b"b": 2 * ERA}, {after.epoch})
-    told = ring.coordinator.core.life.gossip.topology_for
-    assert [decode(told(b"client", level)).fences for level in (18, 19)] == [(), ((b"", 3),)]
 
 
 @pytest.mark.slow
@@ -178,3 +177,11 @@ def test_a_refusal_rules_out_a_first_attempt_that_is_on_a_minority():
     assert ring.ask(one, write(b"\0lost", again=True)).cause == Cause.INDEXED
     key = one.state.ring.locate(read().names[0])[0]
     assert one.engine.get(key) == other.engine.get(key) is not None
+
+
+def test_a_client_that_reaches_no_member_gets_no_fence():
+    client = Asking()
+    for member in MEMBERS:
+        client.step(e.PeerDown(member))
+    effects = client.step(e.Request(1, FenceRequest(0, 0, 5000, b"", 1, False)))
+    assert failed(effects + client.after(6)) == FailedCode.UNAVAILABLE

@@ -144,6 +144,7 @@ def test_a_coordinator_marks_the_record_and_names_the_cause_of_its_refusal():
 
 def test_a_coordinator_names_the_cause_of_an_intent_that_is_too_large():
     one = Coordinator()
+    one.put(write())
     refusal = reply(one.ask(hold(bytes(CONTENT_BYTES_MAX + 1))))
     assert (refusal.code, refusal.cause) == (FailedCode.USAGE, Cause.TOO_LARGE)
 
