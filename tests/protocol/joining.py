@@ -13,6 +13,7 @@ from dynamokv.ring.record_codec import decode
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
+from dynamokv.wire.messages.features import FEATURE_LEVEL, NAMES_LEVEL
 from tests.protocol.single_node import Bench, of, only
 from tests.ring import rings
 
@@ -46,19 +47,20 @@ def seeking(number: int = 0, *, founder: bool = True, **settings: Any) -> Bench:
 
 def request(number: int = 2, **changes: Any) -> m.JoinRequest:
     who = rings.member(number)
-    asked = m.JoinRequest(9, "test", who.node_id, who.address, "", 1, 8, 3)
+    asked = m.JoinRequest(NAMES_LEVEL, "test", who.node_id, who.address, "", 1, 8, 3)
     return asked._replace(**changes)
 
 
 def found_at_its_address(leader: Bench, asked: m.JoinRequest) -> list[Effect]:
     """The process that has asked answers the leader's check of its address."""
     link = b"new " + asked.address.encode()
+    leader.receive(link, m.Features(FEATURE_LEVEL))
     return leader.receive(link, m.Identified(0, asked.node_id, 0))
 
 
 def answered(effects: list[Effect]) -> tuple[JoinReason, str]:
     message = only(m.JoinAnswer, effects)
-    assert message.id == 9
+    assert message.id == NAMES_LEVEL
     return JoinReason(message.reason), message.detail
 
 

@@ -172,7 +172,7 @@ class Bench:
 class SingleNode(Bench):
     """Member ``number`` of a ring of ``count``, ready; the others are up unless ``up`` says less.
 
-    They run the present release. For an earlier one, pass its level from ``RELEASES`` as
+    They run the present release. For the previous one, pass ``BASE_LEVEL`` as
     ``peer_level``. With ``None``, they have not named a level yet.
 
     Attributes:

@@ -17,7 +17,7 @@ from dynamokv.ring.record_codec import decode
 from dynamokv.types import ClusterId, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.messages.features import ASKS_FEATURES, NAMES_LEVEL, Feature
+from dynamokv.wire.messages.features import ASKS_FEATURES, NAMES_LEVEL
 from tests.protocol.cluster import plain_cluster
 from tests.protocol.single_client import MEMBERS, OTHER_SEED, RING, SEED, Asking, shown
 from tests.protocol.single_node import (
@@ -375,12 +375,6 @@ def test_beyond_the_limit_requests_are_shed() -> None:
     assert asking.client.state.counters["overloaded"] == 1
 
 
-def test_the_question_of_an_earlier_release_for_the_topology_is_expected() -> None:
-    asking = Asking()
-    assert asking.receive(MEMBERS[0], m.TopologyRequest(0, "test")) == []
-    assert not asking.client.state.counters["unexpected_messages"]
-
-
 def test_messages_that_are_none_of_a_clients_are_counted() -> None:
     asking = Asking()
     assert asking.receive(MEMBERS[0], m.Replicated(1)) == []
@@ -567,10 +561,3 @@ def test_admission_control_does_not_refuse_an_attempt_that_was_sent():
     asking.client.take_over(7, attempt)
     done = m.PutDone(attempt.id, 1, 2, [], False, [], [], [])
     assert reply(asking.receive(attempt.owners[0], done)) == done._replace(id=7)
-
-
-@pytest.mark.parametrize(("level", "sent_as"), [(Feature.REGIONS, 254), (Feature.REGIONS - 1, 0)])
-def test_an_earlier_release_gets_quorum_in_place_of_local_quorum(level, sent_as) -> None:
-    asking, request = Asking(level=level), get_request(level=254)
-    assert (asking.client.attempt(request) is None) == (sent_as == 0)
-    assert only(m.GetRequest, asking.step(e.Request(1, request))).level == sent_as

@@ -83,8 +83,8 @@ def test_a_request_from_before_a_change_elsewhere_is_served(at: int) -> None:
 
 def test_a_client_is_told_the_topology_without_its_secret() -> None:
     lone = SingleNode()
-    told = only(m.TopologyReply, lone.receive(CLIENT, m.TopologyRequest(7, "test")))
-    assert told == m.TopologyReply(7, encode(replace(lone.topology, context_key=b"")))
+    told = only(m.TopologyReply, lone.receive(CLIENT, m.TopologyRequest(NAMES_LEVEL, "test")))
+    assert told == m.TopologyReply(NAMES_LEVEL, encode(replace(lone.topology, context_key=b"")))
 
 
 def test_before_there_is_a_ring_requests_are_refused() -> None:

@@ -11,7 +11,6 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.base.process_state import ProcessState, Settings
-from dynamokv.protocol.coordinator.batch import group
 from dynamokv.protocol.coordinator.lost_write import LostPutLookup, Next
 from dynamokv.protocol.worker import MEMBER, PAUSE_SECONDS, LostRequest, WorkerNode
 from dynamokv.records.keys import name_of
@@ -21,7 +20,7 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.messages.atomic import Action
-from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, NAMES_LEVEL, Feature
+from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, NAMES_LEVEL
 from tests.protocol.extensions.paxos.requests import increment, read
 from tests.protocol.single_client import naming, shown
 from tests.protocol.single_node import (
@@ -327,15 +326,3 @@ def test_the_lookup_of_a_sloppy_put_ends_when_its_owners_are_away() -> None:
     assert lookup.question(1000).level == Consistency.SLOPPY_QUORUM
     sloppy = found(0, b"")._replace(replicas=[m.FALLBACKS_FOLLOW])
     assert lookup.on_answer(sloppy) is Next.GIVE_UP
-
-
-def test_a_member_without_sloppy_levels_is_not_sent_one():
-    refusal = reply(Worker(level=13).ask(get_request(level=Consistency.ANY)))
-    assert refusal.code == m.FailedCode.UNSUPPORTED
-
-
-@pytest.mark.parametrize(("level", "parts"), [(FEATURE_LEVEL, 1), (Feature.WHOLE_BATCHES - 1, 3)])
-def test_puts_are_cut_by_first_owner_only_for_a_member_of_an_earlier_release(level, parts):
-    names = [name_of(b"", b"%d" % number) for number in range(50)]
-    state = Worker(level=level).node.state
-    assert len(group(state, names, [0] * 50, Consistency.QUORUM)) == parts

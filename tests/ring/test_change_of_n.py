@@ -10,7 +10,6 @@ from dynamokv.ring import planner
 from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_codec import decode, encode
 from dynamokv.ring.record_plan import candidate, due_regions, plan_moves
-from dynamokv.ring.regions import without_regions
 from tests.ring.records import ids, newcomer, settled_record
 
 
@@ -121,7 +120,6 @@ def test_members_in_memory_are_dropped_before_one_with_a_disk_that_is_down():
 @pytest.mark.parametrize(("old", "new"), [(2, 4), (4, 2)])
 def test_each_region_gets_the_new_n(old, new):
     record = in_regions(old, "eu", "us").with_n(new)
-    assert without_regions(record).n == 8
     after, _ = finished(record)
     assert {len(it) for owners in after.owners for it in after.by_region(owners).values()} == {new}
 

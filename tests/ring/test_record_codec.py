@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from dynamokv import limits
-from dynamokv.ring.legacy.conversion import ConversionError, convert, read_stored
+from dynamokv.ring.legacy.conversion import ConversionError, convert, is_outdated, read_stored
 from dynamokv.ring.legacy.placement import place
 from dynamokv.ring.record import (
     BASE_LEVEL,
@@ -67,6 +67,7 @@ IN_REGIONS = EXAMPLE.renamed("eu").with_member(
     RingMember(NodeId(b"d" * 16), "d:7401", "", 1, region="us")
 )
 RAISED = EXAMPLE.needing(BASE_LEVEL)
+FINISHED = EXAMPLE.needing(20)
 MORE = tuple(RingMember(bytes([it]) * 16, f"{it}:7401", "", 1) for it in range(7))
 WITH_MORE_VOTERS = replace(
     RAISED, members=EXAMPLE.members + MORE, voters=tuple(member.node_id for member in MORE)
@@ -84,6 +85,7 @@ def held(record: RingRecord) -> RingRecord:
 def test_a_record_has_the_golden_bytes() -> None:
     """A change here is a change of wire and disk: it needs a new format number."""
     assert codec.encode(encode(WITH_MORE_VOTERS)) == golden(8)
+    assert codec.encode(encode(FINISHED)) == golden(9)
 
 
 @pytest.mark.parametrize(
@@ -109,12 +111,21 @@ def test_each_format_is_read_with_the_base_level_in_its_own_epoch(number, record
     assert not needs_lift(encode(record))
 
 
+def test_the_present_format_is_read() -> None:
+    assert decode(codec.decode(golden(9))) == FINISHED
+    assert not needs_lift(encode(FINISHED))
+    assert [is_outdated(codec.decode(golden(it))) for it in (7, 8, 9)] == [True, False, False]
+    assert is_outdated(stored(ring(3)))
+
+
 def test_a_ring_that_regrouped_before_its_lift_goes_on_doing_so() -> None:
     assert not decode([*codec.decode(golden(6))[:-1], 17]).regrouping_held
     assert not decode([*codec.decode(golden(7))[:-2], False, []]).regrouping_held
 
 
-@pytest.mark.parametrize(("number", "level"), [(4, 0), (4, 15), (5, 14), (6, 15), (7, 19), (8, 18)])
+@pytest.mark.parametrize(
+    ("number", "level"), [(4, 0), (4, 15), (5, 14), (6, 15), (7, 19), (8, 18), (8, 20), (9, 19)]
+)
 def test_a_level_that_no_release_has_written_in_a_format_is_refused(number, level) -> None:
     fields = codec.decode(golden(number))
     fields[16] = level
@@ -278,10 +289,10 @@ REFUSED: list[tuple[str, Damage, str]] = [
     ("no list", lambda fields: None, "ring record must be a list of 1 to 64 items, not None"),
     ("a map", lambda fields: {}, "ring record must be a list of 1 to 64 items, not dict"),
     ("endless", lambda fields: fields * 9, "ring record must be a list of 1 to 64 items"),
-    ("a newer format", put(0, 9), "reads ring records of format 1 to 8, not 9"),
-    ("format is true", put(0, True), "reads ring records of format 1 to 8, not True"),
+    ("a newer format", put(0, 10), "reads ring records of format 1 to 9, not 10"),
+    ("format is true", put(0, True), "reads ring records of format 1 to 9, not True"),
     ("a field more", lambda fields: [*fields, 0], "a list of 19 to 19 items, not list of length"),
-    ("a newer one with more", lambda fields: [9, *fields], "format 1 to 8, not 9"),
+    ("a newer one with more", lambda fields: [10, *fields], "format 1 to 9, not 10"),
     ("cluster id", put(1, b"short"), "cluster_id must have 16 bytes"),
     ("held is a number", put(17, 1), "regrouping_held must be bool"),
     ("epoch", put(3, "1"), "epoch must be an integer from 1 to .* not str"),
@@ -402,5 +413,5 @@ def test_a_fence_ends_all_ballots_and_outlives_a_recovery() -> None:
 
 def test_a_stored_record_of_a_later_release_does_not_count_as_damage() -> None:
     """The member told its operator to move a sound data directory aside."""
-    with pytest.raises(ConversionError, match=r"format 9 .* keep the directory"):
-        read_stored([9, *encode(EXAMPLE)[1:]])
+    with pytest.raises(ConversionError, match=r"format 10 .* keep the directory"):
+        read_stored([10, *encode(EXAMPLE)[1:]])

@@ -4,11 +4,11 @@ from contextlib import contextmanager
 from unittest.mock import patch
 
 from dynamokv.protocol.membership.joining import seeker
-from dynamokv.wire.messages.features import RELEASES
+from dynamokv.ring.record import BASE_LEVEL
 
 
 @contextmanager
 def founded_earlier():
     """Rings that are founded in this block, or in the decorated test, have the level of 0.9.0."""
-    with patch.object(seeker, "FEATURE_LEVEL", RELEASES["0.9.0"]):
+    with patch.object(seeker, "FEATURE_LEVEL", BASE_LEVEL):
         yield

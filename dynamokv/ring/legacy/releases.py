@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from dynamokv.version import VERSION
+
 _HIGHEST_LEVELS: Final = {
     "0.3.0 or earlier": 9,
     "0.4.0": 13,
@@ -12,9 +14,10 @@ _HIGHEST_LEVELS: Final = {
     "0.7.0": 17,
     "0.8.0": 18,
     "0.9.0": 19,
+    VERSION: 20,
 }
 
 
 def release_of(level: int) -> str:
-    """The release that has this level, which is below that of the present one."""
-    return next(name for name, highest in _HIGHEST_LEVELS.items() if level <= highest)
+    """The release that has this level."""
+    return next((name for name, its in _HIGHEST_LEVELS.items() if level <= its), "a later release")

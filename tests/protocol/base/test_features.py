@@ -1,11 +1,14 @@
 """A feature level is asked for once on each connection, and again until it is named."""
 
+from dataclasses import replace
+
 import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.worker import MEMBER
+from dynamokv.ring.record import BASE_LEVEL
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, RELEASES
+from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
 from tests.protocol.single_client import MEMBERS, RING, Asking, naming, shown
 from tests.protocol.single_node import CLIENT, SingleNode, get_request, of, sent
 from tests.protocol.test_worker import Worker
@@ -20,7 +23,7 @@ def asked(effects):
 def test_a_member_asks_at_each_connection_until_it_is_answered():
     lone = SingleNode(up=())
     peer = lone.peers[0]
-    for level in (3, FEATURE_LEVEL):
+    for level in (FEATURE_LEVEL + 1, FEATURE_LEVEL):
         assert asked(lone.step(e.PeerUp(peer))) == [peer]
         assert peer in lone.state.peers.up, "the peer may have no way back yet"
         assert asked(lone.receive(peer, m.Identify(0))) == asked(lone.after(1.0)) == [peer]
@@ -35,8 +38,8 @@ def test_a_member_asks_at_each_connection_until_it_is_answered():
 def test_a_late_answer_from_before_an_upgrade_does_not_last(is_first):
     """The leader took an upgraded member for an old one until their connection broke again, so the
     upgrade could not be finished."""
-    lone = SingleNode(up=())
-    peer, answers = lone.peers[0], [RELEASES["0.3.0"], FEATURE_LEVEL]
+    lone = SingleNode(up=(), topology=replace(RING, level=BASE_LEVEL))
+    peer, answers = lone.peers[0], [BASE_LEVEL, FEATURE_LEVEL]
     lone.step(e.PeerUp(peer))
     for level in answers if is_first else answers[::-1]:
         lone.receive(peer, m.Features(level))
@@ -53,10 +56,10 @@ def test_a_level_that_nobody_asked_for_is_not_kept():
     assert not lone.state.features.last_levels
 
 
-@pytest.mark.parametrize("level", [0, FEATURE_LEVEL])
+@pytest.mark.parametrize("level", [BASE_LEVEL, FEATURE_LEVEL])
 def test_a_client_calls_a_member_once_it_has_named_its_level(level):
     client, member = Asking(known=False), MEMBERS[0]
-    client.learn(RING)
+    client.learn(replace(RING, level=BASE_LEVEL))
     assert asked(client.step(e.PeerUp(member))) == asked(client.after(0.1)) == [member]
     assert not client.step(e.Request(1, get_request()))
     assert list(sent(m.GetRequest, client.receive(member, naming(level)))) == [member]

@@ -64,26 +64,24 @@ def test_only_a_restart_lets_a_leave_go_on_that_was_undone():
         return lone.node.life.join_server.called_off.note_request(origin, request)
 
     assert refuses(first, m.LEAVING_AGAIN), "a new leader knows of no restart"
-    assert not refuses(first, MemberState.LEAVING)
+    assert not refuses(first, m.LEAVING_SINCE + RING.epoch)
     assert not refuses(second, MemberState.UP)
     assert not refuses(first, m.LEAVING_AGAIN)
     assert not refuses(second, m.STAYING)
     assert refuses(first, m.LEAVING_AGAIN)
-    assert refuses(first, MemberState.LEAVING), "it was delayed"
-    assert not refuses(second, MemberState.LEAVING), "a new call"
+    assert refuses(first, m.LEAVING_SINCE + RING.epoch), "it was delayed"
+    assert not refuses(second, m.LEAVING_SINCE + RING.epoch + 1), "a new call"
 
 
-@pytest.mark.parametrize("is_earlier", [False, True])
-def test_a_leave_that_was_undone_says_so_unless_a_restart_could_not_be_told(is_earlier):
+def test_a_leave_that_was_undone_says_so():
     lone = follower(leave_on_exit=True)
-    lone.state.features.levels[RING.voters[0]] = 17 if is_earlier else 18
     other = lone.peers[0]
     manage(lone, Management.LEAVE, other.hex())
     lone.learn(leaving := RING.marked(other, MemberState.LEAVING))
     lone.after(UPKEEP_SECONDS)
     lone.learn(leaving.marked(other, MemberState.UP))
     asked = only(m.ChangeRequest, lone.after(UPKEEP_SECONDS))
-    assert asked.state == (MemberState.LEAVING if is_earlier else m.LEAVING_AGAIN)
+    assert asked.state == m.LEAVING_AGAIN
     lone.step(e.Forget(TICKET))
     assert not sent(m.ChangeRequest, lone.after(UPKEEP_SECONDS))
 

@@ -82,21 +82,6 @@ def test_the_present_n_needs_the_leaders_grant():
     assert codec.decode(reply(grant(lone, asked, RING.batched())).document) == {}
 
 
-def test_a_leader_is_asked_only_once_its_release_is_known():
-    lone = member()
-    level = lone.state.features.levels.pop(LEADER)
-    assert not sent(m.WantN, call(lone, 3))
-    lone.state.features.levels[LEADER] = level
-    assert sent(m.WantN, lone.after(UPKEEP_SECONDS))
-
-
-def test_only_the_second_grant_of_a_leader_of_0_8_counts():
-    lone = member(peer_level=18)
-    asked_again = grant(lone, call(lone, 3), RING)
-    assert no_reply(asked_again)
-    assert type(reply(grant(lone, asked_again, RING))) is m.StatusReply
-
-
 def test_no_leader_is_asked_while_too_few_voters_are_up():
     lone = member()
     for peer in {*lone.peers} - {LEADER}:

@@ -8,14 +8,14 @@ from dynamokv.protocol.membership.agreeing.changes import Wanted
 from dynamokv.protocol.membership.health.event_log import n_changes
 from dynamokv.protocol.membership.joining.verdicts import FOLLOW, meet
 from dynamokv.protocol.membership.leaving.lost_owners import without_lost_owners
-from dynamokv.protocol.membership.replies import as_newcomer, join_request
+from dynamokv.protocol.membership.replies import as_newcomer, join_request, turn_away
 from dynamokv.ring.record import MemberState, MovePhase
 from dynamokv.testing import Ring
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.introductions import Reach, Stake
-from tests.protocol.joining import LINK, ROUTE, TICK, found_at_its_address, request, seeking
-from tests.protocol.single_node import SingleNode, of, only
+from tests.protocol.joining import ROUTE, found_at_its_address, request, seeking
+from tests.protocol.single_node import SingleNode, only
 from tests.ring.records import ids, settled_record
 
 LOWERED = settled_record(6, n=6).with_n(3)
@@ -25,9 +25,9 @@ LOWERED = settled_record(6, n=6).with_n(3)
 
 def test_a_member_with_another_n_is_admitted():
     known = request(1, n=5, zone="new")
-    answers = [it.message for it in of(e.Send, SingleNode().receive(ROUTE, known))]
-    assert answers
-    assert m.JoinReason.MISMATCH not in [getattr(it, "reason", None) for it in answers]
+    assert not turn_away(
+        SingleNode().node.life.profile.sketch(), settled_record(3), e.Origin(ROUTE, 1), known
+    )
 
 
 def test_a_newcomer_with_another_n_gets_a_place():
@@ -45,22 +45,8 @@ def test_founders_have_to_agree():
 
 
 def test_a_member_speaks_with_the_n_of_its_ring():
-    """Members of earlier releases compare it with theirs."""
     state = SingleNode(topology=settled_record(3), n=5).state
     assert join_request(state).n == as_newcomer(state).n == 3
-
-
-def test_a_seed_of_an_earlier_release_is_asked_again_with_its_n():
-    seeker, seed = seeking(2, founder=False, n=5), SingleNode(number=1).node.life.profile.sketch()
-    seed = seed._replace(run=seed.run ^ 1)
-    refusal = m.JoinAnswer(0, m.JoinReason.MISMATCH, "it differs")
-    seeker.receive(LINK, refusal)
-    assert not of(e.JoinFailed, seeker.receive(LINK, seed))
-    assert only(m.JoinRequest, seeker.after(TICK)).n == 3
-    # A second refusal has another cause, and is final.
-    seeker.receive(LINK, refusal)
-    seeker.receive(LINK, seed)
-    assert of(e.JoinFailed, seeker.after(TICK))
 
 
 def test_a_ring_founded_by_mistake_gives_way_to_one_whose_n_has_changed():

@@ -358,11 +358,11 @@ def test_a_newcomer_that_lost_its_place_looks_for_one_again() -> None:
 
 def test_secrets_are_for_members() -> None:
     lone = SingleNode()
-    question = m.TopologyRequest(4, "test")
+    question = m.TopologyRequest(NAMES_LEVEL, "test")
     told = only(m.TopologyReply, lone.receive(rings.node_id(1), question))
-    assert told == m.TopologyReply(4, encode(RING))
+    assert told == m.TopologyReply(NAMES_LEVEL, encode(RING))
     told = only(m.TopologyReply, lone.receive(CLIENT, question))
-    assert told == m.TopologyReply(4, encode(replace(RING, context_key=b"")))
+    assert told == m.TopologyReply(NAMES_LEVEL, encode(replace(RING, context_key=b"")))
 
 
 def test_who_looks_for_another_ring_is_told_so() -> None:

@@ -18,7 +18,6 @@ from dynamokv.ring.record_codec import encode
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason, Management
-from dynamokv.wire.messages.features import FEATURE_LEVEL
 from tests.protocol.joining import seeking
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, record_of
 from tests.protocol.open_calls import awaited
@@ -79,14 +78,12 @@ def test_an_action_of_a_later_release_is_refused() -> None:
     )
 
 
-def test_a_leave_waits_until_the_leader_has_named_its_release() -> None:
+def test_a_leave_names_the_epoch_of_its_call_on_a_new_link_too() -> None:
     """Without the epoch of its call, it undid a stay that had succeeded while the link was down."""
     lone, leader = follower(), RING.voters[0]
     lone.state.features.on_peer_down(leader)
     lone.state.features.on_peer_up(leader)
-    assert not sent(m.ChangeRequest, manage(lone, Management.LEAVE, lone.me.hex()))
-    lone.receive(leader, m.Features(FEATURE_LEVEL))
-    asked = sent(m.ChangeRequest, lone.after(UPKEEP_SECONDS))
+    asked = sent(m.ChangeRequest, manage(lone, Management.LEAVE, lone.me.hex()))
     assert asked[leader].state == m.LEAVING_SINCE + RING.epoch
 
 

@@ -4,12 +4,11 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.leaving.region_drops import NOTICE_SECONDS
-from dynamokv.protocol.membership.replies import member_of
 from dynamokv.ring.record_codec import decode
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import NAMES_LEVEL, Feature
+from dynamokv.wire.messages.features import NAMES_LEVEL
 from dynamokv.wire.messages.regions import DropRegion
 from tests.protocol.single_node import get_request, of, put_request
 
@@ -103,37 +102,6 @@ def test_a_name_that_was_taken_back_does_not_count():
         site.restart(at, region="us")
         assert site.record.regions == ("eu",)
         site.restart(at, region="eu")
-
-
-@pytest.mark.slow
-def test_no_name_is_recorded_while_a_member_may_run_an_earlier_release():
-    site = Site("", n=3)
-    site.cluster.stop(site.members[2])
-    for at in (0, 1):
-        assert site.restart(at, region="eu").ready
-    newcomer = site.add("us")
-    assert (site.record.regions, newcomer.ready) == ((), False)
-    assert "upgrade or start n3:1" in newcomer.core.why_not_ready()
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("zone", ["", "b"])
-def test_the_leader_records_no_name_if_only_it_knows_of_an_earlier_release(zone):
-    site = Site("", n=3)
-    leader = next(it for it in site.members if it.state.node_id == it.state.leader())
-    asker, other = [at for at, it in enumerate(site.members) if it is not leader]
-    leader.state.features.last_levels[site.members[other].state.node_id] = Feature.REGIONS - 1
-    member = site.members[asker]
-    fields = "dynamokv", member.state.node_id, member.address, zone, 1, 2, 3, True, "", "eu"
-    for it in (leader, site.members[other]):
-        same = "dynamokv", it.state.node_id, it.address, "", *fields[4:]
-        leader.core.life.join_server.correct(None, member_of(m.JoinInRegion(0, *same)))
-    leader.core.step(e.Received(member.state.node_id, m.JoinInRegion(0, *fields)))
-    wanted = leader.core.life.changes.wanted.values()
-    after = [step(site.record) for it in wanted for step in it.steps]
-    assert [(it.regions, it.member(member.state.node_id).zone) for it in after] == [
-        ((), "b")
-    ] * len(zone)
 
 
 @pytest.mark.slow
@@ -367,10 +335,9 @@ def test_a_process_without_a_place_has_no_entry_to_correct():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("id", "regions", "n"), [(0, (), 2), (NAMES_LEVEL, ("eu", "us"), 1)])
-def test_a_client_gets_all_owners_in_a_record_that_its_release_reads(id, regions, n):
+def test_a_client_gets_the_owners_of_all_regions():
     site = Site("eu", "us", n=1)
-    [reply] = site.members[0].core.receive(b"client", m.TopologyRequest(id, "dynamokv"))
+    [reply] = site.members[0].core.receive(b"client", m.TopologyRequest(NAMES_LEVEL, "dynamokv"))
     shown = decode(reply.message.topology)
-    assert (shown.regions, shown.n) == (regions, n)
+    assert (shown.regions, shown.n) == (("eu", "us"), 1)
     assert (shown.owners, shown.versions) == (site.record.owners, site.record.versions)

@@ -358,8 +358,3 @@ def test_the_fingerprints_are_those_of_the_pause(ring):
     assert backup.ask(Step.FINGERPRINTS).fingerprints == before
     after = Backup(ring[0]).cut().ask(Step.FINGERPRINTS).fingerprints
     assert sum(a != b for a, b in zip(before, after, strict=True)) == 1
-
-
-def test_a_member_of_an_earlier_release_is_not_asked():
-    with Ring(1, rollback_to="0.7.0") as ring:
-        assert Backup(ring.client()).ask(Step.PAUSE, 250).code == FailedCode.UNSUPPORTED

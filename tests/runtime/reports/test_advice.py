@@ -10,7 +10,6 @@ from dynamokv.protocol.extensions.leases.traffic import WINDOW_SECONDS, Traffic
 from dynamokv.ring.room import MemberRoom
 from dynamokv.runtime.reports.advice import saved_reads
 from dynamokv.testing import Ring
-from dynamokv.wire.messages.features import Feature
 
 KEYS = [f"key {number}" for number in range(1200)]
 
@@ -76,10 +75,6 @@ def test_the_advice_names_gain_cost_and_command_and_ends_with_its_traffic(monkey
         assert main(["status", node.address]) == 0
         assert text in capsys.readouterr().out
 
-        with monkeypatch.context() as patch:
-            levels = node.session.process.state.features.last_levels
-            patch.setitem(levels, next(iter(levels)), Feature.RELEASE_0_8 - 1)
-            assert advice_of(node) == ""
         ring.advance(WINDOW_SECONDS + 1)
         assert advice_of(node) == ""
 

@@ -212,7 +212,7 @@ def test_a_member_whose_disk_refuses_its_identity_rests() -> None:
 @pytest.mark.parametrize("kept", [(5,), (0, 4, 5)])
 def test_a_lowering_does_not_end_at_owners_that_were_lost_meanwhile(kept, is_joint):
     """The move settled, and the partition had no quorum left, or no copy at all."""
-    record = replace(settled_record(6, n=6, partitions=1), level=18).with_n(len(kept))
+    record = settled_record(6, n=6, partitions=1).with_n(len(kept))
     record = record.begun({0: ids(*kept)})
     record = record.joint([0]) if is_joint else record
     for node_id in ids(4, 5):
@@ -224,7 +224,7 @@ def test_a_lowering_does_not_end_at_owners_that_were_lost_meanwhile(kept, is_joi
 
 def test_a_lowering_is_planned_beside_a_move_that_waits():
     """While moves went on, only a change of the members was a reason to plan again."""
-    record = replace(settled_record(5, partitions=2), level=18)
+    record = settled_record(5, partitions=2)
     record = replace(record, owners=(ids(0, 1, 2), ids(0, 1, 2))).begun({0: ids(0, 3)})
     state = Bench(FIRST, None).state
     state.adopt(record)

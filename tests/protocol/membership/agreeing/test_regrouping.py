@@ -10,14 +10,13 @@ from dynamokv.ring.record import MemberState
 from dynamokv.runtime.reports.status import members
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
-from dynamokv.wire.messages.features import FEATURE_LEVEL, FINISHED_LEVEL, Feature, RaiseLevel
+from dynamokv.wire.messages.features import FEATURE_LEVEL
 from dynamokv.wire.messages.stops import StopNotice
-from tests.protocol.membership.changing_ring import ChangingRing, core_of, in_order, record_of
+from tests.protocol.membership.changing_ring import ChangingRing, core_of, record_of
 from tests.protocol.membership.test_management import TICKET, manage, planned
-from tests.protocol.single_node import CLIENT, SingleNode, no_reply, only, reply, sent
+from tests.protocol.single_node import CLIENT, SingleNode, no_reply, only, sent
 from tests.ring import rings
 from tests.ring.records import ring_record, with_all_voters
-from tests.support.upgraded import founded_earlier
 
 STABLE = 8.0
 FOUR = with_all_voters(ring_record(4, n=2, partitions=8))
@@ -32,12 +31,11 @@ def _short_wait(monkeypatch):
 
 
 class Member(SingleNode):
-    """The leader or another voter, whose peers have this release."""
+    """The leader or another voter."""
 
-    def __init__(self, record=SCATTERED, level=FEATURE_LEVEL, *, leads=True):
+    def __init__(self, record=SCATTERED, *, leads=True):
         number = [*record.region_of].index(record.voters[not leads])
-        super().__init__(number=number, n=2, topology=replace(record, level=level))
-        self.state.features.levels.update(dict.fromkeys(self.peers, FEATURE_LEVEL))
+        super().__init__(number=number, n=2, topology=record)
         self.state.peers.slow.clear()
         self.regrouping = self.node.life.regrouping
 
@@ -105,23 +103,11 @@ def test_a_request_ends_the_wait_and_one_round_runs_at_a_time():
     assert notices == dict.fromkeys(leader.peers, m.RegroupingRound(record.epoch))
 
 
-def test_an_upgraded_ring_gets_the_level_only_when_asked_and_all_members_have_it():
-    leader = Member(level=16)
-    assert leader.proposal(2 * STABLE) is None
-    assert leader.is_asked().proposal().level == Feature.REGROUPING
-    leader.state.features.levels[leader.peers[0]] = 16
-    assert leader.proposal() is None
-
-
-def test_a_finished_upgrade_holds_regrouping_until_it_is_asked_for():
+def test_a_lifted_ring_holds_regrouping_until_it_is_asked_for():
     leader = Member(replace(SCATTERED, regrouping_held=True))
     assert leader.proposal(2 * STABLE) is None
     leader.learn(leader.is_asked().proposal())
     assert any(leader.proposal().moves)
-
-
-def test_a_ring_that_can_go_back_refuses_and_names_the_cure():
-    assert "finish-upgrade" in reply(manage(Member(level=15), Management.REGROUP)).detail
 
 
 def test_a_call_is_repeated_until_the_ring_is_regrouped():
@@ -151,7 +137,7 @@ def test_a_member_that_is_cut_off_sends_a_client_elsewhere():
 
 
 def test_a_plan_shows_regrouping_apart_and_only_if_something_would_move():
-    plan = planned(manage(Member(level=15), Management.PLAN))
+    plan = planned(manage(Member(replace(SCATTERED, regrouping_held=True)), Management.PLAN))
     assert (plan["moving"], plan["regrouping"]["owner_sets"]) == (0, 2)
     assert 4 <= plan["regrouping"]["moving"] == sum(plan["regrouping"]["copies"].values())
     assert "regrouping" not in planned(manage(Member(GATHERED), Management.PLAN))
@@ -185,22 +171,6 @@ def test_a_grown_ring_regroups_by_itself_also_if_its_leader_is_killed_meanwhile(
     ring.members.append(ring.back(leader))
     ring.cluster.run_until(lambda: owner_sets(ring) == 2 and ring.settled(), 60)
     assert not all_report_it(ring)
-    ring.check()
-
-
-@pytest.mark.slow
-@pytest.mark.unmeasured
-@founded_earlier()
-def test_an_upgraded_ring_moves_nothing_until_it_is_asked():
-    ring = grown()
-    member = in_order(ring)[-1]
-    before = record_of(member).owners
-    ring.cluster.ask(member, RaiseLevel(0, 0, 1000, FINISHED_LEVEL))
-    ring.cluster.run(2 * STABLE)
-    assert (record_of(member).level, record_of(member).owners) == (FINISHED_LEVEL, before)
-    ticket = ring.call(member, Management.REGROUP)
-    ring.until(lambda: ticket in member.replies)
-    assert (ring.result(member, ticket), record_of(member).owner_sets) == ({}, 2)
     ring.check()
 
 

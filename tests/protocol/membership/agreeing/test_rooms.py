@@ -15,7 +15,6 @@ from dynamokv.ring.record import MemberState
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
-from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.vitals import StoreRoom
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, in_order, record_of
 from tests.testing.simulation.clusters import put, put_of
@@ -326,17 +325,6 @@ def test_an_idle_ring_with_much_room_sends_no_reports(ring_of):
     ring.reports = 0
     ring.cluster.run(40)
     assert ring.reports == 4 * 3
-
-
-def test_a_member_of_an_earlier_release_is_told_nothing(ring_of):
-    ring = ring_of(3)
-    teller, earlier, _ = ring.members
-    teller.state.features.levels[earlier.state.node_id] = Feature.ROOM - 1
-    ring.fill_to(0.5, [teller])
-    limits = [
-        core_of(it).life.changes.rooms.known[teller.state.node_id].limit for it in ring.members
-    ]
-    assert limits[0] == limits[2] < limits[1] == ROOMY
 
 
 @pytest.mark.parametrize("small", [1, 2])

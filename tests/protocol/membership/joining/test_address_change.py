@@ -14,6 +14,7 @@ from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.membership.joining.meetings import REFUSAL_SECONDS
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages.introductions import Reach
 from tests.protocol.joining import TICK, decided, request
 from tests.protocol.single_node import Bench, of, sent
 from tests.ring import rings
@@ -43,6 +44,13 @@ def leading() -> Bench:
 
 def refusals(effects: list[Effect]) -> list[str]:
     return [effect.text for effect in of(e.JoinFailed, effects)]
+
+
+def introduced(bench: Bench, member: bytes, address: str, *, has_ring: bool):
+    """The introduction of a process that serves in the same ring, or knows none."""
+    me = bench.node.life.profile.full()
+    it = me._replace(member=member, address=address, run=me.run ^ 1, is_home=True, started_ms=1)
+    return it._replace(reach=Reach.SERVING) if has_ring else it._replace(ring=b"", epoch=0)
 
 
 def wants(bench: Bench) -> bool:
@@ -81,7 +89,7 @@ def test_without_a_majority_it_asks_the_fellows_at_its_seeds(is_fellow: bool) ->
     bench, link = elsewhere(number, up=2, seeds=("seed:1",)), b"seed seed:1"
     for peer in [peer for peer in bench.state.peers.linked if peer != bench.me]:
         bench.step(e.PeerDown(peer))
-    bench.receive(link, m.Identified(0, RING.voters[1], RING.epoch if is_fellow else 0))
+    bench.receive(link, introduced(bench, RING.voters[1], "seed:1", has_ring=is_fellow))
     assert (link in sent(m.JoinRequest, bench.after(FOUND_GRACE_SECONDS))) == is_fellow
 
 
@@ -94,7 +102,7 @@ def looks_back() -> Bench:
 
 def test_an_answer_under_its_own_id_means_a_copy() -> None:
     bench = looks_back()
-    bench.receive(OLD_LINK, m.Identified(0, bench.me, 1))
+    bench.receive(OLD_LINK, introduced(bench, bench.me, OLD, has_ring=True))
     (text,) = refusals(bench.after(REFUSAL_SECONDS))
     assert OLD in text
     assert "one identity cannot run twice" in text
@@ -103,13 +111,14 @@ def test_an_answer_under_its_own_id_means_a_copy() -> None:
 
 def test_a_process_that_does_not_say_who_it_is_may_be_the_original() -> None:
     bench = looks_back()
+    assert bench.receive(OLD_LINK, m.Identified(0, rings.node_id(7), 0)) == []
     bench.after(OLD_PLACE_SECONDS * 9)
     assert not wants(bench)
 
 
 def test_another_process_may_have_the_old_address() -> None:
     bench = looks_back()
-    assert bench.receive(OLD_LINK, m.Identified(0, rings.node_id(7), 0)) == []
+    assert bench.receive(OLD_LINK, introduced(bench, rings.node_id(7), OLD, has_ring=False)) == []
     bench.after(TICK)
     assert wants(bench)
 

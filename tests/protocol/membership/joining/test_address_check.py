@@ -19,7 +19,7 @@ def test_a_request_goes_on_when_its_sender_answers_at_its_address():
     assert reason == m.JoinReason.BUSY
     assert "advertise" in text
     assert e.Connect(LINK, ASKED.address) in leader.last
-    assert sent(m.Identify, leader.step(e.PeerUp(LINK))).keys() == {LINK}
+    assert sent(m.TopologyRequest, leader.step(e.PeerUp(LINK))).keys() == {LINK}
     assert not leader.node.life.changes.wanted
     assert e.Disconnect(LINK) in found_at_its_address(leader, ASKED)
     assert leader.node.life.changes.wanted.keys() == {ASKED.node_id}
@@ -30,7 +30,7 @@ def test_the_answer_of_another_process_does_not_count():
     leader = SingleNode(1)
     leader.receive(ROUTE, ASKED)
     leader.receive(LINK, m.Identified(0, rings.node_id(8), 0))
-    assert LINK in sent(m.Identify, leader.receive(ROUTE, ASKED)), "it is asked again"
+    assert LINK in sent(m.TopologyRequest, leader.receive(ROUTE, ASKED)), "it is asked again"
     assert not leader.node.life.changes.wanted
 
 

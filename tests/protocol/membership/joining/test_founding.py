@@ -25,6 +25,7 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
+from dynamokv.wire.messages.features import NAMES_LEVEL
 from dynamokv.wire.messages.votes import (
     RingAccept,
     RingAccepted,
@@ -95,7 +96,7 @@ def test_founders_are_linked_at_once(seed: int) -> None:
 NAMES = ("n1", "n2", "n3")
 HEARSAY = m.JoinAnswer(0, JoinReason.WAITING, "it waits for a place in the ring itself")
 NOTHING = m.JoinAnswer(0, JoinReason.NO_RING, "no ring here yet")
-QUESTION = m.TopologyRequest(9, "test")
+QUESTION = m.TopologyRequest(NAMES_LEVEL, "test")
 
 
 def redeployed(expect_members: int | None, order: tuple[str, ...]) -> tuple[Cluster, list[Process]]:
@@ -278,7 +279,10 @@ def test_only_the_winner_takes_the_news_of_an_election():
     bench = seeking(founder=False)
     bench.receive(LINK, m.JoinAnswer(0, JoinReason.ELECTED, "n7:1"))
     assert decided(bench.after(60.0)) is None
-    assert answered(bench.receive(ROUTE, m.TopologyRequest(9, "test")))[0] == JoinReason.NO_RING
+    assert (
+        answered(bench.receive(ROUTE, m.TopologyRequest(NAMES_LEVEL, "test")))[0]
+        == JoinReason.NO_RING
+    )
     assert "n7:1 was elected" in bench.node.why_not_ready()
 
 

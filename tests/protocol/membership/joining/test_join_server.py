@@ -16,6 +16,7 @@ from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason, Management
+from dynamokv.wire.messages.features import NAMES_LEVEL
 from tests.protocol.joining import ROUTE, answered, found_at_its_address, request, seeking
 from tests.protocol.membership.changing_ring import ChangingRing, core_of
 from tests.protocol.single_node import SingleNode, of, only, sent
@@ -41,12 +42,12 @@ def test_settings_that_differ_are_named() -> None:
     reason, text = answered(leading().receive(ROUTE, request(7, partitions=16, n=2)))
     assert reason == JoinReason.MISMATCH
     assert "partitions is 8 in the ring and 16 in the joining process" in text
-    assert "n is 3 in the ring and 2 in the joining process" in text
+    assert "n is" not in text, "the ring's n wins"
 
 
 def test_a_member_with_its_present_settings_is_told_the_topology() -> None:
     lone = leading()
-    assert only(m.TopologyReply, lone.receive(ROUTE, request(OTHER))) == (9, encode(RING))
+    assert only(m.TopologyReply, lone.receive(ROUTE, request(OTHER))) == (NAMES_LEVEL, encode(RING))
 
 
 def test_a_lost_member_needs_an_empty_directory() -> None:

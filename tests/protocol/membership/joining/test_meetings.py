@@ -1,4 +1,4 @@
-"""Whom one member asks, how long it waits, and what it makes of earlier releases."""
+"""Whom one member asks, how long it waits, and what it makes of the answers."""
 
 from __future__ import annotations
 
@@ -91,10 +91,10 @@ def test_a_process_with_an_older_record_is_told_the_newer_one():
 @pytest.mark.parametrize("is_equal", [True, False])
 def test_equal_hosts_tell_a_seed_without_a_ring_of_theirs(is_equal):
     member = restarted(1, finds_address=is_equal)
-    effects = member.receive(LINK, m.Identified(ASKS_INTRODUCTION, NOBODY, 0))
+    effects = member.receive(LINK, fellow(member, member=NOBODY, ring=b"", epoch=0))
     told = m.TopologyReply(0, encode(replace(member.state.ring.topology, context_key=b"")))
     assert effects == [e.Send(LINK, told)] * is_equal + [*of(e.Report, effects), e.Ready()]
-    assert e.Send(LINK, HELLO) in member.after(1.0)
+    assert LINK in [it.peer for it in of(e.AskAnyRing, member.after(1.0))]
 
 
 @pytest.mark.parametrize("answer", [m.WrongCluster("test"), m.Identified(0, NOBODY, 0)])
@@ -108,25 +108,7 @@ def test_the_address_of_a_member_is_asked_while_another_process_answers_there(an
     assert e.Disconnect(link) in member.after(1.0)
 
 
-@pytest.mark.parametrize("start", [restarted, serving])
-@pytest.mark.parametrize("count", [1, 3])
-def test_a_clone_that_runs_an_earlier_release_does_not_displace_the_original(count, start):
-    """The original set its store aside, and then the clone was refused by its own rules."""
-    member = start(count, leave_on_exit=True)
-    member.receive(LINK, m.Identified(ASKS_INTRODUCTION, member.me, member.state.ring.epoch))
-    assert not of(e.JoinFailed, member.after(REFUSAL_SECONDS))
-    assert (member.node.ready, member.state.health.refusal) == (True, "")
-    assert SEED in member.node.life.meetings.split
-
-
-def test_a_copy_of_an_earlier_release_with_a_later_record_has_taken_the_place():
-    member = restarted(1)
-    member.receive(LINK, m.Identified(ASKS_INTRODUCTION, member.me, member.state.ring.epoch + 1))
-    [refusal] = of(e.JoinFailed, member.after(REFUSAL_SECONDS))
-    assert refusal.reason == m.JoinReason.DUPLICATE
-
-
-def test_an_only_member_is_refused_beside_a_ring_of_an_earlier_release():
+def test_an_only_member_is_refused_beside_a_ring_that_has_not_introduced_itself():
     member = restarted(1)
     member.state.reader.stage([(ROW, b"trace")])
     member.receive(LINK, m.WrongCluster("test"))

@@ -18,6 +18,7 @@ import pytest
 from dynamokv.limits import REPLACE_SECONDS
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
+from dynamokv.wire.messages.features import NAMES_LEVEL
 from tests.protocol.cluster import plain_cluster
 from tests.protocol.joining import LINK, ROUTE, answered, decided, request, seeking
 from tests.support.data_loss import kill_and_wipe
@@ -101,7 +102,7 @@ def test_a_ring_of_two_is_founded_when_both_seeds_are_up() -> None:
 
 
 SEEDS = ("n1:1", "n2:1", "n3:1")
-QUESTION = m.TopologyRequest(9, "test")
+QUESTION = m.TopologyRequest(NAMES_LEVEL, "test")
 
 
 @pytest.mark.slow

@@ -6,6 +6,7 @@ from dynamokv.limits import FOUND_GRACE_SECONDS
 from dynamokv.protocol.base import effects as e
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
+from dynamokv.wire.messages.features import NAMES_LEVEL
 from tests.protocol.joining import (
     HERE,
     LINK,
@@ -90,7 +91,7 @@ def test_seeds_that_would_both_found_agree_on_the_lesser_address() -> None:
     effects = greater.after(TICK)
     assert decided(effects) is None
     assert sent(m.JoinRequest, effects)
-    asked_again = lesser.receive(ROUTE, m.TopologyRequest(9, "test"))
+    asked_again = lesser.receive(ROUTE, m.TopologyRequest(NAMES_LEVEL, "test"))
     assert answered(asked_again)[0] == JoinReason.WAITING, "it is not durable yet"
 
 
@@ -104,5 +105,5 @@ def test_names_of_a_ring_agree_without_their_line_ends() -> None:
     """As a secret file has them, and earlier versions kept them."""
     bench = seeking(cluster="test\n")
     assert answered(bench.receive(ROUTE, request(1)))[0] == JoinReason.NO_RING
-    bench.receive(ROUTE, m.TopologyRequest(9, "test"))
+    bench.receive(ROUTE, m.TopologyRequest(NAMES_LEVEL, "test"))
     assert answered(bench.last)[0] == JoinReason.NO_RING
