@@ -26,7 +26,7 @@ def ring():
 
 
 def filled(kv: Any, kind: str, *keys: str | bytes, name: str = "b", ttl: float | None = 100) -> Any:
-    bucket = getattr(kv, kind)(name)
+    bucket = kv.bucket(name, resolver="latest") if kind == "bucket" else getattr(kv, kind)(name)
     for key in keys:
         (bucket.add if kind == "sets" else bucket.put)(key, "old", ttl=ttl)
     return bucket

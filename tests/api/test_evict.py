@@ -59,7 +59,7 @@ def test_every_write_of_an_ordinary_bucket_is_marked(ring, face):
     pages = kv.bucket("b", evict=True)
     pages.put("put", 1)
     pages.batch_put({"batch": (2, "two")})
-    pages.update("update", lambda found: [*found, 3], default=[])
+    pages.update("update", lambda found: [*found, 3], resolver="latest", default=[])
     kv.bucket("b", evict=True, max_stale=1).put("copied", b"4" * 70_000)
     kv.bucket("b", evict=True, type=Page).put("typed", Page("5"))
     values = {"put": 1, "batch": (2, "two"), "update": [3], "copied": b"4" * 70_000}
@@ -167,7 +167,7 @@ def test_every_write_of_an_atomic_bucket_is_marked_except_for_integers(ring, ser
     pages.put("put", "1")
     pages.add("add", "2")
     pages.compare_and_set("cas", "3", 0)
-    pages.update("update", lambda _: "4")
+    pages.update("update", lambda _: "4", resolver="latest")
     pages.batch_put({"batch": "5", "integer": 6})
     pages.incr("counter")
     kv.atomic("a", evict=True, type=Page).put("typed", Page("7"))

@@ -12,7 +12,7 @@ def ordinary_keys(kv, key):
     kv.put(key, 1, ttl=60)
     assert kv.extend(key, 600)
     assert kv.read(key).ttl > 60
-    kv.update(key, lambda value: value + 1)
+    kv.update(key, lambda value: value + 1, resolver="latest")
     assert kv.get(key) == 2
     kv.delete(key)
     assert kv.get(key) is None

@@ -58,7 +58,7 @@ def test_a_counter_begins_anew_after_its_reset(ring: Ring) -> None:
         fills, resets, counts = in_turn(ring, number)
         fills.put(f"limit:{number}", 100)
         resets.delete(f"limit:{number}")
-        counts.update(f"limit:{number}", lambda count: count + 1, default=0)
+        counts.update(f"limit:{number}", lambda count: count + 1, resolver="latest", default=0)
     assert {ring[1].get(f"limit:{number}") for number in range(COUNT)} == {1}
 
 

@@ -22,7 +22,7 @@ def use_every_call(kv, level):
     """Each call that has a level, given to the call or to its bucket."""
     at = {"consistency": level}
     assert kv.put("key", 1, ttl=600, **at).needed >= 2
-    kv.update("key", lambda value: value + 1, **at)
+    kv.update("key", lambda value: value + 1, resolver="latest", **at)
     assert kv.extend("key", 900, **at)
     assert kv.get("key", **at) == kv.read("key", **at).value == 2
     keys = {f"key {number}": number for number in range(8)}

@@ -60,9 +60,9 @@ def split():
 def test_a_receipt_says_that_a_read_was_sloppy(apart, level):
     bucket, [key] = apart.kv.bucket("b", consistency=level), apart.keys(1)
     with pytest.raises(dynamokv.Unavailable):
-        bucket.update(key, str.upper, default="")
+        bucket.update(key, str.upper, resolver="latest", default="")
     bucket.put(key, "tea")
-    assert bucket.update(key, str.upper).sloppy
+    assert bucket.update(key, str.upper, resolver="latest").sloppy
     entry = bucket.read(key)
     assert (entry.values, entry.receipt.sloppy) == (["TEA"], True)
     assert {*entry.receipt.replicas} == {it.node_id for it in apart.others}

@@ -159,9 +159,9 @@ ARGUMENTS = {
     "estimated_count clear": (),
 }
 STORES = {
-    "plain": lambda kv: kv.bucket("plain"),
-    "copied": lambda kv: kv.bucket("copied", max_stale=5),
-    "typed": lambda kv: kv.bucket("typed", type=str),
+    "plain": lambda kv: kv.bucket("plain", resolver="latest"),
+    "copied": lambda kv: kv.bucket("copied", resolver="latest", max_stale=5),
+    "typed": lambda kv: kv.bucket("typed", resolver="latest", type=str),
     "atomic": lambda kv: kv.atomic("atomic"),
     "sets": lambda kv: kv.sets("sets"),
     "django:shop": django_cache,
@@ -275,7 +275,7 @@ def test_calls_in_a_function_of_the_application_are_children(kv, spans):
         return await kv.asyncio.get(OTHER)
 
     for call in (
-        lambda: kv.update(KEY, compute),
+        lambda: kv.update(KEY, compute, resolver="latest"),
         lambda: kv.atomic().update(KEY, fn=compute),
         lambda: asyncio.run(django_cache(kv).aget_or_set("computed", compute)),
         kv.cached(60, name="blocking")(compute),
@@ -285,7 +285,7 @@ def test_calls_in_a_function_of_the_application_are_children(kv, spans):
         inner, outer = spans.take()
         assert (inner.name, inner.parent, outer.attributes[LOCAL]) == ("get", outer.context, False)
     with pytest.raises(ZeroDivisionError):
-        kv.update(KEY, lambda _: 1 / 0)
+        kv.update(KEY, lambda _: 1 / 0, resolver="latest")
     assert [span.status.is_ok for span in spans.take()] == [True]
 
 

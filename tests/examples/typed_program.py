@@ -42,7 +42,7 @@ def typed(kv: BlockingStore, ann: User) -> None:
     assert_type(users.subscribe("k").get().value, User)
     assert_type(users.batch_get(["k"]), BatchResult[User | None])
     assert_type(users.items(), Iterator[tuple[str, User]])
-    users.update("k", lambda user: User(user.name), default=ann)
+    users.update("k", lambda user: User(user.name), resolver="latest", default=ann)
     users.batch_put({"k": ann})
     kv.bucket("users", type=User, resolver=lambda found: User(found[0].name))
 
@@ -125,7 +125,7 @@ def untyped(kv: dynamokv.Node, bucket: Bucket, atomic: dynamokv.AtomicBucket, en
     assert_type(atomic.pop("k"), Any)
     assert_type(entry.value, Any)
     _ = kv.batch_get(["k"])["k"].anything
-    kv.update("k", lambda count: count + 1, default=0)
+    kv.update("k", lambda count: count + 1, resolver="latest", default=0)
 
 
 def keys(kv: BlockingStore) -> None:

@@ -173,8 +173,8 @@ class CounterModel(Model):
 
 
 BUCKETS: Final = {
-    "ordinary": (Model, lambda kv: kv.bucket("shop")),
-    "ordered": (OrderedModel, lambda kv: kv.bucket("chat").ordered("lobby")),
+    "ordinary": (Model, lambda kv: kv.bucket("shop", resolver="latest")),
+    "ordered": (OrderedModel, lambda kv: kv.bucket("chat", resolver="latest").ordered("lobby")),
     "atomic": (AtomicModel, lambda kv: kv.atomic("shop")),
     "cache": (CacheModel, lambda kv: LargeBucket(kv.atomic("pages", evict=True))),
     "sets": (SetModel, lambda kv: kv.sets("tags")),

@@ -25,7 +25,7 @@ def test_every_call_is_the_real_one(ring: Ring) -> None:
     assert (receipt.acks, receipt.needed) == (3, 3)
     assert b.get("key") == {"n": 1}
     assert c.get("key", consistency="ONE") == {"n": 1}
-    b.update("key", lambda value: {"n": value["n"] + 1})
+    b.update("key", lambda value: {"n": value["n"] + 1}, resolver="latest")
     assert a.read("key").value == {"n": 2}
     a["other"] = 1
     assert "other" in b

@@ -34,7 +34,7 @@ def ring() -> Iterator[Ring]:
 def test_every_call_is_there(ring: Ring) -> None:
     async def application(kv: AsyncStore) -> object:
         await kv.put("key", 1)
-        await kv.update("key", lambda value: value + 1)
+        await kv.update("key", lambda value: value + 1, resolver="latest")
         await kv.batch_put({"a": 1, "b": 2})
         carts = kv.bucket("carts", resolver="union")
         await carts.put("ada", ["tea"])

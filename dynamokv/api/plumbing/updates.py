@@ -5,6 +5,8 @@ The write of an update carries the context of its read.
 Rules:
     - The write replaces only the versions that the read has seen. A concurrent write is kept as a
       sibling.
+    - The application must have chosen a resolver. The next update replaces all siblings by what it
+      makes of the resolver's value, so the default, ``latest``, would lose acknowledged updates.
     - A write that would exceed the key's ``sibling_cap`` is not applied, and the update is
       repeated. The refused callers of a handle take turns, or most would be refused again.
     - A request that a busy member sheds is repeated in the same way: these very callers may be its
@@ -17,9 +19,6 @@ Rules:
       write would hide values that were put meanwhile.
     - Nothing is written for a result that is probably a mistake: ``None`` where there is no value,
       and ``None`` after the function has changed the value in place.
-    - If the default resolver discards a sibling, a warning is logged, once for each bucket. Options
-      are not stored, so this process may have forgotten the resolver that the others pass. It is
-      no ``warnings.warn``, which a filter can turn into a failed update.
 """
 
 from __future__ import annotations
@@ -38,19 +37,31 @@ from dynamokv.api.plumbing.markers import apply_to_marker, changeable
 from dynamokv.api.plumbing.replies import error_of, is_shed
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.plumbing.turns import TURN_SECONDS, Turn
-from dynamokv.api.receipts import Entry, Receipt
-from dynamokv.api.serializers.key_names import whole_key
+from dynamokv.api.receipts import Receipt
 from dynamokv.api.serializers.values import PLAIN, decode_value, encode_value
-from dynamokv.api.siblings.resolvers import latest, log
+from dynamokv.api.siblings.resolvers import Resolver, ResolverName, resolver_of
 from dynamokv.ports import Serializer
 from dynamokv.util.durations import Duration
-from dynamokv.util.interrupts import ignoring, raise_interrupt
+from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
 
-WARNED_BUCKETS_MAX: Final = 4096
-"""Buckets that are remembered as warned of. With more, each may be logged again."""
+NO_RESOLVER: Final = (
+    "update() of an ordinary key needs a resolver, because the default would drop one of two "
+    "concurrent updates. Nothing was written. To apply updates one after the other, use "
+    "kv.atomic(name).update(); to count, use kv.counters(name).incr(). Or pass resolver= to "
+    'kv.bucket() or to this call: "union" or "merge" to combine concurrent values, a function of '
+    'your own, "keep_all" to raise at a conflict, or "latest" if the newest is meant to win'
+)
 
-_warned: Final[dict[object, object]] = {}
+
+def with_resolver(scope: Scope, resolver: ResolverName | Resolver | None) -> Scope:
+    """The settings of an update. Raises ``UsageError`` if neither the call nor its bucket has
+    chosen a resolver."""
+    if resolver is not None:
+        return scope._replace(resolver=resolver_of(resolver))
+    if not scope.chose_resolver:
+        raise errors.UsageError(NO_RESOLVER)
+    return scope
 
 
 def update(
@@ -111,10 +122,7 @@ def _attempt(
             return error
         raise
     found = entry.value if entry.exists else changeable(default, scope.serializer)
-    # Both are computed before the function runs, which may change the value in place. ``PLAIN``
-    # types are immutable. With ``hidden``, the resolver shows no value: the default one does so if
-    # the newest version is deleted or expired, even if older siblings are alive.
-    discards = (entry.hidden or entry.values[1:]) and _default_discards(scope, entry)
+    # Encoded before the function runs, which may change it in place. ``PLAIN`` types are immutable.
     before = None if type(found) in PLAIN else encoded(found, scope.serializer)
     # ``changeable`` copies a default unless it is a sentinel. If the function changes a sentinel,
     # ``apply_to_marker`` restores it.
@@ -140,46 +148,12 @@ def _attempt(
             if not again.exists or again.context != entry.context:
                 return entry.receipt
         options = options._replace(ttl_ms=0, expires_ms=expires_ms)
-    if discards:
-        _warn_of_discard(scope, key)
     try:
         return (yield from calls.put(options, key, value, entry.context))
     except errors.DynamoKVError as error:
         if is_shed(error) or isinstance(error, errors.TooManySiblings):
             return error
         raise
-
-
-def _default_discards(scope: Scope, entry: Entry) -> bool:
-    """Whether no resolver was chosen, and a live sibling differs from what the default shows."""
-    if scope.chose_resolver or scope.resolver is not latest or not entry.values:
-        return False
-    newest, *older = entry.values
-    return entry.hidden or not all(_are_equal(newest, it, scope.serializer) for it in older)
-
-
-def _are_equal(one: object, other: object, serializer: Serializer) -> bool:
-    with ignoring(Exception):  # arrays have no truth value
-        if one == other:
-            return True
-    # NaN is not equal to itself, nor are two objects of a class without ``__eq__``.
-    return encoded(one, serializer) == encoded(other, serializer)
-
-
-def _warn_of_discard(scope: Scope, key: Key) -> None:
-    if len(_warned) > WARNED_BUCKETS_MAX:
-        _warned.clear()
-    # ``lookups`` tells simulated processes apart. Of several threads, only one sets its mark.
-    mark = object()
-    if _warned.setdefault((scope.lookups, scope.cluster, scope.bucket), mark) is mark:
-        _, bucket, _ = whole_key(scope.name(key))
-        log.warning(
-            "update() discards a concurrent value (a sibling) %s, because the default resolver "
-            "takes only the newest. To keep such values, pass the same resolver in every process, "
-            'as in kv.bucket(name, resolver="union"); to count, use kv.counters(name).incr(). If '
-            'the newest is meant to win, pass resolver="latest". This is logged once for a bucket',
-            f"in the bucket {bucket!r}" if bucket else "of a key without a bucket",
-        )
 
 
 def extend(

@@ -173,7 +173,7 @@ WRITES = {
     "put": (lambda bucket: bucket.put("k", 2), 2),
     "put at ONE": (lambda bucket: bucket.put("k", 2, consistency="ONE"), 2),
     "delete": (lambda bucket: bucket.delete("k"), None),
-    "update": (lambda bucket: bucket.update("k", lambda value: value + 1), 2),
+    "update": (lambda bucket: bucket.update("k", lambda value: value + 1, resolver="latest"), 2),
     "batch_put": (lambda bucket: bucket.batch_put({"other": 0, "k": 2}), 2),
     "batch_delete": (lambda bucket: bucket.batch_delete(["other", "k"]), None),
 }

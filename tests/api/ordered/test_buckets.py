@@ -108,7 +108,7 @@ def test_it_has_the_options_and_calls_of_its_parent(client):
         assert not watch.get().exists
         orders["a"] = Order(1)
         assert watch.get().value == Order(1)
-    orders.update("a", lambda order: Order(order.cents + 1))
+    orders.update("a", lambda order: Order(order.cents + 1), resolver="latest")
     assert [*orders.items()] == [("a", Order(2))]
     assert 59 < orders.read("a").ttl <= 60
     orders.put("a", Order(3), context=dynamokv.REPLACE_NOTHING)

@@ -29,7 +29,7 @@ def test_an_update_of_a_new_key_keeps_a_concurrent_write() -> None:
             kv.put("k", "meanwhile")
             return "mine"
 
-        kv.update("k", change)
+        kv.update("k", change, resolver="latest")
         assert sorted(kv.read("k").values) == ["meanwhile", "mine"]
 
 
@@ -77,7 +77,7 @@ def test_an_updated_value_still_expires() -> None:
         node.put("session", 1, ttl=60)
         ring.advance(20)
         assert 39 < (node.read("session").ttl or 0) <= 40
-        node.update("session", lambda found: found + 1)
+        node.update("session", lambda found: found + 1, resolver="latest")
         ring.advance(30)
         assert node.get("session") == 2
         ring.advance(11)
@@ -90,10 +90,10 @@ def test_a_given_ttl_replaces_the_remaining_one() -> None:
     with Ring(3) as ring:
         brief = ring[0].bucket("brief", ttl=10)
         ring[0].put("key", 1, ttl=10)
-        ring[0].update("key", lambda _: 2, ttl=60)
+        ring[0].update("key", lambda _: 2, resolver="latest", ttl=60)
         brief.put("key", 1)
         ring.advance(9)
-        brief.update("key", lambda _: 2)
+        brief.update("key", lambda _: 2, resolver="latest")
         ring.advance(9)
         assert (ring[0].get("key"), brief.get("key")) == (2, 2)
 

@@ -62,7 +62,11 @@ def kv(request):
 
 @pytest.fixture(params=["bucket", "atomic", "ordered"])
 def bucket(kv, request):
-    return getattr(kv, request.param)(request.node.name[-60:])
+    name = request.node.name[-60:]
+    if request.param == "atomic":
+        return kv.atomic(name)
+    ordinary = kv.bucket(name, resolver="latest")
+    return ordinary.ordered("all") if request.param == "ordered" else ordinary
 
 
 def test_a_marker_keeps_its_identity(bucket):

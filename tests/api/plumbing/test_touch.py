@@ -114,7 +114,7 @@ def test_an_update_is_written_if_only_an_extension_has_kept_its_key_alive() -> N
             ring.advance(2)
             return [*cart, "milk"]
 
-        ring[0].update("cart", add_milk)
+        ring[0].update("cart", add_milk, resolver="latest")
         entry = ring[2].read("cart")
         assert entry.values == [["tea", "milk"]]
         assert 3590 < entry.ttl < 3600

@@ -53,29 +53,29 @@ def test_nothing_is_written_where_there_is_nothing_and_nothing_is_returned(
     kv: Face, key: str
 ) -> None:
     """A session that had expired was there again, as None, once it was renewed."""
-    receipt = kv.update(key, lambda found: found, ttl=60)
+    receipt = kv.update(key, lambda found: found, resolver="latest", ttl=60)
     assert kv.get(key, "absent") == "absent"
     assert (receipt.needed, receipt.acks >= 2) == (2, True)
     kv.put(key, 1, context=receipt.context)
     kv.delete(key)
-    kv.update(key, lambda found: found)
+    kv.update(key, lambda found: found, resolver="latest")
     assert kv.get(key, "absent") == "absent"
-    kv.update(key, lambda found: (found or 0) + 1)
-    kv.update(key, lambda found: (found or 0) + 1)
+    kv.update(key, lambda found: (found or 0) + 1, resolver="latest")
+    kv.update(key, lambda found: (found or 0) + 1, resolver="latest")
     assert kv.get(key) == 2
 
 
 @pytest.mark.sampled
 def test_none_is_a_value_where_one_is_there_or_given(kv: Face, key: str) -> None:
     kv.put(key, None, ttl=60)
-    kv.update(key, lambda found: found)
+    kv.update(key, lambda found: found, resolver="latest")
     assert kv.get(key, "absent") is None
     assert 0 < kv.read(key).ttl <= 60
     for found in (1, "text", [1], {"a": {1.5, float("nan")}}):
         kv.put(key, found)
-        kv.update(key, lambda _: None)
+        kv.update(key, lambda _: None, resolver="latest")
         assert kv.get(key, "absent") is None
-    kv.update(key + "2", lambda _: None, default=[])
+    kv.update(key + "2", lambda _: None, resolver="latest", default=[])
     assert kv.get(key + "2", "absent") is None
 
 
@@ -99,10 +99,10 @@ def test_a_value_that_is_changed_in_place_has_to_be_returned(
     found = deepcopy(found)
     kv.put(key, found)
     with pytest.raises(UsageError, match=r"in place .* Return the new value"):
-        kv.update(key, change)
+        kv.update(key, change, resolver="latest")
     assert kv.read(key).values == [found]
     with pytest.raises(UsageError, match="nothing was written"):
-        kv.update(key + "2", change, default=found)
+        kv.update(key + "2", change, resolver="latest", default=found)
     assert kv.get(key + "2", "absent") == "absent"
 
 
@@ -112,7 +112,7 @@ def test_a_coroutine_function_is_refused(kv: Face, key: str) -> None:
 
     kv.put(key, 1)
     with pytest.raises(UsageError, match="does not await"):
-        kv.update(key, change)
+        kv.update(key, change, resolver="latest")
     assert kv.get(key) == 1
 
 
@@ -134,17 +134,17 @@ def test_a_serializer_may_say_the_same_in_other_bytes() -> None:
     with Ring(3, serializer=Sealed()) as ring:
         ring[0].put("key", [1])
         with pytest.raises(UsageError, match="in place"):
-            ring[0].update("key", lambda found: found.append(2))
-        ring[0].update("key", lambda _: None)
+            ring[0].update("key", lambda found: found.append(2), resolver="latest")
+        ring[0].update("key", lambda _: None, resolver="latest")
         assert ring[0].get("key", "absent") is None
 
 
 @pytest.mark.sampled
 def test_a_default_that_cannot_be_stored_is_only_handed_over(kv: Face, key: str) -> None:
     missing = object()
-    kv.update(key, lambda found: found is missing, default=missing)
+    kv.update(key, lambda found: found is missing, resolver="latest", default=missing)
     assert kv.get(key) is True
-    kv.update(key + "2", lambda _: None, default=missing)
+    kv.update(key + "2", lambda _: None, resolver="latest", default=missing)
     assert kv.get(key + "2", "absent") is None
 
 
@@ -161,7 +161,7 @@ def test_a_value_expires_when_it_would_have(ring: Ring, kv: Face, key: str) -> N
         return count + 1
 
     for step in (0, 0, 20, -20):
-        kv.update(key, slowly)
+        kv.update(key, slowly, resolver="latest")
         set_clocks(ring, step)
     assert (kv.get(key), round(kv.read(key).ttl)) == (4, 40)
     ring.advance(39)
@@ -178,7 +178,7 @@ def test_what_expires_during_an_update_has_expired(ring: Ring, kv: Face, key: st
         ring.advance(6)
         return found
 
-    assert kv.update(key, too_slowly).context
+    assert kv.update(key, too_slowly, resolver="latest").context
     assert kv.get(key, "absent") == "absent"
 
 
@@ -191,7 +191,7 @@ def test_what_expires_during_an_update_hides_nothing_that_was_put_meanwhile(
         return found
 
     ring[0].put(key, 1, ttl=5)
-    ring[0].update(key, too_slowly)
+    ring[0].update(key, too_slowly, resolver="latest")
     assert ring[2].get(key) == "meanwhile"
 
 
@@ -201,10 +201,10 @@ def test_a_nested_update_stays_beside_the_outer_one(ring: Ring, key: str) -> Non
     kv.put(key, [], ttl=60)
 
     def outer(found: list[str]) -> list[str]:
-        kv.update(key, lambda inner: [*inner, "inner"])
+        kv.update(key, lambda inner: [*inner, "inner"], resolver="latest")
         return [*found, "outer"]
 
-    kv.update(key, outer)
+    kv.update(key, outer, resolver="latest")
     assert sorted(kv.read(key).values) == [["inner"], ["outer"]]
     ring.advance(61)
     assert kv.read(key).values == []
@@ -275,5 +275,5 @@ def test_an_update_that_is_always_refused_ends_without_a_write(timeout: float | 
             return "late"
 
         with pytest.raises(Overloaded, match=r"^the key had"):  # which may be a secret
-            kv.update("key", overtaken, timeout=timeout)
+            kv.update("key", overtaken, resolver="latest", timeout=timeout)
         assert kv.read("key").values == ["second", "first"]

@@ -34,9 +34,13 @@ def refuse(monkeypatch, kv, numbers, *, no_room=False):
     return requests
 
 
+def bucket_of(kv, kind):
+    return kv.atomic("b") if kind == "atomic" else kv.bucket("b", resolver="latest")
+
+
 @both_kinds
 def test_a_shed_read_and_a_shed_write_are_repeated(ring, monkeypatch, kind):
-    bucket, requests = getattr(ring[0], kind)("b"), refuse(monkeypatch, ring[0], {1, 3})
+    bucket, requests = bucket_of(ring[0], kind), refuse(monkeypatch, ring[0], {1, 3})
     bucket.update("key", lambda n: n + 1, default=0)
     assert len(requests) > 3
     assert bucket.get("key") == 1
@@ -47,7 +51,7 @@ def test_a_shed_read_and_a_shed_write_are_repeated(ring, monkeypatch, kind):
 def test_a_lasting_refusal_is_raised_and_a_full_ring_at_once(ring, monkeypatch, kind, no_room):
     requests = refuse(monkeypatch, ring[0], range(2, 1000), no_room=no_room)
     with pytest.raises(dynamokv.Overloaded, match="busy"):
-        getattr(ring[0], kind)("b").update("key", lambda _: 1, timeout=0.5)
+        bucket_of(ring[0], kind).update("key", lambda _: 1, timeout=0.5)
     assert (len(requests) == 2) == no_room
 
 

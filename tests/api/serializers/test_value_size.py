@@ -94,7 +94,7 @@ WRITES = {
     "put": lambda kv, it: kv.put("k", it),
     "batch": lambda kv, it: kv.batch_put({"k": it}).raise_for_errors(),
     "atomic": lambda kv, it: kv.atomic("a").put("k", it),
-    "update": lambda kv, it: kv.update("k", lambda found: found, default=it),
+    "update": lambda kv, it: kv.update("k", lambda found: found, resolver="latest", default=it),
     "set": lambda kv, it: kv.sets("s").add("k", it),
     "discard": lambda kv, it: kv.sets("s").discard("k", it),
     "channel": lambda kv, it: kv.publish("c", it),

@@ -202,7 +202,12 @@ def test_items_go_through_the_serializer(simulated, key):
 def test_ordinary_reads_refuse_a_set(simulated, carts, key):
     carts.add(key, "tea")
     rows = simulated[0].bucket("carts")
-    for read in (rows.get, rows.read, lambda k: rows.update(k, list), lambda k: rows.wait(k, None)):
+    for read in (
+        rows.get,
+        rows.read,
+        lambda k: rows.update(k, list, resolver="latest"),
+        lambda k: rows.wait(k, None),
+    ):
         with pytest.raises(dynamokv.SerializationError, match=r"holds a set.*kv\.sets"):
             read(key)
     assert carts.get(key) == {"tea"}

@@ -63,7 +63,7 @@ def test_the_mapping_has_no_such_key(ring: Ring, key: str) -> None:
 
 
 def test_update_finds_nothing_and_writes_over_all_siblings(kv: Face, key: str) -> None:
-    kv.update(key, lambda found: [found], default="default")
+    kv.update(key, lambda found: [found], resolver="latest", default="default")
     assert kv.read(key).values == [["default"]]
     assert kv.read(key).ttl is None
 

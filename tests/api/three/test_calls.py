@@ -58,10 +58,10 @@ def test_delete(kv: Store, key: str) -> None:
 
 def test_update(kv: Store, key: str) -> None:
     for _ in range(3):
-        kv.update(key, lambda count: count + 1, default=0)
+        kv.update(key, lambda count: count + 1, resolver="latest", default=0)
     assert kv.read(key).values == [3]
     seen: list[object] = []
-    kv.update(key + "2", lambda value: [seen.append(value)])  # type: ignore[func-returns-value]
+    kv.update(key + "2", lambda value: [seen.append(value)], resolver="latest")  # type: ignore[func-returns-value]
     assert seen == [None]
 
 
@@ -72,7 +72,7 @@ def test_update_whose_function_fails(kv: Store, key: str) -> None:
         raise LookupError(value)
 
     with pytest.raises(LookupError, match="kept"):
-        kv.update(key, fail)
+        kv.update(key, fail, resolver="latest")
     assert kv.read(key).values == ["kept"]
 
 
@@ -103,7 +103,7 @@ def test_ttl(kv: Store, key: str) -> None:
     bucket.put(key + "long", "long", ttl=600)
     kv.put(key + "batch", "long")
     kv.batch_put({key + "batch": "brief"}, ttl=0.2).raise_for_errors()
-    kv.update(key + "update", lambda _: "brief", ttl=0.2)
+    kv.update(key + "update", lambda _: "brief", resolver="latest", ttl=0.2)
     for store, name in ((kv, key), (bucket, key), (kv, key + "batch"), (kv, key + "update")):
         waiting.until(partial(gone, store, name), "expiry")
         assert not store.read(name).exists
@@ -116,7 +116,7 @@ def test_ttl(kv: Store, key: str) -> None:
 def test_bad_ttl(kv: Store, key: str, ttl: Any) -> None:
     for call in (
         lambda: kv.put(key, 1, ttl=ttl),
-        lambda: kv.update(key, str, ttl=ttl),
+        lambda: kv.update(key, str, resolver="latest", ttl=ttl),
         lambda: kv.batch_put({key: 1}, ttl=ttl),
         lambda: kv.bucket("b", ttl=ttl),
     ):
@@ -141,7 +141,7 @@ def every_call(kv: Store, key: str, **options: Any) -> list[Callable[[], object]
         lambda: kv.read(key, **options),
         lambda: kv.put(key, 1, **options),
         lambda: kv.delete(key, **options),
-        lambda: kv.update(key, lambda _: 1, **options),
+        lambda: kv.update(key, lambda _: 1, resolver="latest", **options),
         lambda: kv.batch_get([key], **options),
         lambda: kv.batch_put({key: 1}, **options),
         lambda: kv.batch_delete([key], **options),
@@ -362,7 +362,7 @@ def test_many_threads(members: list[dynamokv.Node], monkeypatch: pytest.MonkeyPa
     def work(number: int) -> int:
         key = f"thread{number}"
         client.put(key, 1, timeout=SECONDS)
-        client.update(key, lambda value: value + 1, timeout=SECONDS)
+        client.update(key, lambda value: value + 1, resolver="latest", timeout=SECONDS)
         found: int = client.get(key, timeout=SECONDS)
         client.delete(key, timeout=SECONDS)
         return found + len(client.batch_get([key, "other"], timeout=SECONDS))

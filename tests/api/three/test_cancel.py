@@ -33,7 +33,9 @@ async def give_up(kv: dynamokv.AsyncNode | dynamokv.DistributedKVStore, seed: in
             names = rng.sample([f"k{n}" for n in range(KEYS)], 5)
             assert await kv.batch_get(names) == {name: own(name) for name in names}
         else:
-            await kv.update(key, lambda value: own(key) if value == own(key) else "wrong")
+            await kv.update(
+                key, lambda value: own(key) if value == own(key) else "wrong", resolver="latest"
+            )
         answered += 1
 
     async def limited(key: str) -> None:

@@ -44,7 +44,7 @@ def refuses(
         lambda: store.read(bad),
         lambda: store.put(bad, 1),
         lambda: store.delete(bad),
-        lambda: store.update(bad, lambda value: value),
+        lambda: store.update(bad, lambda value: value, resolver="latest"),
         lambda: store[bad],
         lambda: bad in store,
         lambda: store.__setitem__(bad, 1),

@@ -214,11 +214,11 @@ def test_batches_and_listings(bucket, key):
 def test_update(bucket, key):
     users = bucket("b", type=User)
     for _ in range(2):
-        users.update(key, lambda user: User(user.name + "!"), default=BOB)
+        users.update(key, lambda user: User(user.name + "!"), resolver="latest", default=BOB)
     with pytest.raises(UsageError, match="in place"):
-        users.update(key, lambda user: user.tags.add("x"))
+        users.update(key, lambda user: user.tags.add("x"), resolver="latest")
     with pytest.raises(InvalidValue):
-        users.update(key, lambda user: user.name)
+        users.update(key, lambda user: user.name, resolver="latest")
     assert users[key] == User("Bob!!")
 
 

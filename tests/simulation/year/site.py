@@ -134,7 +134,7 @@ class Site:
 
         calls = (
             lambda: store.put("busy", number),
-            lambda: store.update("updated", lambda _: number),
+            lambda: store.update("updated", lambda _: number, resolver="latest"),
             lambda: [store.get("rare") for _ in range(10)],
             lambda: self._random.random() < 0.1 and store.put("rare", number),
             lambda: store.bucket("expiring").put(name, number, ttl=5),

@@ -40,7 +40,7 @@ CALLS: dict[str, Callable[[Any], Any]] = {
     "read": lambda kv: kv.read("k"),
     "put": lambda kv: kv.put("k", 1),
     "delete": lambda kv: kv.delete("k"),
-    "update": lambda kv: kv.update("k", lambda value: 1),
+    "update": lambda kv: kv.update("k", lambda value: 1, resolver="latest"),
     "batch_get": lambda kv: kv.batch_get(["k"]),
     "batch_get of nothing": lambda kv: kv.batch_get([]),
     "batch_put": lambda kv: kv.batch_put({"k": 1}),

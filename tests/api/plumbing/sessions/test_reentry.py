@@ -24,7 +24,7 @@ from tests.waiting import until
 CALLS: dict[str, Callable[[Any], object]] = {
     "get": lambda kv: kv.get("other", consistency="ALL"),  # a read under a lease does not wait
     "put": lambda kv: kv.put("other", 1),
-    "update": lambda kv: kv.update("other", lambda value: 2),
+    "update": lambda kv: kv.update("other", lambda value: 2, resolver="latest"),
     "batch_put": lambda kv: kv.batch_put({"other": 1, "third": 3}),
     "status": lambda kv: kv.status(),
     "metrics": lambda kv: kv.metrics(),
@@ -197,7 +197,7 @@ def test_callbacks_may_call(name: str, key: str) -> None:
         bucket.put(key, 1, context=context)
         bucket.put(key, 2, context=context)
         assert bucket.get(key) == 2
-        bucket.update(key, change)
+        bucket.update(key, change, resolver="latest")
     assert called == ["dumps", "loads", "resolve", "change"]
 
 
@@ -205,7 +205,7 @@ def test_a_callback_may_close() -> None:
     kv = dynamokv.join(durability="os")
     kv.put("k", 1)
     with pytest.raises(ClosedError):
-        kv.update("k", lambda value: kv.close())
+        kv.update("k", lambda value: kv.close(), resolver="latest")
 
 
 # --- on the member's own thread -------------------------------------------------------------------
@@ -270,7 +270,7 @@ def test_finalizers_may_call_wherever_the_collector_runs(node: dynamokv.Node) ->
         Session()
         return gc.collect()
 
-    node.update("k", collect)
+    node.update("k", collect, resolver="latest")
     assert done == [True]
     assert on_loop(node, collect) is None
     assert done == [True, False]

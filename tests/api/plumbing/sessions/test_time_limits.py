@@ -38,7 +38,7 @@ def lock_and_release(kv, key):
 CALLS = {
     "put": lambda kv, key: kv.put(key, VALUE),
     "get": lambda kv, key: kv.get(key),
-    "update": lambda kv, key: kv.update(key, list),
+    "update": lambda kv, key: kv.update(key, list, resolver="latest"),
     "batch_put": lambda kv, key: kv.batch_put((it, VALUE) for it in [key]),
     "batch_get": lambda kv, key: kv.batch_get([key]),
     "items": lambda kv, key: list(kv.items(prefix=key)),

@@ -27,7 +27,7 @@ def ring_of(hosts, **settings):
 
 def write(member, value):
     for key in KEYS:
-        member.update(key, lambda _: value)
+        member.update(key, lambda _: value, resolver="latest")
 
 
 def process(member):
