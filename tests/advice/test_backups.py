@@ -6,6 +6,7 @@ import io
 import json
 import shlex
 from random import Random
+from unittest.mock import patch
 
 import pytest
 
@@ -14,6 +15,7 @@ from dynamokv import Index, backup
 from dynamokv.api.indexes.index_catalog import CATALOG_BUCKET
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.backup import lists
+from dynamokv.bulk.snapshot import RingSnapshot
 from dynamokv.cli import main
 from dynamokv.protocol.base.effects import Manage
 from dynamokv.testing.ring import Ring
@@ -98,10 +100,10 @@ def test_a_backup_that_lacks_keys_is_replaced_where_its_error_says(
 
 
 def test_a_backup_has_a_snapshot_once_the_named_check_passes(tmp_path):
-    with Ring(3, partitions=4, rollback_to="0.7.0") as ring:
+    with Ring(3, partitions=4) as ring:
         ring[0].atomic().put("key", 1)
-        message = refusal(backup.create, ring[0], tmp_path, require_snapshot=True)
-        restart(ring, rollback_to="")  # as members of the release that the message names
+        with patch.object(RingSnapshot, "_tell", return_value={}):  # no member answers
+            message = refusal(backup.create, ring[0], tmp_path, require_snapshot=True)
         assert run(ring, [*shlex.split(said(message, "`(.*)`")), ring[0].address]) == 0
         assert backup.create(ring[0], tmp_path, require_snapshot=True).consistent
 
