@@ -1,35 +1,52 @@
-"""The fixture ``old_release``: the oldest release whose rings are upgraded while they run."""
+"""The fixtures ``old`` and ``new``: an earlier release, and this checkout."""
 
 import shutil
 import subprocess
+from contextlib import ExitStack
+from functools import cache
 
 import pytest
 
 from tests.documents import ROOT
-from tests.upgrade.releases import Release
-
-COMMIT = "82914c1"
+from tests.upgrade.releases import COMMITS, PREVIOUS, Release
 
 
 @pytest.fixture(scope="session")
-def old_source(request, tmp_path_factory):
-    """A folder with the package as it was at ``COMMIT``, or at the commit that a test passes."""
-    commit = getattr(request, "param", COMMIT)
-    if shutil.which("git") is None:
-        pytest.skip(f"git is not installed, and the release {commit} comes from the history")
-    git = ["git", "-C", ROOT]
-    found = subprocess.run([*git, "cat-file", "-e", commit], capture_output=True, check=False)
-    if found.returncode:
-        pytest.skip(f"the commit {commit} is not in this checkout's history")
-    folder = tmp_path_factory.mktemp("release")
-    archive = folder / "source.zip"
-    subprocess.run([*git, "archive", f"--output={archive}", commit, "dynamokv"], check=True)
-    shutil.unpack_archive(archive, folder)
-    return folder
+def source_of(tmp_path_factory):
+    """A function that gives the folder with the package of a release."""
+
+    @cache
+    def unpack(name):
+        git, commit = ["git", "-C", ROOT], COMMITS[name]
+        if shutil.which("git") is None:
+            pytest.skip(f"git is not installed, and the release {name} comes from the history")
+        found = subprocess.run([*git, "cat-file", "-e", commit], capture_output=True, check=False)
+        if found.returncode:
+            pytest.skip(f"the commit {commit} is not in this checkout's history")
+        folder = tmp_path_factory.mktemp("release")
+        archive = folder / "source.zip"
+        words = [*git, "archive", "-0", f"--output={archive}", commit, "dynamokv"]
+        subprocess.run(words, check=True)
+        shutil.unpack_archive(archive, folder)
+        return folder
+
+    return unpack
 
 
 @pytest.fixture
-def old_release(old_source):
-    """Has ``join`` and ``connect``, like the module ``dynamokv``."""
-    with Release(old_source) as release:
-        yield release
+def release(source_of):
+    """A function that gives the ``Release`` with a name. Its processes end with the test."""
+    with ExitStack() as stack:
+        yield lambda name: stack.enter_context(Release(source_of(name), name))
+
+
+@pytest.fixture
+def old(request, release):
+    """The previous release, or the one that ``cases.releases`` names."""
+    return release(getattr(request, "param", PREVIOUS))
+
+
+@pytest.fixture
+def new():
+    with Release(ROOT) as checkout:
+        yield checkout

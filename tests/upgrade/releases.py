@@ -1,98 +1,174 @@
-"""Members and clients of an earlier release, each in a process of its own."""
+"""The released builds, and their members, clients and workers in processes of their own."""
 
-import json
+import operator
+import pickle
 import signal
 import subprocess
 import sys
-from contextlib import ExitStack, contextmanager
-from functools import partial
-from pathlib import Path
+import threading
+from contextlib import ExitStack, contextmanager, suppress
+from os import pathsep
 
+from tests.documents import ROOT
 from tests.support.small_rings import small_environment
+from tests.upgrade.programs.handles import open_handle
 from tests.waiting import SECONDS
 
-PROGRAM = Path(__file__).with_name("serve_calls.py")
+COMMITS = {
+    "0.1.0a": "3953a3e",
+    "0.1.0b": "82914c1",
+    "0.1.0": "f58fdc5",
+    "0.2.0": "194ed81",
+    "0.3.0": "eddd5240",
+    "0.4.0": "a8c0bafc",
+    "0.5.0": "2b447205",
+    "0.6.0": "54eef91f",
+    "0.7.0": "39f6115b",
+    "0.8.0": "a995271e",
+    "0.9.0": "72fed590",
+}
+"""Oldest first. The first two builds also call themselves 0.1.0."""
+
+PREVIOUS = "0.9.0"
+"""The one release whose rings are upgraded while they run."""
 
 
-class RemoteCalls:
-    """The methods of a handle or one of its buckets in another process. Arguments and results must
-    be fit for JSON, and an error fails the test."""
+def since(first):
+    """This release and all later ones."""
+    names = [*COMMITS]
+    return names[names.index(first) :]
 
-    def __init__(self, process, bucket=None):
+
+class RemoteError(Exception):
+    """Its text is the class and the text of an error in another process."""
+
+
+class Process:
+    """Runs ``programs/serve_calls.py``. Threads take turns at calling it."""
+
+    def __init__(self, popen):
+        self.popen, self._turn = popen, threading.Lock()
+
+    def call(self, function, /, *arguments, **options):
+        """Call a function there, which must be importable there by its name."""
+        request, reply = _Request(self.popen.stdin), _Reply(self)
+        with self._turn:
+            request.dump((function, arguments, options))
+            self.popen.stdin.flush()
+            result, failure = reply.load()
+        if failure:
+            error = RemoteError(failure[0])
+            error.add_note(failure[1])
+            raise error
+        return result
+
+
+class _Request(pickle.Pickler):
+    def persistent_id(self, value):
+        return value._number if isinstance(value, Remote) else None
+
+
+class _Reply(pickle.Unpickler):
+    def __init__(self, process):
+        super().__init__(process.popen.stdout)
         self._process = process
-        self._bucket = bucket
 
-    def __getattr__(self, method):
-        return partial(self._call, method)
-
-    def _call(self, method, *arguments, **options):
-        return _ask(self._process, self._bucket, method, arguments, options)
+    def persistent_load(self, number):
+        return Remote(self._process, number)
 
 
-class RemoteHandle(RemoteCalls):
-    def atomic(self, bucket):
-        return RemoteCalls(self._process, ("atomic", bucket))
+class Remote:
+    """A proxy for an object in another process. Results that are no plain data are proxies too."""
 
-    def counters(self, bucket):
-        return RemoteCalls(self._process, ("counters", bucket))
+    def __init__(self, process, number):
+        self._process, self._number = process, number
 
-    def ordered(self, key):
-        return RemoteCalls(self._process, ("ordered", key))
+    def __getattr__(self, name):
+        return self.run(getattr, name)
+
+    def __call__(self, *arguments, **options):
+        return self.run(operator.call, *arguments, **options)
+
+    def run(self, function, /, *arguments, **options):
+        """Call ``function(this object, ...)`` in its process."""
+        return self._process.call(function, self, *arguments, **options)
+
+
+class RemoteHandle(Remote):
+    """A member, client or worker that has a process to itself."""
 
     def close(self):
-        self._process.stdin.close()
-        assert self._process.wait(SECONDS) == 0
+        self.run(operator.methodcaller("close"))
+        self._process.popen.stdin.close()
+        assert self._process.popen.wait(SECONDS) == 0
+
+    def kill(self):
+        self._process.popen.kill()
+        self._process.popen.wait(SECONDS)
+
+    def freeze(self):
+        self._process.popen.send_signal(signal.SIGSTOP)
 
     @contextmanager
     def frozen(self):
-        self._process.send_signal(signal.SIGSTOP)
+        self.freeze()
         try:
             yield
         finally:
-            self._process.send_signal(signal.SIGCONT)
-
-    def kill(self):
-        self._process.kill()
-        self._process.wait(SECONDS)
+            self._process.popen.send_signal(signal.SIGCONT)
 
 
 class Release(ExitStack):
     """``join`` and ``connect`` of the package in this folder. Its processes end with the block."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, name="this checkout"):
         super().__init__()
-        self._folder = folder
+        self.folder, self.name = folder, name
+        # Without bytecode, each process would compile the package again.
+        self._environment = small_environment(
+            PYTHONPATH=f"{folder}{pathsep}{ROOT}", PYTHONDONTWRITEBYTECODE=""
+        )
+
+    def has(self, kinds):
+        """Those of these kinds of data that it can write."""
+        return [kind for kind in kinds if self.name in since(kind.since)]
 
     def join(self, *arguments, **options):
-        return self._open("join", arguments, options)
+        return self._open("join", *arguments, **options)
 
     def connect(self, *arguments, **options):
-        return self._open("connect", arguments, options)
+        return self._open("connect", *arguments, **options)
 
-    def run(self, program, *arguments):
-        """Run a Python program, and return the JSON that it prints."""
-        words = [sys.executable, "-c", program, *arguments]
-        return json.loads(subprocess.check_output(words, cwd=self._folder, env=small_environment()))
+    def python(self, *words, cwd=None):
+        """Run Python to its end, and return the ``CompletedProcess``."""
+        return subprocess.run(
+            [sys.executable, "-P", *words],
+            cwd=cwd,
+            env=self._environment,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
 
-    def _open(self, function, arguments, options):
-        process = subprocess.Popen(
-            [sys.executable, PROGRAM],
-            env=small_environment(PYTHONPATH=str(self._folder)),
+    def command(self, *words):
+        """Run a command of dynamokv, which must succeed, and return its output."""
+        done = self.python("-m", "dynamokv", *words)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def _open(self, function, *arguments, **options):
+        popen = subprocess.Popen(
+            [sys.executable, "-P", "-m", "tests.upgrade.programs.serve_calls"],
+            env=self._environment,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            text=True,
         )
-        self.enter_context(process)
-        self.callback(process.kill)
-        imported = _ask(process, function, arguments, options)
-        assert Path(imported).is_relative_to(self._folder)
-        return RemoteHandle(process)
+        self.callback(_end, popen)
+        process = Process(popen)
+        handle = process.call(open_handle, self.folder, function, *arguments, **options)
+        return RemoteHandle(process, handle._number)
 
 
-def _ask(process, *call):
-    print(json.dumps(call), file=process.stdin, flush=True)
-    line = process.stdout.readline()
-    assert line, f"the process ended during {call}"
-    outcome = json.loads(line)
-    assert "error" not in outcome, f"{call} raised {outcome['error']}"
-    return outcome["result"]
+def _end(popen):
+    with suppress(BrokenPipeError), popen:
+        popen.kill()

@@ -1,64 +1,67 @@
-"""The causes of failures reach release 0.7.0, come from it, and pass through it."""
+"""The causes of failures and the purposes of requests reach the previous release, come from it, and
+pass through it."""
 
 from itertools import count
 
 import pytest
 
-import dynamokv
-from tests.support.dead_callers import AFTER, BEFORE, abandon_transfer
-from tests.waiting import SECONDS, until
+from tests.upgrade.load import PATIENT
+from tests.upgrade.programs import contents, frames
+from tests.upgrade.programs.unfinished_work import AFTER, abandon_transfer
+from tests.upgrade.releases import PREVIOUS, RemoteError
+from tests.upgrade.rings import Ring
 
-pytestmark = [
-    pytest.mark.program,
-    pytest.mark.parametrize("old_source", ["39f6115b"], indirect=True),
-]
-
-
-@pytest.fixture
-def release(old_release):
-    """``join`` or ``connect`` of the old or the new release. All handles end with the test."""
-
-    def open(age, function, *arguments, **options):
-        if age == "old":
-            return getattr(old_release, function)(*arguments, **options)
-        return old_release.enter_context(getattr(dynamokv, function)(*arguments, **options))
-
-    return open
+pytestmark = pytest.mark.program
 
 
-def abandon(kv, bucket):
-    bank = kv.atomic(bucket)
-    bank.batch_put(BEFORE).raise_for_errors()
-    abandon_transfer(kv, bank, committed=True)
-    assert bank.explain("ada")["held_by"]
+@pytest.fixture(params=["old", "new"])
+def both(request, old, new):
+    """The two releases, in either order."""
+    return (old, new) if request.param == "old" else (new, old)
 
 
-@pytest.mark.parametrize("reader", ["old", "new"])
-@pytest.mark.parametrize("member", ["old", "new"])
-def test_a_client_frees_the_key_of_a_dead_transaction(release, member, reader):
-    address = release(member, "join", "127.0.0.1:0", partitions=4).status()["address"]
-    abandon(release("new", "connect", [address]), "bank")
-    bank = release(reader, "connect", [address]).atomic("bank")
-    assert bank.get("ada", timeout=SECONDS) == AFTER["ada"]
+def test_a_client_frees_the_key_of_a_dead_transaction(both, tmp_path):
+    """Only the cause of the refusal tells the reader that it can help."""
+    ring = Ring(tmp_path, **PATIENT).found(both[0], 1)
+    for number, release in enumerate(both):
+        ring.members[0].run(abandon_transfer, f"bank {number}", committed=True)
+        bank = release.connect(ring.seeds, **PATIENT).atomic(f"bank {number}")
+        assert bank.get("ada") == AFTER["ada"]
 
 
-@pytest.mark.parametrize("reader", ["old", "new"])
-@pytest.mark.parametrize(("owner", "relay"), [("old", "new"), ("new", "old")])
-def test_a_worker_frees_it_through_a_member_that_is_no_owner(
-    release, tmp_path, owner, relay, reader
-):
-    way_back = {"rollback_to": "0.7.0"} if owner == "new" else {}
-    founder = release(owner, "join", "127.0.0.1:0", partitions=4, n=1, **way_back)
-    address = founder.status()["address"]
-    host = {"seeds": [address], "data_dir": str(tmp_path), "shared": True, "partitions": 4, "n": 1}
-    member = release(relay, "join", **host)
-    until(lambda: not member.status()["changes"], "the relay has its share")
-    kv = release("new", "connect", [address])
-    bucket = next(
+def test_a_worker_frees_it_through_a_member_that_is_no_owner(both, new, tmp_path):
+    owning, relaying = both
+    ring = Ring(tmp_path, n=1, **PATIENT)
+    owner = ring.start(owning, 0, **({"rollback_to": PREVIOUS} if owning is new else {}))
+    ring.start(relaying, 1, shared=True)
+    ring.settle()
+    buckets = (
         name
         for name in map(str, count())
-        if [it["address"] for it in kv.atomic(name).explain("ada")["owners"]] == [address]
+        if owner.atomic(name).explain("ada")["owners"][0]["address"] == ring.addresses[0]
     )
-    abandon(kv, bucket)
-    bank = release(reader, "join", **host).atomic(bucket)
-    assert bank.get("ada", timeout=SECONDS) == AFTER["ada"]
+    for release, bucket in zip(both, buckets, strict=False):
+        owner.run(abandon_transfer, bucket, committed=True)
+        worker = release.join(shared="attach", data_dir=str(ring.directory(1)), **PATIENT)
+        assert worker.atomic(bucket).get("ada") == AFTER["ada"]
+
+
+def test_a_writer_learns_of_an_index_that_the_other_release_has_created(both, tmp_path):
+    """Only the cause of the refusal tells it to load the index and to write again."""
+    member = Ring(tmp_path, **PATIENT).start(both[0], 0)
+    users = both[1].connect([member.address], **PATIENT).atomic("users")
+    users.put("bob", {"mail": "b@x"})
+    member.run(contents.write, [contents.StoredIndexes()])
+    users.put("eve", {"mail": "e@x"})
+    with pytest.raises(RemoteError, match="UniqueViolation"):
+        users.put("joe", {"mail": "a@x"})
+
+
+def test_each_release_reads_every_cause_and_purpose_of_the_other(old, new):
+    earlier, later = old.join(), new.join()
+    for written, reader in (
+        (earlier.run(frames.write), later),
+        (later.run(frames.write_for_the_previous_release), earlier),
+    ):
+        data, meanings = zip(*written, strict=True)
+        assert tuple(reader.run(frames.read, it) for it in data) == meanings

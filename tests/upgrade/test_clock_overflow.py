@@ -1,12 +1,8 @@
 """A directory in which 0.5.0 has stored a clock ceiling of more than 64 bits."""
 
-import subprocess
-import sys
-
 import pytest
 
 import dynamokv
-from tests.support.small_rings import small_environment
 
 RUIN = """
 import contextlib, datetime, sys, dynamokv, time_machine
@@ -24,12 +20,10 @@ dynamokv.join(data_dir="data")
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("old_source", ["2b447205"], indirect=True)
+@pytest.mark.parametrize("old", ["0.5.0"], indirect=True)
 @pytest.mark.parametrize("end", ["closed then", "closed later"])
-def test_it_opens_with_its_keys(old_source, tmp_path, end):
-    command, env = [sys.executable, "-c", RUIN, end], small_environment(PYTHONPATH=str(old_source))
-    ruined = subprocess.run(command, env=env, cwd=tmp_path, capture_output=True, check=False)
-    assert b"CorruptionError" in ruined.stderr
+def test_it_opens_with_its_keys(old, tmp_path, end):
+    assert "CorruptionError" in old.python("-c", RUIN, end, cwd=tmp_path).stderr
     for visits in 2, 3:
         with dynamokv.join(data_dir=tmp_path / "data") as kv:
             assert kv.get("user") == "Ada"

@@ -1,146 +1,151 @@
-"""A ring is upgraded one member at a time, while old and new members and clients use it."""
-
-from collections import Counter
-from contextlib import ExitStack
-from functools import partial
-from itertools import count
+"""A ring of the previous release is upgraded one member at a time, and rolled back, while the
+clients and workers of both releases use it."""
 
 import pytest
 
-import dynamokv
-from dynamokv.protocol.extensions.paxos.partition_prepare import PartitionPrepares
-from tests.support.ports import free_addresses
-from tests.upgrade.conftest import COMMIT
+from tests.upgrade.cases import case
+from tests.upgrade.load import PATIENT, Load
+from tests.upgrade.programs import contents
+from tests.upgrade.programs.contents import PRESENT_KINDS
+from tests.upgrade.programs.unfinished_work import clear_pages_by_a_mark, pages
+from tests.upgrade.releases import PREVIOUS, RemoteError
+from tests.upgrade.rings import Ring
 from tests.waiting import SECONDS, until
 
-FIRST_WRITES = 10
-"""Of each stage of the upgrade, that take one round trip."""
-HOT_READS = 3
-"""Of each handle, after each write of a hot key."""
+pytestmark = pytest.mark.timeout(600)
 
 
-class Workload:
-    """Calls whose results are known, each through another handle than the last."""
+def assert_way_back(ring, *, is_open):
+    def agrees(status):
+        return (status["rollback"]["to"], status["rollback"]["open"]) == (PREVIOUS, is_open)
 
-    def __init__(self):
-        self.counts = Counter()
-        self.values = {}
-        self._numbers = count()
-
-    def create(self, handles):
-        """Each handle creates keys, and the next one finds them."""
-        for writer, reader in zip(handles, [*handles[1:], handles[0]], strict=True):
-            key = f"key {next(self._numbers)}"
-            self.values[key] = {"name": key, "list": [1, 2.5, None]}
-            writer.put(key, self.values[key], timeout=SECONDS)
-            assert reader.get(key, timeout=SECONDS) == self.values[key]
-            assert writer.atomic("names").add(key, "first", timeout=SECONDS)
-            assert not reader.atomic("names").add(key, "second", timeout=SECONDS)
-            self.increment(writer, key)
-            self.increment(reader, key)
-            self.increment(writer, "all")
-
-    def increment(self, handle, key):
-        self.counts[key] += 1
-        assert handle.atomic("counts").incr(key, timeout=SECONDS) == self.counts[key]
-
-    def read_hot_keys(self, handles):
-        """Some handle writes an ordinary and an atomic key, and all read them again and again."""
-        number = next(self._numbers)
-        for buckets in (handles, [handle.atomic("hot") for handle in handles]):
-            buckets[number % len(buckets)].put("hot", number, timeout=SECONDS)
-            for bucket in buckets * HOT_READS:
-                assert bucket.get("hot", timeout=SECONDS) == number
-
-    def check(self, handles):
-        """All that was ever written is there."""
-        for number, (key, value) in enumerate(self.values.items()):
-            handle = handles[number % len(handles)]
-            self.increment(handle, key)
-            assert handle.get(key, timeout=SECONDS) == value
+    ring.wait_until(agrees, f"the way back is {'open' if is_open else 'closed'}")
 
 
-@pytest.fixture
-def unprepared(monkeypatch):
-    """The keys that members in this process have taken for new ones."""
-    keys, is_complete = set(), PartitionPrepares.is_complete
-
-    def watched(partitions, key, ballot):
-        if found := is_complete(partitions, key, ballot):
-            keys.add(key)
-        return found
-
-    monkeypatch.setattr(PartitionPrepares, "is_complete", watched)
-    return keys
+def finish(ring, load, new):
+    with load.running():
+        until(lambda: load.clients[1].finish_upgrade(timeout=SECONDS), "the upgrade is finished")
+    assert_way_back(ring, is_open=False)
+    new.command("status", "--check", "--timeout", str(SECONDS), *ring.seeds)
 
 
-def wait_until_all_are_up(members):
-    def sees_all(member):
-        seen = member.status()["members"].values()
-        return [each["state"] for each in seen] == ["up"] * len(members)
+@pytest.mark.program
+def test_a_ring_is_upgraded_rolled_back_upgraded_again_and_finished(old, new, tmp_path):
+    ring = Ring(tmp_path, shared=True, **PATIENT).found(old)
+    load = Load(ring, old, new, workers=True)
+    for number in range(3):
+        assert load.clients[1].finish_upgrade(timeout=SECONDS) is False
+        load.restart(number, new)
+    # No feature closes the way back, and the previous release reads what this one has written.
+    ring.members[1].run(contents.write, PRESENT_KINDS)
+    assert_way_back(ring, is_open=True)
 
-    until(lambda: all(map(sees_all, members)), "all members see each other")
+    for number in range(3):
+        load.restart(number, old)
+    old.command("status", "--check", "--timeout", str(SECONDS), *ring.seeds)
+    ring.members[2].run(contents.check, PRESENT_KINDS)
+    load.check()
 
+    for number in range(3):
+        assert new.python("-m", "dynamokv", "finish-upgrade", ring.seeds[0]).returncode == 1
+        load.restart(number, new)
+    new.command("finish-upgrade", ring.seeds[0])
+    finish(ring, load, new)
+    load.check()
 
-def local_reads(member):
-    return member.metrics()["counters"]["local_reads"]
-
-
-def unexpected_messages(member):
-    return member.metrics()["counters"].get("unexpected_messages", 0)
+    ring.stop(2)
+    with pytest.raises(RemoteError):
+        ring.start(old, 2)
+    ring.start(new, 2).run(contents.check, PRESENT_KINDS)
 
 
 @pytest.mark.parametrize(
-    "old_source",
-    [
-        pytest.param(COMMIT, marks=pytest.mark.program),
-        pytest.param("f58fdc5", marks=pytest.mark.chaos),
-    ],
-    indirect=True,
+    ("size", "settings"),
+    [case(3, {"leave_on_exit": True}, always=True), case(2, {}), case(5, {"n": 5})],
+    ids=["members leave", "members step aside", "five copies"],
 )
-def test_a_rolling_upgrade_keeps_all_values_and_counts(old_release, unprepared, tmp_path):
-    addresses, workload = free_addresses(3), Workload()
+def test_other_rings_are_upgraded_and_one_member_goes_back(old, new, tmp_path, size, settings):
+    ring = Ring(tmp_path, **PATIENT, **settings).found(old, size)
+    load = Load(ring, old, new)
+    for number, release in (0, new), (0, old), *((it, new) for it in range(size)):
+        load.restart(number, release)
+    finish(ring, load, new)
+    load.check()
 
-    def start(release, number):
-        folder = str(tmp_path / str(number))
-        return release.join(addresses[number], seeds=addresses[: number or 1], data_dir=folder)
 
-    def has_enough_first_writes():
-        workload.create(members + clients)
-        return len(unprepared) >= FIRST_WRITES
+@pytest.mark.chaos
+def test_a_ring_with_regions_is_upgraded_and_rolled_back(old, new, tmp_path):
+    """Both regions are mixed at first, and later a whole region meets one of the other release."""
+    ring = Ring(tmp_path, regions=["eu"] * 3 + ["us"] * 3, **PATIENT).found(old, 6)
+    load = Load(ring, old, new, region="eu", consistency="each_quorum")
+    abroad = [
+        it.connect(ring.seeds[3:], region="us", consistency="local_quorum", **PATIENT)
+        for it in (old, new)
+    ]
+    steps = [(it, new) for it in (0, 3, 1, 2, 4, 5)] + [(0, old), (3, old), (0, new), (3, new)]
+    for step, (number, release) in enumerate(steps):
+        load.restart(number, release)
+        load.clients[step % 2].put("regional", step)
+        assert [it.get("regional") for it in abroad] == [step, step]
+    finish(ring, load, new)
+    load.check()
 
-    def do_without_leases(upgraded):
-        workload.read_hot_keys(members + clients)
-        assert not any(map(local_reads, upgraded))
-        reasons = [member.status()["read_leases"]["why_not"] for member in upgraded]
-        return all("runs an earlier release" in reason for reason in reasons)
 
-    def have_read_locally():
-        workload.read_hot_keys(members + clients)
-        return all(local_reads(member) > 10 * HOT_READS for member in members)
+@pytest.mark.chaos
+def test_members_are_replaced_by_newcomers_of_either_release(old, new, tmp_path):
+    ring = Ring(tmp_path, leave_on_exit=True, **PATIENT).found(old)
+    load = Load(ring, old, new)
+    for newcomer, release, leaver in (3, new, 0), (4, old, 1), (5, new, 2), (6, new, 4):
+        with load.running():
+            ring.start(release, newcomer)
+            ring.stop(leaver)
+            ring.settle()
+    finish(ring, load, new)
+    load.check()
 
-    with ExitStack() as stack:
-        members = [start(old_release, number) for number in range(3)]
-        clients = [old_release.connect(addresses), stack.enter_context(dynamokv.connect(addresses))]
-        wait_until_all_are_up(members)
-        workload.create(members + clients)
-        # A newcomer's greeting counts as unexpected if it overtakes the topology.
-        greetings = [*map(unexpected_messages, members)]
-        for number in range(3):
-            members.pop(number).close()
-            greetings[number] = 0
-            # The member misses these keys, and must not take them for new ones.
-            workload.create(members + clients)
-            workload.read_hot_keys(members + clients)
-            assert not any(map(local_reads, members[:number]))
-            members.insert(number, stack.enter_context(start(dynamokv, number)))
-            wait_until_all_are_up(members)
-            unprepared.clear()
-            until(has_enough_first_writes, "first writes take one round trip")
-            if number < 2:
-                until(partial(do_without_leases, members[: number + 1]), "leases would pay")
-            else:
-                until(have_read_locally, "all members read from memory", 2 * SECONDS)
-            workload.check(members + clients)
-            assert [*map(unexpected_messages, members)] == greetings
-            assert not any(member.metrics()["counters"]["frames_rejected"] for member in members)
+
+@pytest.mark.chaos
+def test_a_mixed_ring_changes_its_n_and_clears_a_cache(old, new, tmp_path):
+    ring = Ring(tmp_path, **PATIENT).found(old, 4)
+    load = Load(ring, old, new)
+    for number in 0, 2:
+        load.restart(number, new)
+    for client, n in zip(load.clients, [2, 4], strict=True):
+        assert client.run(pages, n) == [n] * 20
+        with load.running():
+            client.change_n(n, timeout=3 * SECONDS)
+            client.run(clear_pages_by_a_mark)
+        ring.wait_until(lambda it, n=n: it["n"] == n, f"n is {n}")
+    load.check()
+
+
+@pytest.mark.program
+def test_rollback_to_keeps_the_way_back_open(old, new, tmp_path):
+    ring = Ring(tmp_path, **PATIENT).found(new, 1, rollback_to=PREVIOUS)
+    ring.members[0].put("key", 1)
+    assert ring.members[0].finish_upgrade() is False
+    assert ring.start(old, 1).get("key") == 1
+    ring.stop(0)
+    assert ring.start(old, 0).get("key", consistency="all") == 1
+
+
+@pytest.mark.program
+@pytest.mark.parametrize("order", [1, -1], ids=["old first", "new first"])
+def test_a_ring_that_both_releases_have_founded_admits_both(old, new, tmp_path, order):
+    ring = Ring(tmp_path, **PATIENT)
+    ring.start_together([old, new][::order])
+    ring.members[0].put("key", 1)
+    assert ring.start(old, 2).get("key", consistency="all") == 1
+    assert ring.members[int(order == 1)].status()["rollback"]["open"]
+
+
+@pytest.mark.program
+def test_clients_and_workers_of_the_previous_release_use_a_new_ring(old, new, tmp_path):
+    ring = Ring(tmp_path, shared=True, **PATIENT).found(new)
+    assert_way_back(ring, is_open=False)
+    load = Load(ring, old, new, workers=True)
+    with load.running():
+        ring.start(new, 3)
+        ring.settle()
+    load.check_feeds()
+    load.check()

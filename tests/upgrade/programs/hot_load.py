@@ -1,7 +1,4 @@
-"""Concurrent calls on a few hot keys, whose callers notice a lost write.
-
-It also runs under an earlier release, so it imports nothing of the tests.
-"""
+"""Concurrent calls on a few hot keys, whose callers notice a lost write."""
 
 import asyncio
 import random
@@ -31,22 +28,20 @@ class HotLoad:
     """The callers of one handle, in a thread. They fill the ring, so they try again after
     ``Overloaded``, which must have written nothing. No call may fail otherwise."""
 
-    def __init__(self, kv):
+    def __init__(self, kv, name):
+        """``name`` must be unique among all loads of the ring."""
         self._kv, self._is_stopped = kv, False
         self._acknowledged = {key: Counter() for key in TALLIES}
         self._turns = [0] * CALLERS
-
-    def start_load(self, name):
-        """``name`` must be unique among all loads of the ring."""
         self._running = ThreadPoolExecutor(1).submit(asyncio.run, self._run(name))
 
-    def load_turns(self):
+    def turns(self):
         """The turns of the slowest caller. Raises the error of one that has failed."""
         if self._running.done():
             self._running.result()
         return min(self._turns)
 
-    def stop_load(self):
+    def stop(self):
         """Returns the acknowledged updates, by key and caller."""
         self._is_stopped = True
         self._running.result()

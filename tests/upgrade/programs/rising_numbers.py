@@ -2,10 +2,9 @@
 
 Each process writes its own keys. After each acknowledgement, it notes the number in a *ledger*, a
 file that all processes map into memory. A reader looks there before it reads the key, so it needs
-no clock. This also runs under an earlier release, so it imports nothing of the tests.
+no clock.
 """
 
-import gc
 import mmap
 import threading
 from collections import Counter
@@ -14,6 +13,7 @@ from itertools import count, cycle, product
 from pathlib import Path
 
 from dynamokv import Indeterminate
+from tests.upgrade.programs.handles import instances
 
 KINDS = ("ordinary", "atomic", "counter", "set")
 HOT, SELDOM = "hot", "seldom"
@@ -33,11 +33,6 @@ def empty_ledger(writers):
     return bytes(8 * len(keys_of(writers)))
 
 
-def _instances(name):
-    """Of a class whose module differs between the releases."""
-    return [it for it in gc.get_objects() if type(it).__name__ == name]
-
-
 class RisingNumbers:
     """The writer and the reader of one handle, each in a thread. No call may fail, except that a
     write through a frozen member may raise ``Indeterminate``, and is then retried."""
@@ -46,7 +41,7 @@ class RisingNumbers:
         self._kv, self._stopped = kv, threading.Event()
         self._counts, self._stale = Counter(), []
 
-    def start_numbers(self, path, writers, name):
+    def start(self, path, writers, name):
         """Read the keys of all ``writers``. If ``name`` is one of them, write its keys too."""
         kv, self._keys = self._kv, keys_of(writers)
         kinds = kv.bucket, kv.atomic, kv.counters, kv.sets
@@ -55,8 +50,8 @@ class RisingNumbers:
         }
         with Path(path).open("r+b") as file:
             self._ledger = memoryview(mmap.mmap(file.fileno(), 0)).cast("q")
-        self._tables = _instances("TableReader")
-        for pauses in _instances("Pauses"):
+        self._tables = instances("TableReader")
+        for pauses in instances("Pauses"):
             # On a busy machine each process is slow at times, and would be refused for minutes.
             pauses.__init__(first_seconds=10.0, time_scale=0.01)
         pool = ThreadPoolExecutor(2)
@@ -64,7 +59,7 @@ class RisingNumbers:
         if name in writers:
             self._running.append(pool.submit(self._write_on, name))
 
-    def count_numbers(self):
+    def counts(self):
         """The counts so far, and the stale reads. Raises the error of a caller that has failed."""
         for caller in self._running:
             if caller.done():
@@ -73,7 +68,7 @@ class RisingNumbers:
         hits = max((it._counter[0] for it in self._tables), default=0)
         return {**self._counts, "table hits": hits}, [*self._stale]
 
-    def stop_numbers(self):
+    def stop(self):
         self._stopped.set()
         for caller in self._running:
             caller.result()
