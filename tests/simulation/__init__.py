@@ -17,7 +17,7 @@ This is how to extend it. Files without a folder are in ``campaign/``.
   ``_after``, and a message into ``_words`` if its fields say more than its name.
 - *A rare state* that campaigns must reach goes into ``STATES`` in ``coverage.py``. Count it there,
   or by a counter of the node.
-- *A release* needs its last message tag in ``earlier_releases.py``.
+- *A format of the ring record* that is no longer written gets a row in ``old_records.py``.
 - *A kind* of simulation is a row of ``PRESETS`` in ``presets.py``. One with its own world is a
   row of ``KINDS`` in ``tests/simulation/kinds.py``.
 - *A safeguard* gets a test that fails without it. One that needs several rare events at once gets a

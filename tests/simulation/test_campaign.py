@@ -30,7 +30,7 @@ COMMON_STATES = {
     "floors": {"floors raised"},
     "indexes": {
         *("stored indexes: built", "stored indexes: dropped", "stored indexes: matches"),
-        "stored indexes: writes of 0.7.0 refused",
+        "stored indexes: blind writes refused",
     },
     "regrouping": {"regrouped", "member down in a regrouping"},
     "removals": {"removed by the ring", "returned as a new member"},

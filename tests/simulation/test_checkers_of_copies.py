@@ -59,7 +59,7 @@ def test_a_write_that_is_not_synced_is_found():
 
 # --- wishes ---------------------------------------------------------------------------------------
 
-RECORD = replace(settled_record(3), level=18)
+RECORD = settled_record(3)
 LOWERED = RECORD.with_n(1)
 
 

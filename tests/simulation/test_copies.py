@@ -67,7 +67,7 @@ def test_a_lowering_keeps_what_the_remaining_owners_have_missed():
         yield 1.0
         world.cluster.watchers.remove(lose_rows)
 
-    outcome = played(steps, members=5, n=5, hint_bytes=0, cold_keys=12, client_release="0.7.0")
+    outcome = played(steps, members=5, n=5, hint_bytes=0, cold_keys=12, previous_client=True)
     assert outcome.findings == []
     assert outcome.happened["owners dropped for n"] >= outcome.plan.partitions
 
@@ -113,19 +113,6 @@ def test_a_raise_gives_no_extra_copy_to_members_in_memory(disks):
     assert outcome.findings == []
     assert outcome.happened["n raised"]
     assert outcome.writes
-
-
-@pytest.mark.slow
-def test_a_client_of_0_8_0_gets_five_of_seven_voters(monkeypatch):
-    def steps(_):
-        yield 1.0
-
-    layout = {"members": 7, "n": 7, "partitions": 1, "client_release": "0.8.0", "heals": False}
-    outcome = played(steps, **layout)
-    assert outcome.findings == []
-    assert outcome.happened["more than five voters beside an earlier release"]
-    monkeypatch.setattr("tests.simulation.campaign.world.make_client_earlier", lambda *_: None)
-    assert "gets 7 voters" in played(steps, **layout).findings[0].text
 
 
 def test_500_seeds_bring_each_fault_to_a_raise_and_to_a_lowering():

@@ -120,7 +120,6 @@ def test_both_paths_turn_to_the_same_coordinator_after_the_first() -> None:
             read_lease=0.25,
             read_loans=True,
             begins_with_leases=True,
-            release="0.4.0",
             early_evictions=True,
             values_bytes=16,
             budget_ms=300,

@@ -6,7 +6,9 @@ import logging
 import pytest
 
 import dynamokv
+from dynamokv.ring.record import BASE_LEVEL
 from dynamokv.testing import Ring
+from dynamokv.version import PREVIOUS_RELEASE
 
 pytestmark = pytest.mark.slow
 
@@ -64,13 +66,6 @@ def test_a_ring_of_seven_mends_itself_after_its_first_three_hosts_crash():
         assert ring.add().status()["away"] == {}
 
 
-def test_a_ring_with_too_few_voters_names_the_cure():
-    with Ring(7, n=7, partitions=8, rollback_to="0.8.0") as ring:
-        status = ring[0].status()
-        assert sum(it["voter"] for it in status["members"].values()) == 5
-        assert "finish-upgrade" in status["advice"]
-
-
 @pytest.mark.parametrize("n", [True, "6", 0, 10, 4.0, None])
 def test_a_bad_n_is_refused(n):
     with Ring(1, partitions=8) as ring, pytest.raises(dynamokv.UsageError, match="1 to 9"):
@@ -87,18 +82,11 @@ def test_a_raise_goes_on_after_its_timeout():
         assert owner_counts(ring[0]) == {4}
 
 
-def test_the_way_back_stays_open_unless_n_changes():
-    with Ring(3, partitions=8, rollback_to="0.7.0") as ring:
-        before = level_of(ring[0])
-        for handle in (ring[0], ring.client()):
-            handle.change_n(3)
-            with pytest.raises(dynamokv.UpgradeRequired, match="rollback_to"):
-                handle.change_n(4)
-            assert handle.plan()["moving"] == 0
-        with pytest.raises(dynamokv.UpgradeRequired, match="rollback_to"):
-            handle.plan(n=4)
-        assert ring[0].plan(n=2)["dropped"] == 8
-        assert level_of(ring[0]) == before < 18
+def test_a_change_of_n_leaves_the_way_back_open():
+    with Ring(4, partitions=8, rollback_to=PREVIOUS_RELEASE) as ring:
+        ring[0].change_n(4)
+        assert owner_counts(ring[0]) == {4}
+        assert level_of(ring[0]) == BASE_LEVEL
 
 
 def test_a_raise_is_called_off_by_changing_n_back():

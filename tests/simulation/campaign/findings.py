@@ -71,8 +71,8 @@ class Rule(Enum):
     FRAMES = "frames"
     """No process rejects a frame."""
     RELEASES = "releases"
-    """A member of an earlier release is sent no message that it lacks, and its ring keeps a level
-    that it has."""
+    """A process of the previous release is sent only what it can read, and its ring keeps its
+    level. A still older release cannot open a store that has served."""
     CRASH = "crash"
     """No exception leaves a core, an engine or a runtime."""
 

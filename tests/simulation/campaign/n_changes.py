@@ -10,9 +10,7 @@ from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.types import NodeId
-from dynamokv.wire import codec
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import RaiseLevel
 from tests.simulation.campaign.checkers.wishes import N
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.plan import Plan
@@ -64,23 +62,9 @@ class NChanges(RegionChanges):
     def _on_answer(self, user: Process, n: int, reply: m.Message) -> None:
         if type(reply) is m.Failed:
             self.happened["refused to change n"] += 1
-        elif level := codec.decode(reply.document).get("needs_level"):
-            self.after(0.0, lambda: self._raise_level(user, level))
         else:
             self.happened["done: change n"] += 1
             self._check_answer(user, n)
-
-    def _raise_level(self, user: Process, level: int) -> None:
-        """As ``change_n`` does, before it asks again."""
-
-        def done(reply: m.Message) -> None:
-            if type(reply) is not m.Failed:
-                self._repeats_ns = 0
-            elif reply.code == m.FailedCode.UNSUPPORTED:
-                self.happened["n kept for an earlier release"] += 1
-
-        if user in self.callers():
-            self.workload.ask(user, RaiseLevel(0, 0, self.plan.budget_ms, level), done)
 
     def _check_answer(self, user: Process, n: int) -> None:
         record = user.state.ring.record

@@ -53,9 +53,9 @@ class Plan:
         read_loans: clients and members borrow the keys that they do not own.
         lease_write_share: of the calls of "local reads". With few, a stale copy lasts long.
         begins_with_leases: the members hold their leases when the chaos begins.
-        earlier_releases: members that begin with ``release``, one of ``RELEASES``.
-        client_release: if set, the first client keeps this earlier release to the end.
+        previous_members: members that begin with the previous release.
         upgrade: how they get the present release (``upgrades.py``).
+        previous_client: the first client keeps the previous release to the end.
         remove_after: the setting of all members, in seconds; with 0, operators remove them.
         leave_on_exit: the setting of all members.
         bounds: on the stores, in bytes, which the machines take in turn; None is no bound.
@@ -117,10 +117,9 @@ class Plan:
     read_loans: bool = False
     lease_write_share: float = 0.25
     begins_with_leases: bool = False
-    earlier_releases: int = 0
-    release: str = "0.2.0"
-    client_release: str = ""
+    previous_members: int = 0
     upgrade: str = "at restarts"
+    previous_client: bool = False
     remove_after: float = 0.0
     leave_on_exit: bool = False
     bounds: tuple[int | None, ...] = ()
@@ -155,6 +154,11 @@ class Plan:
     def changes_n(self) -> bool:
         """Whether an operator asks for others."""
         return any(kind.changes_n for kind in self.kinds)
+
+    @property
+    def has_planned_restarts(self) -> bool:
+        """Whether an operator restarts members to change their release."""
+        return self.upgrade != "at restarts"
 
     @property
     def measures_room(self) -> bool:

@@ -11,7 +11,6 @@ from dynamokv.limits import RANGE_ROWS_MAX, SCAN_PAGE_ITEMS, KiB, MiB
 from dynamokv.records.record import SHORT_ENTRIES
 from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from dynamokv.types import Durability
-from dynamokv.version import ROLLBACK_RELEASES
 from tests.simulation.campaign import coverage, pairs, stalls, upgrades
 from tests.simulation.campaign.applications import (
     APPLICATIONS,
@@ -24,7 +23,6 @@ from tests.simulation.campaign.applications import (
     write_order,
 )
 from tests.simulation.campaign.checkers import copies, regions, survival
-from tests.simulation.campaign.earlier_releases import EARLIER
 from tests.simulation.campaign.faults import COMMON, FAMILIES
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS
 from tests.simulation.campaign.preset import Preset
@@ -87,13 +85,7 @@ def in_sites(random: Random, shapes: Sequence[tuple[int, str]] = SMALL_REGIONS) 
         "clients": len({*sites}),
         "remove_after": random.choice(one_in(5, 3.0, 0.0)),
         "budget_ms": 1_500,
-        "earlier_releases": 0,  # all members are upgraded before a region is added
     }
-
-
-def rolled_back(random: Random) -> dict[str, Any]:
-    """An upgrade with ``rollback_to``, which takes only some of the earlier releases."""
-    return {"upgrade": "rolled back", "release": random.choice(ROLLBACK_RELEASES)}
 
 
 NEAR_OR_FAR: Final = [(100, 1_000), (100, 20_000)]
@@ -168,8 +160,7 @@ CAMPAIGN: Final = Preset(
         "cold_keys": [0, 10, 20],
         "read_lease": [0.0, 0.0, 0.25, 0.5, 1.0],
         "begins_with_leases": one_in(2),
-        "earlier_releases": one_in(16, 1, 0),
-        "release": EARLIER,
+        "previous_members": one_in(16, 1, 0),
         "early_evictions": one_in(2),
         "values_bytes": [16, 64, 600],
         "budget_ms": one_in(3, 300, 1_500),
@@ -218,8 +209,7 @@ LEASES: Final = Preset(
         "read_lease": [0.2, 0.2, 0.2, 0.5, 0.5, 1.0],
         "begins_with_leases": one_in(5, False, True),
         "lease_write_share": [0.1, 0.25, 0.5],
-        "earlier_releases": one_in(10, 1, 0),
-        "release": ["0.2.0", *EARLIER],  # later ones have loans, and leases without an owner
+        "previous_members": one_in(10, 1, 0),
         "operations_per_second": 2.0,
         "heals": one_in(5),
         "aftermath": False,
@@ -355,8 +345,7 @@ HOT_KEYS: Final = Preset(
         "hot_keys": [1, 2, 3],
         "cold_keys": 16,
         "read_lease": [0.0, 0.25, 0.5],
-        "earlier_releases": one_in(10, 1, 0),
-        "release": EARLIER,
+        "previous_members": one_in(10, 1, 0),
         "both_paths": one_in(16),
     },
     faults={
@@ -559,10 +548,9 @@ UPGRADES: Final = Preset(
         "workers": one_in(4, 1, 0),
         "read_lease": [0.0, 0.5],
         "tombstone_grace": [0.3, 1.0, NO_GRACE_SECONDS],
-        "earlier_releases": 5,  # all of them
-        "release": EARLIER,
-        "upgrade": one_in(3, "rolling", "finished"),
-        "way back": [rolled_back, rolled_back, {}, {}, {}],
+        "previous_members": 5,  # all of them
+        "upgrade": ["rolling", *["finished", "rolled back", "restarted"] * 2],
+        "previous_client": one_in(2),
         "seconds": 6.0,
     },
     faults={
@@ -574,7 +562,6 @@ UPGRADES: Final = Preset(
     },
     strengths=(0.5, 1.0, 2.0),
     featured=("kill", "partition", "broken links", "power cut", "join"),
-    # These either raise the ring's level, or depend on those of its members.
     applications={
         **dict.fromkeys(("atomic keys", "local reads", "sloppy levels", "clears"), one_in(4, 1, 0)),
         **dict.fromkeys(("counters", "ordered buckets", "transfers", "crowds"), one_in(4, 1, 0)),
@@ -584,17 +571,14 @@ UPGRADES: Final = Preset(
 
 
 def before_upgrade(random: Random) -> dict[str, Any]:
-    """All members begin with the last release that cannot change ``n``."""
-    upgrade = random.choice(("rolling", "finished", "finished", "rolled back"))
-    return {"earlier_releases": 9, "release": "0.7.0", "upgrade": upgrade, "seconds": 6.0}
+    """All members begin with the previous release."""
+    upgrade = random.choice(("rolling", "finished", "rolled back", "restarted"))
+    return {"previous_members": 9, "upgrade": upgrade, "seconds": 6.0}
 
 
-def before_more_voters(random: Random) -> dict[str, Any]:
-    """All members begin with the last release that has five voters at most. Most rings are so large
-    that they get more."""
-    size = random.choice((4, 7, 7))
-    ring = {"members": size, "n": size, "partitions": 2, "engine": "memory", "seconds": 4.0}
-    return before_upgrade(random) | ring | {"release": "0.8.0"}
+def with_seven_voters(_: Random) -> dict[str, Any]:
+    """So many copies that the ring has more than five voters."""
+    return {"members": 7, "n": 7, "partitions": 2, "engine": "memory"}
 
 
 def in_three_zones(random: Random) -> dict[str, Any]:
@@ -628,10 +612,10 @@ COPIES: Final = Preset(
         "seconds": 4.0,
         "aftermath": one_in(8),
         "hint_bytes": one_in(4, 0, 4 * MiB),
-        "client_release": ["0.7.0", "0.8.0", "", ""],
+        "previous_client": one_in(2),
         "bound": BOUNDS + [{}] * 100,
         "setting": [
-            *(before_upgrade, before_more_voters, *AUTOSCALED),
+            *(before_upgrade, with_seven_voters, *AUTOSCALED),
             *[in_three_zones] * 3,
             *[partial(in_sites, shapes=[(1, "aabb"), (2, "aabb"), (2, "aaabb")])] * 2,
             *[{}] * 11,
@@ -662,7 +646,7 @@ INDEXES: Final = Preset(
         "bound": BOUNDS + [{}] * 40,
         "rate_limit": one_in(10, 20.0, 0.0),
         "scan_page_items": [2, SCAN_PAGE_ITEMS],
-        "client_release": one_in(3, "0.7.0", ""),
+        "previous_client": one_in(3),
         "before an upgrade": one_in(12, before_upgrade, {}),
         "operations_per_second": 1.0,
     },
@@ -715,11 +699,7 @@ PRESETS: Final = {
         applications={"ordered buckets": [0, 1], "clears": one_in(4, 1, 0)},
     ),
     "atomic": ATOMIC,
-    "clears": replace(
-        ATOMIC,
-        layout=ATOMIC.layout | {"earlier_releases": 0},
-        applications={"clears": [3], "atomic keys": [1]},
-    ),
+    "clears": replace(ATOMIC, applications={"clears": [3], "atomic keys": [1]}),
     "transactions": TRANSACTIONS,
     "indexes": INDEXES,
     "backups": BACKUPS,

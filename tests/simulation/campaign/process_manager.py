@@ -72,15 +72,22 @@ class ProcessManager(Machines):
         self.workload = Workload(self, self.history)
 
     def start(self, machine: Machine) -> Process | None:
-        """Boot what is on a machine; ``None`` when its store cannot be opened."""
+        """Boot what is on a machine; ``None`` when it is dead, or its store cannot be opened."""
+        if machine in self.upgrades.dead:
+            return None
         self.happened["starts"] += 1
         machine.settings["seeds"] = self.seeds()
         self.place(machine, self.site_of(machine))
         if self.plan.cold_share:
             machine.cold_disk = cold_disk(self, machine)
-        of_release = self.upgrades.settings_for(machine)
+        settings = {
+            "read_lease": self.plan.read_lease,
+            "read_loans": self.plan.has_loans,
+            "rollback_to": self.upgrades.rollback_to(machine),
+        }
         try:
-            process = self.cluster.start(machine, read_lease=self.plan.read_lease, **of_release)
+            with self.upgrades.old_records.starting(machine):
+                process = self.cluster.start(machine, **settings)
         except StorageError as error:
             self.happened[f"start: {type(error).__name__}"] += 1
             if isinstance(error, CorruptionError):

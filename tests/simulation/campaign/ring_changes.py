@@ -24,7 +24,6 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
-from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management, Message
 from tests.simulation.campaign.checkers.wishes import Subject, Wish, Wishes
@@ -164,7 +163,7 @@ class RingChanges(ProcessManager):
         }
 
     def _streams(self) -> dict[str, int]:
-        """One member in five offers no streams, like one of an earlier release."""
+        """One member in five offers no streams, so its copies are made row by row."""
         size_bytes = self.plan.stream_block_bytes
         dice = Random(f"{self.plan.seed} streams {len(self.cluster.machines)}")
         offers = size_bytes and dice.random() < 0.8
@@ -440,8 +439,7 @@ class RingChanges(ProcessManager):
         call, workload = self.wishes.begin(subject, wish), self.workload
 
         def on_answer(reply: Message) -> None:
-            is_done = type(reply) is not m.Failed and request.action in PROMISING
-            if is_done and "needs_level" not in codec.decode(reply.document):
+            if type(reply) is not m.Failed and request.action in PROMISING:
                 self.wishes.succeed(call)
             done(reply)
 

@@ -49,6 +49,7 @@ from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.history import History
 from tests.simulation.campaign.inspection import dead_rows, remembered, stored, subscribed
 from tests.simulation.campaign.lost_ranges import give_up_lost_ranges
+from tests.simulation.campaign.old_records import founded_long_ago
 from tests.simulation.campaign.outcome import Outcome
 from tests.simulation.campaign.pairs import CHANGES_OF_N
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS, Plan
@@ -93,6 +94,7 @@ def play(plan: Plan, watcher: Watcher | None = None) -> Outcome:
         small_trees_saved(plan.tree_journal_bytes),
         _floors_above(plan.floors_above),
         founded_scattered(plan),
+        founded_long_ago(plan),
         no_frame_rejected(),
         patch.object(limits, "RANGE_ROWS_MAX", plan.range_rows),
         patch("dynamokv.runtime.commits.gaps.COST_MIN", 1 / 8),  # one marker makes a gap

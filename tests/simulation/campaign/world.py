@@ -18,7 +18,6 @@ from dynamokv.types import NodeId
 from tests.simulation.campaign.application import Host
 from tests.simulation.campaign.applications import APPLICATIONS
 from tests.simulation.campaign.borrowers import make_eager
-from tests.simulation.campaign.earlier_releases import make_client_earlier
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults import FAMILIES
 from tests.simulation.campaign.n_changes import NChanges
@@ -134,9 +133,10 @@ class World(NChanges):
             lease_time_scale=LEASE_TIME_SCALE,
             **(self._locate(self.cluster.machines[name]) if self.sites else {}),
         )
-        if self.plan.client_release and not self.clients:
-            make_client_earlier(client, self.plan.client_release)
-        client.direct = ClientCalls(client) if self.plan.direct_calls else None
+        if self.plan.previous_client and not self.clients:
+            self.upgrades.make_previous(client)
+        elif self.plan.direct_calls:
+            client.direct = ClientCalls(client)
         make_eager(client, self.wanted, lambda: self.chaos)
         self.clients.append(client)
         self.workload.meet(client)

@@ -18,16 +18,6 @@ COPIES = (
         _LOWERING,
     ),
     Mutant(
-        "an earlier client is told more owners than n",
-        Edit(
-            f"{_AGREEING}.topology_gossip:TopologyGossip.topology_for",
-            "topology.widest",
-            "topology.n",
-        ),
-        "protocol/membership/test_changing_n.py::"
-        "test_a_client_of_any_release_reads_the_record_during_a_lowering",
-    ),
-    Mutant(
         "visitors take extra copies",
         Edit("dynamokv.ring.extra_copies:placed_n", "takers_of(region)", "region.members"),
         _TESTS + "a_raise_gives_no_extra_copy_to_members_in_memory[2]",

@@ -222,4 +222,21 @@ SPLIT_RINGS = (
         ),
         "protocol/membership/agreeing/test_paxos.py::test_an_epoch_has_one_value",
     ),
+    Mutant(
+        "a member serves before its lifted record is stored",
+        Edit(
+            "dynamokv.protocol.membership.lifecycle:Lifecycle.start",
+            "if self.lifted_epoch:",
+            "if False:",
+        ),
+        "simulation/test_upgrades.py::test_a_lifted_record_is_stored_before_its_member_serves",
+    ),
+    Mutant(
+        "the level rises although a member lacks it",
+        Edit(
+            "dynamokv.protocol.membership.agreeing.ring_level:RingLevel._all_have", "all(", "any("
+        ),
+        "simulation/test_upgrades.py::"
+        "test_the_level_waits_for_a_member_that_has_stayed_dead_through_a_restart",
+    ),
 )

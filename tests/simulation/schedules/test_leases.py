@@ -8,7 +8,6 @@ from typing import Any, Final
 
 import pytest
 
-from dynamokv.protocol.base.effects import Received, Send
 from dynamokv.records import record as records
 from dynamokv.records.keys import BARRIER_BUCKET, name_of, partition_of
 from dynamokv.ring.record import JointOwners
@@ -18,7 +17,7 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
+from dynamokv.wire.messages.features import FEATURE_LEVEL
 from dynamokv.wire.messages.marks import Mark, Marked
 from dynamokv.wire.messages.polls import Feed
 from dynamokv.wire.messages.read_leases import (
@@ -27,12 +26,10 @@ from dynamokv.wire.messages.read_leases import (
     LeaseRequest,
     LeaseReturned,
 )
-from tests.simulation.campaign.earlier_releases import unknown_messages
 from tests.simulation.campaign.faults.leases import RATE_PPM
 from tests.simulation.leased_ring import MOMENT, TERM, LeasedRing, WrongAnswer
 from tests.simulation.local_socket import LocalSocket, start_worker
 from tests.support.links import break_links
-from tests.support.upgraded import founded_earlier
 
 LONG_TERM: Final = 10.0
 """Longer than a change of the ring takes."""
@@ -97,37 +94,6 @@ def test_a_lease_begins_during_a_write() -> None:
     ring.make_copy(holder)
     late.deliver()
     ring.finish(writer, ticket)
-
-
-@pytest.mark.parametrize("answers_late", [False, True])
-@founded_earlier()
-def test_an_earlier_release_touches_a_key_that_it_does_not_own(answers_late: bool) -> None:
-    """It sends the record to the owners itself, and two of them are enough for it.
-    ``answers_late``: it names its release when the holder has its leases already. Rules: such a
-    member may coordinate a write of keys that it does not own; they may have been asked for before
-    that member named its release."""
-    ring = LeasedRing(4)
-    *majority, holder = ring.owners
-    answers = [ring.hold(ring.others[0], holder, m.Features)] if answers_late else []
-    earlier = _start_earlier_release(ring, ring.others[0])
-    ring.write(holder, ttl_ms=60_000)
-    ring.ask_for_leases(holder)
-    for held in answers:
-        held.deliver()
-    (record,) = ring.call(holder, ring.get_request()).records
-    row, now_ms = holder.state.ring.locate(ring.name)[0], earlier.clock.wall_ms()
-    touched = records.extended(record, now_ms, now_ms + 120_000)
-    touch = m.Replicate(0, earlier.state.ring.version, 5_000, [row], [touched])
-    for owner in majority:
-        owner.feed(Received(earlier.state.node_id, touch))
-    ring.run(MOMENT)
-    _check_touch(ring, holder)
-
-
-def _check_touch(ring: LeasedRing, reader: Process) -> None:
-    (record,) = ring.call(reader, ring.get_request()).records
-    if not records.live_values(record, reader.clock.wall_ms() + 90_000):
-        raise WrongAnswer(f"a read of {reader.name} lacks an acknowledged touch")
 
 
 def test_a_worker_finds_its_lost_put() -> None:
@@ -435,39 +401,6 @@ def test_a_grantor_restarts_between_two_renewals() -> None:
     ring.call(holder, ring.get_request())
     ring.hold(writer, holder)
     ring.write(writer)
-
-
-@founded_earlier()
-def test_a_member_starts_beside_an_earlier_release() -> None:
-    """Its write waits for a lease that it assumes of that member. Rule: an earlier release is sent
-    no message of leases, since it would drop the whole frame."""
-    ring = LeasedRing()
-    writer, _, earlier = ring.owners
-    earlier = _start_earlier_release(ring, earlier)
-    ring.hold(earlier, writer)
-    writer = ring.start(ring.cluster.stop(writer))
-    ring.run(4 * MOMENT)
-    ring.write(writer)
-
-
-def _start_earlier_release(ring: LeasedRing, member: Process) -> Process:
-    """Restart a member as one of 0.1.0, which has no feature level and knows no leases."""
-
-    def report(text: str) -> None:
-        raise WrongAnswer(text)
-
-    member = ring.start(ring.cluster.stop(member), read_lease=0)
-    handlers, grants = member.core.router.messages, member.state.leases.grants
-    answer = handlers[m.TopologyRequest]
-    handlers[m.TopologyRequest] = lambda peer, it: (
-        [Send(peer, m.Features(0))] if it.id == ASKS_FEATURES else answer(peer, it)
-    )
-    handlers[m.Features] = lambda peer, _, take=handlers[m.Features]: take(peer, m.Features(0))
-    for holder in [*grants.leases]:
-        grants.end(holder)
-    ring.cluster.watchers.append(unknown_messages("0.1.0", lambda it: it is member, report))
-    ring.run(4 * MOMENT)
-    return member
 
 
 # --- changes of the ring --------------------------------------------------------------------------

@@ -173,7 +173,7 @@ class Backups(TransactionUsers):
         self._clients: dict[MemoryTarget, BlockingClient] = {}
         self._last: tuple[MemoryTarget, str, dict] | None = None
         plan = world.plan
-        self._has_lasting_trouble = bool(plan.bounds or plan.earlier_releases) or any(
+        self._has_lasting_trouble = bool(plan.bounds) or any(
             kind.damages or kind.measures_room for kind in plan.kinds
         )
         self._is_harmless = not (plan.families or self._has_lasting_trouble)

@@ -13,7 +13,7 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-from dynamokv.errors import Indeterminate, Overloaded, QuorumError, UpgradeRequired
+from dynamokv.errors import Indeterminate, Overloaded, QuorumError
 from dynamokv.protocol.base.effects import Event, Received
 from dynamokv.ring.record import MemberState
 from dynamokv.testing.simulation.process import Process
@@ -212,7 +212,7 @@ class KeyKindUsers(Application):
             yield
         except Indeterminate:
             pass
-        except (QuorumError, Overloaded, UpgradeRequired):
+        except (QuorumError, Overloaded):
             call.ending, call.ended = Ending.REFUSED, self._now()
         else:
             call.ending, call.ended = Ending.ACKNOWLEDGED, self._now()

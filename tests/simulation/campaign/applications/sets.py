@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.sets import calls
-from dynamokv.errors import DynamoKVError, Overloaded, QuorumError, UpgradeRequired
+from dynamokv.errors import DynamoKVError, Overloaded, QuorumError
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -147,8 +147,6 @@ class SetUsers(Application):
             on_message(reply)
 
     def _on_result(self, result: Any) -> None:
-        if isinstance(result, UpgradeRequired) and self.world.plan.earlier_releases:
-            return
         if isinstance(result, DynamoKVError) and not isinstance(result, (QuorumError, Overloaded)):
             self._report(f"raises {result!r}")
 

@@ -6,7 +6,7 @@ pass their contexts to each other. The checkers of all keys judge them, and thes
     - A write is excused from both if its side refuses a timestamp meanwhile (``max_clock_drift``),
       unless enough owners take it. A member that refuses is passed over, but still answers reads.
     - With exact clocks, the sibling that was written later is the newer one.
-    - A level is refused only beside an earlier release.
+    - No level is refused as unsupported.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ RARE_STATES: Final = (
 def settled_side(world: World, caller: Process, level: int) -> object:
     """What identifies the caller's side of a settled split, if that has to serve this level."""
     plan, split = world.plan, world.round
-    if not isinstance(split, SettledSplit) or level not in SLOPPY or plan.earlier_releases:
+    if not isinstance(split, SettledSplit) or level not in SLOPPY or plan.has_planned_restarts:
         return None
     is_roomy = plan.hint_bytes >= MiB and plan.in_flight_max > 8 and plan.budget_ms >= 1_500
     is_calm = all(it.name in PASSING_FAULTS or issubclass(it, Split) for it in plan.kinds)
@@ -205,8 +205,8 @@ class SloppyUsers(Application):
         if type(reply) is not m.Failed:
             world.happened[self.evidence] += level in SLOPPY
             world.happened["sloppy batches"] += reply.sloppy and len(names) > 1
-        elif reply.code == m.FailedCode.UNSUPPORTED and not world.plan.earlier_releases:
-            world.history.report(Rule.LIVENESS, b"", f"no release is earlier, but: {reply}")
+        elif reply.code == m.FailedCode.UNSUPPORTED:
+            world.history.report(Rule.LIVENESS, b"", f"a sloppy level is refused: {reply}")
         return type(reply) is not m.Failed
 
     def _check_known(self, row: bytes, record: bytes, due: int) -> None:

@@ -1,5 +1,5 @@
 """A bucket whose stored indexes are created, dropped, and created again with other definitions,
-while it is written and queried. Most writers declare no index, and some act like release 0.7.0.
+while it is written and queried. Most writers declare no index, and some never read the catalog.
 
 Callers that change an index die or freeze before any of their requests, and others finish their
 work. ``checkers/stored_indexes.py`` judges the history. It learns the states of indexes from the
@@ -8,7 +8,7 @@ requests for the catalog, which are read as ``docs/formats/indexes.md`` describe
 Rules, after healing:
     - Each build and each drop can be finished, unless a unique index has duplicates.
     - Each item has its entries in each ready index, and they do not expire before it.
-    - A drop leaves no entry. After the last one, release 0.7.0 can write the bucket again.
+    - A drop leaves no entry. After the last one, a writer that ignores the catalog is admitted.
 """
 
 from contextlib import contextmanager, suppress
@@ -82,8 +82,8 @@ RARE_STATES: Final = tuple(
     for it in (
         *("built", "built for another caller", "built again under a name", "built with duplicates"),
         *("dropped", "operators that died", "operators that froze", "queries", "matches"),
-        *("queries refused", "writes refused by a fence", "writes of 0.7.0 refused"),
-        *("writes of 0.7.0 applied", "UniqueViolation", "UsageError", "compared after healing"),
+        *("queries refused", "writes refused by a fence", "blind writes refused"),
+        *("blind writes applied", "UniqueViolation", "UsageError", "compared after healing"),
         "created beside a cut",
     )
 )
@@ -136,8 +136,6 @@ class StoredIndexUsers(TransactionUsers):
             self.report(text)
 
     def start(self, at, job):
-        if self.world.plan.client_release and at is self.world.clients[0]:
-            job = self._write_as_before
         self._callers.append(caller := Operator(self.world, self.host(at), self.random))
         caller.start(partial(self._run, partial(self._counted, job)))
 
@@ -148,7 +146,7 @@ class StoredIndexUsers(TransactionUsers):
         changes |= {
             self._create_beside_a_cut: 1.2 * ("partition" in dict(self.world.plan.families))
         }
-        return writes | changes | {self._write_as_before: 2, self._query: 4, self._read: 1}
+        return writes | changes | {self._write_blindly: 2, self._query: 4, self._read: 1}
 
     def all_keys(self, kv):
         return ((_holder(kv.atomic(BUCKET), key), key) for key in KEYS)
@@ -313,20 +311,20 @@ class StoredIndexUsers(TransactionUsers):
             event.is_refused = isinstance(result.errors.get(event.key), REFUSED)
             event.ended = inf if event.key in result.errors else self.world.now_ns
 
-    async def _write_as_before(self, kv):
-        """A put, a delete or a transaction of release 0.7.0. A refusal of its only request shows
-        that it was not applied."""
+    async def _write_blindly(self, kv):
+        """A put, a delete or a transaction that ignores the catalog. A refusal of its only request
+        shows that it was not applied."""
         key = self.random.choice(PLAIN_KEYS)
         event = self._begin(key, self._item(key) if self.random.random() < 0.8 else None)
-        reply = await self._send_as_before(kv, key, event.item)
+        reply = await self._send_blindly(kv, key, event.item)
         if type(reply) is AtomicDone:
             event.ended = self.world.now_ns if reply.applied else inf
-            self._count("writes of 0.7.0 applied", reply.applied)
+            self._count("blind writes applied", reply.applied)
         elif Cause.INDEXED in reply.cause:
             event.is_refused = True
-            self._count("writes of 0.7.0 refused")
+            self._count("blind writes refused")
 
-    async def _send_as_before(self, kv, key, item):
+    async def _send_blindly(self, kv, key, item):
         async def send(action, content, expected=ANY_VERSION):
             options = action, content, expected, 0, False, self.random.randbytes(16), False
             request = AtomicRequest(0, 0, scope.budget_ms, [name], *options)
@@ -334,7 +332,7 @@ class StoredIndexUsers(TransactionUsers):
 
         scope = scope_of(kv.atomic(BUCKET))
         name, content = scope.name(key), calls.encode(scope, item) if item else b""
-        if self.world.plan.earlier_releases or self.random.random() < 0.6:
+        if self.random.random() < 0.6:
             return await send(Action.WRITE, content)
         intent = WriteIntent(self.random.randbytes(16), name, [], 1_000, new=content)
         held = await send(Action.HOLD, intent.encode())
@@ -450,7 +448,7 @@ class StoredIndexUsers(TransactionUsers):
             await bucket.drop_index(name)
             if self._catalog["version"] and name in entries and (left := await _entries(kv, name)):
                 self.report(f"the drop of {name} has left the entries {left}")
-        reply = await self._send_as_before(kv, "nobody", None)
+        reply = await self._send_blindly(kv, "nobody", None)
         if type(reply) is not AtomicDone and Cause.INDEXED in reply.cause:
             self.report(f"no index is left, and a plain write is refused: {error_of(reply)}")
 

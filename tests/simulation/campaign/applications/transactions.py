@@ -32,7 +32,7 @@ Job: TypeAlias = Callable[[Any], Awaitable[object]]
 
 NOT_APPLIED: Final = (
     *(errors.Unavailable, errors.ReadFailed, errors.Overloaded),
-    *(errors.UpgradeRequired, errors.UniqueViolation),
+    errors.UniqueViolation,
 )
 LIMITED_BUCKETS: Final = ("accounts", "claims", "lists", "people", "staff", "dynamokv.indexes")
 

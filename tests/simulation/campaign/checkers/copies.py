@@ -24,9 +24,7 @@ RARE_STATES: Final = (
     *("n raised", "n lowered", "n changed midway", "n beyond the members", "n changed in regions"),
     *("owners added for n", "owners dropped for n", "done: change n", "leaves called off"),
     *("copies taken with little room", "changes that waited for room"),
-    *("n changed beside an earlier client", "n kept for an earlier release"),
     *("hosts killed at once", "hosts killed one by one", "zones of three lost"),
-    "more than five voters beside an earlier release",
 )
 
 
@@ -67,7 +65,6 @@ class CopyChecks:
             happened["n raised" if record.n > before.n else "n lowered"] += 1
             happened["n changed midway"] += bool(world.unfinished(before))
             happened["n beyond the members"] += record.n > len(record.members)
-            happened["n changed beside an earlier client"] += bool(world.plan.client_release)
             happened["n changed in regions"] += bool(world.regions)
         if len(world.wished) > 1:
             for old, new in zip(before.owners, record.owners, strict=True):

@@ -28,13 +28,12 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.membership.request_gate import partitions_of, version_of
 from dynamokv.records import keys as row_keys
-from dynamokv.ring.record import MemberState, MovePhase, RingRecord
+from dynamokv.ring.record import BASE_LEVEL, MemberState, MovePhase, RingRecord
 from dynamokv.ring.record_codec import decode, encode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import ClusterId, Consistency, NodeId, replicas_needed
 from dynamokv.wire import messages as m
-from tests.simulation.campaign.earlier_releases import EARLIER_VOTERS_MAX
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import Acknowledged, Checker, History, Read
 from tests.simulation.campaign.inspection import stored
@@ -277,10 +276,5 @@ class MembersAgree(Checker):
 
 
 def _public(fields: list[Any]) -> list[Any]:
-    """What members and clients know alike of a record. Clients are told a level for clear marks,
-    and earlier ones an ``n`` that no partition exceeds, and five voters at most."""
-    record = decode(fields)
-    hidden = {"context_key": b"", "clears": (), "level": 0, "regrouping_held": False, "fences": ()}
-    return encode(
-        replace(record, n=record.widest, voters=record.voters[:EARLIER_VOTERS_MAX], **hidden)
-    )
+    """What members and clients know alike of a record. A client is told its own level at most."""
+    return encode(replace(decode(fields), context_key=b"", clears=(), level=BASE_LEVEL))

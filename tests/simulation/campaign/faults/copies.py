@@ -74,7 +74,6 @@ class CalledOffLeave(Leave):
     """A member is told to leave, and the operator has it stay after all."""
 
     name = "called-off leave"
-    shuns = ("earlier_releases",)
     period_seconds = 1.5
 
     def strike(self) -> bool:
@@ -132,7 +131,7 @@ class LittleRoom(Family):
     """Members are nearly full, from the start or from later on, until all else has healed."""
 
     name = "little room"
-    shuns = ("has_files", "bounds", "earlier_releases")
+    shuns = ("has_files", "bounds")
     measures_room = True
     period_seconds = 0.1
 

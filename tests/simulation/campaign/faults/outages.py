@@ -23,7 +23,7 @@ class Autoscaler(OrderlyStop):
     name = "autoscaler"
     changes_n = True
     needs = ("remove_after", "leave_on_exit")
-    shuns = ("has_regions", "earlier_releases", "bounds")
+    shuns = ("has_regions", "has_planned_restarts", "bounds")
 
     def begin(self) -> None:
         self._policy = self.random.choice(("oldest", "youngest", "any"))  # which hosts it kills

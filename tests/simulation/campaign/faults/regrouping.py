@@ -22,7 +22,7 @@ class Regroup(Change):
 
     name = "regrouping"
     spares_sites = True
-    shuns = ("earlier_releases", "zones_alone")
+    shuns = ("zones_alone",)
     period_seconds = 0.2
 
     @classmethod
