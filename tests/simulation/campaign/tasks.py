@@ -55,7 +55,8 @@ class NoQueue(Turnstile):
     """A session with one task has nobody to wait for."""
 
     async def wait(self, opening):
-        await opening()
+        if opening is not None:
+            await opening()
 
 
 class TaskSession(Access):
