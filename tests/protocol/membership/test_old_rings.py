@@ -16,7 +16,7 @@ from dynamokv.wire.messages.features import ASKS_FEATURES, NAMES_LEVEL
 from dynamokv.wire.messages.votes import RingAccepted
 from tests.protocol.joining import LINK, ROUTE, request, seeking
 from tests.protocol.membership.upgrading import OLD, UNFINISHED
-from tests.protocol.single_client import MEMBERS, OTHER_SEED, SEED, Asking, naming
+from tests.protocol.single_client import MEMBERS, OTHER_SEED, SEED, Asking, naming, shown
 from tests.protocol.single_node import CLIENT, SingleNode, of, only, sent
 from tests.protocol.test_worker import Worker
 
@@ -87,6 +87,13 @@ def test_a_newcomer_gives_up_before_it_has_a_place(reason):
     assert only(m.TopologyRequest, newcomer.receive(LINK, wait)).id == NAMES_LEVEL
     assert not sent(m.TopologyRequest, newcomer.receive(LINK, wait)), "it asks once"
     assert newcomer.receive(LINK, OLD_TOPOLOGY) == [REFUSED]
+
+
+def test_a_newcomer_asks_no_further_member_because_of_that_topology():
+    """Its seed may be a copy, whose record names the members of the original ring."""
+    newcomer = seeking(7, founder=False)
+    newcomer.receive(LINK, m.JoinAnswer(NAMES_LEVEL, m.JoinReason.BUSY, "not yet"))
+    assert newcomer.receive(LINK, m.TopologyReply(NAMES_LEVEL, shown(UNFINISHED))) == []
 
 
 def test_a_client_gives_up_if_no_seed_has_a_present_record():

@@ -256,7 +256,7 @@ def test_a_refusal_for_good_is_told(reason: JoinReason) -> None:
 @pytest.mark.parametrize("reason", [JoinReason.NO_RING, JoinReason.BUSY, JoinReason.WAITING])
 def test_anything_else_is_asked_again(reason: JoinReason) -> None:
     bench = seeking(founder=False)
-    assert bench.receive(LINK, m.JoinAnswer(0, reason, "why")) == []
+    assert not of(e.JoinFailed, bench.receive(LINK, m.JoinAnswer(0, reason, "why")))
     assert sent(m.JoinRequest, bench.after(TICK))
 
 
