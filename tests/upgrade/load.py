@@ -20,8 +20,7 @@ class Load:
     def __init__(self, ring, old, new, *, workers=False, **settings):
         self._ring, self._turn = ring, 0
         self.clients = [it.connect(ring.seeds, **PATIENT, **settings) for it in (old, new)]
-        host = {"shared": "attach", "data_dir": str(ring.directory(0)), **PATIENT}
-        self.workers = [it.join(**host) for it in (old, new) if workers]
+        self.workers = [ring.attach(it, 0) for it in (old, new) if workers]
         self.handles = self.clients + self.workers
         self.clients[0].run(turns.prepare)
         self._take_turn(self.handles)

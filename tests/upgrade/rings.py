@@ -53,6 +53,11 @@ class Ring:
             self.members = dict(enumerate(pool.map(start, releases, numbers)))
         self.wait_until_linked()
 
+    def attach(self, release, number):
+        """A worker of a shared member, which never takes that member over."""
+        settings = self._settings | {"shared": "attach"}
+        return release.join(data_dir=str(self.directory(number)), **settings)
+
     def stop(self, *numbers):
         """These members, or all."""
         for number in numbers or [*self.members]:

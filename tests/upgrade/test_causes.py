@@ -42,8 +42,7 @@ def test_a_worker_frees_it_through_a_member_that_is_no_owner(both, new, tmp_path
     )
     for release, bucket in zip(both, buckets, strict=False):
         owner.run(abandon_transfer, bucket, committed=True)
-        worker = release.join(shared="attach", data_dir=str(ring.directory(1)), **PATIENT)
-        assert worker.atomic(bucket).get("ada") == AFTER["ada"]
+        assert ring.attach(release, 1).atomic(bucket).get("ada") == AFTER["ada"]
 
 
 def test_a_writer_learns_of_an_index_that_the_other_release_has_created(both, tmp_path):

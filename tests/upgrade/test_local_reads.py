@@ -28,7 +28,7 @@ class MixedRing:
             self.handles[f"{name} member"] = ring.start(release, at)
         ring.settle()
         for at, (name, release) in enumerate({"old": old, "new": new}.items()):
-            worker = release.join(shared="attach", data_dir=str(ring.directory(at)))
+            worker = ring.attach(release, at)
             client = release.connect(ring.seeds)
             self.handles |= {f"{name} worker": worker, f"{name} client": client}
         (ledger := folder / "ledger").write_bytes(empty_ledger(WRITERS))

@@ -8,7 +8,7 @@ from tests.upgrade.load import PATIENT, Load
 from tests.upgrade.programs import contents
 from tests.upgrade.programs.contents import KINDS
 from tests.upgrade.releases import PREVIOUS, RemoteError, since
-from tests.upgrade.rings import Ring
+from tests.upgrade.rings import SMALL, Ring
 
 OLDER = since("0.1.0b")[:-1]
 """Those before the previous release. The very first build speaks another protocol."""
@@ -86,20 +86,26 @@ def test_a_new_ring_refuses_earlier_members(old, new_ring):
     assert dynamokv.__version__ in text or PREVIOUS in text
 
 
-@releases(OLDER, always=["0.1.0b", "0.3.0", "0.8.0"])
-@pytest.mark.parametrize("role", ["client", "worker"])
-def test_a_new_ring_refuses_older_clients_and_workers(old, new_ring, role):
-    def read():
-        if role == "client":
-            return old.connect(new_ring.seeds).get("key")
-        host = {"data_dir": str(new_ring.directory(0)), "shared": True, "partitions": 8}
-        return old.join(*new_ring.seeds, durability="os", **host).get("key")
-
-    text = refusal(read)
+def assert_names_release_and_cure(text, old):
     assert "upgrade" in text.lower()
     assert PREVIOUS in text
-    if old.name in since("0.4.0"):  # the earlier ones do not name their feature levels
-        assert old.name.removesuffix(".0") in text
+    # The releases up to 0.3.0 cannot be told apart.
+    assert (old.name if old.name in since("0.4.0") else "0.3.0") in text
+
+
+@releases(OLDER, always=["0.1.0b", "0.8.0"])
+def test_a_new_ring_refuses_older_clients(old, new_ring):
+    text = refusal(lambda: old.connect(new_ring.seeds).get("key"))
+    assert_names_release_and_cure(text, old)
+
+
+@releases(OLDER, always=["0.8.0"])
+def test_a_new_member_refuses_older_workers(old, capfd, new_ring):
+    """Such a worker ignores a refusal, so the member logs it."""
+    host = {"data_dir": str(new_ring.directory(0)), "shared": True, **SMALL}
+    with pytest.raises(RemoteError) as raised:
+        old.join(*new_ring.seeds, timeout=2, **host).get("key")
+    assert_names_release_and_cure(f"{raised.value} {capfd.readouterr().err}", old)
 
 
 @pytest.mark.parametrize("old", [case("0.3.0"), case("0.8.0", always=True)], indirect=True)
