@@ -20,8 +20,7 @@ VALUE_BYTES_MAX: Final = 1 * MiB
 """A value, encoded. A larger value would delay the other frames of its link."""
 
 INTENT_BYTES_MAX: Final = 3 * MiB
-"""A key that a transaction holds: its old value, its new value, and the names of the other keys.
-Until a ring has the level of release 0.8, the limit is that of one value."""
+"""A key that a transaction holds: its old value, its new value, and the names of the other keys."""
 
 VALUE_DEPTH_MAX: Final = 100
 """Nesting of lists and dicts in a value: far above real data, below Python's recursion limit."""

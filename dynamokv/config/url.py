@@ -9,8 +9,8 @@ Rules:
     - No error repeats the URL, because it may hold a secret.
     - A secret anywhere but in the parameter ``secret`` is refused. After a mistyped separator it
       would become part of another setting, which errors and logs show.
-    - Earlier releases took every path literally. Where that has made a ring, it stays in use, with
-      a warning: an upgrade must not start with an empty directory.
+    - If the path, taken literally, names a directory that holds a ring, that stays in use, with a
+      warning. The member must not start with an empty directory.
 """
 
 from __future__ import annotations

@@ -13,8 +13,6 @@ file              who locks it                        how        the lock proves
 ================  ==================================  =========  ===========================
 MEMBER.lock       the process that runs the member    exclusive  no other one runs it
 RANK-<n>.lock     each process of rank n              shared     lower ranks have to yield
-ADDRESS.lock      each process with a fixed address   shared     random ports have to yield
-                  and a data directory
 USERS-<app>.lock  each process of that application,   shared     the member is still in use
                   while it is ``USING``
 LAST.lock         a process that closes, to be the    exclusive  no other one is the last,
@@ -85,7 +83,6 @@ DATA_DIR_BYTES_MAX: Final = SOCKET_BYTES_MAX - len(f"/{SOCKET}")
 DIRECT_SOCKET: Final = "CALLS.sock"
 MEMBER_LOCK: Final = "MEMBER.lock"
 WORKERS_LOCK: Final = "WORKERS.lock"
-ADDRESS_LOCK: Final = "ADDRESS.lock"
 RANK_LOCK: Final = "RANK-{}.lock"
 USERS_LOCK: Final = "USERS{}.lock"
 LAST_LOCK: Final = "LAST.lock"
@@ -182,7 +179,7 @@ class SharedDirectory:
         self._folder = folder
         self._member_lock: _Lock | None = None
         self._left_lock: _Lock | None = None
-        self._rank_locks: list[_Lock | None] = []
+        self._rank_lock: _Lock | None = None
         self._last_lock: _Lock | None = None
         self._users_lock: _Lock | None = None
         self.state = UseState.ATTACHED
@@ -239,10 +236,7 @@ class SharedDirectory:
             raise _cannot_open(path, error) from error
 
     def _claim_rank(self) -> None:
-        names = [RANK_LOCK.format(self._rank)]
-        if is_fixed(self.config.address) and not self.in_memory:
-            names.append(ADDRESS_LOCK)
-        self._rank_locks = [_take_lock(self._folder / name, fcntl.LOCK_SH) for name in names]
+        self._rank_lock = _take_lock(self._folder / RANK_LOCK.format(self._rank), fcntl.LOCK_SH)
 
     # --- who runs the member ----------------------------------------------------------------------
 
@@ -295,8 +289,6 @@ class SharedDirectory:
         if self._member_lock is None:
             return False
         claims = [RANK_LOCK.format(rank) for rank in range(self._rank + 1, 2 * len(Role))]
-        if not is_fixed(self.config.address):
-            claims.append(ADDRESS_LOCK)  # the only one that release 0.2 knows
         # Only the holder of ``MEMBER.lock`` probes these, so no probe is mistaken for a claim.
         return any(_is_locked(self._folder / claim, fcntl.LOCK_EX) for claim in claims)
 
@@ -441,7 +433,7 @@ class SharedDirectory:
 
     def leave(self) -> None:
         """Release all locks, and delete the data in memory if no other process shares it."""
-        _release(*self._rank_locks, self._users_lock, self._last_lock)
+        _release(self._rank_lock, self._users_lock, self._last_lock)
         self.give_back()
         _release(self._left_lock)
         if self._workers_lock is not None:

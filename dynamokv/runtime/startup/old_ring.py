@@ -31,8 +31,9 @@ from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm.peek import ClosedStore
 from dynamokv.wire import codec
 
-ANSWER_SECONDS: Final = 3.0
-"""A ring of which no member answers within this time counts as stopped."""
+ANSWER_SECONDS: Final = 2.5
+"""A ring of which no member answers within this time counts as stopped. After 3 s, the client would
+warn that it is not ready."""
 
 _FAULTS: Final = (StorageError, OSError, ValueError, ConversionError)
 """There is no store yet, or it has a fault, which the rest of the start explains."""

@@ -159,7 +159,7 @@ def _finish(files: RealFiles, directory: Path, config: NodeConfig) -> None:
 
 def _vacate(files: RealFiles, path: Path) -> None:
     """Free this path: delete a store that was handed over, and rename anything else."""
-    # Earlier releases left out ``KEEP`` for stores with only copies, so its absence proves nothing.
+    # An old folder may lack ``KEEP`` although it has only copies, so its absence proves nothing.
     is_spare = (path / HANDED_OVER).exists() and not path.is_symlink()
     if is_spare and all(map(_is_known, files.list_dir(path))):
         import shutil  # few members need it

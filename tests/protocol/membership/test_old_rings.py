@@ -6,7 +6,8 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.features import RING_TOO_OLD
-from dynamokv.protocol.client import LINK_SECONDS
+from dynamokv.protocol.client import SEEDS_SECONDS
+from dynamokv.protocol.membership.joining.seeker import LEVEL_SECONDS
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.records.keys import TOPOLOGY_ROW
 from dynamokv.ring.record_codec import decode, encode, needs_lift
@@ -86,7 +87,10 @@ def test_a_newcomer_gives_up_before_it_has_a_place(reason):
     newcomer, wait = seeking(2, founder=False), m.JoinAnswer(NAMES_LEVEL, reason, "leader:1")
     assert only(m.TopologyRequest, newcomer.receive(LINK, wait)).id == NAMES_LEVEL
     assert not sent(m.TopologyRequest, newcomer.receive(LINK, wait)), "it asks once"
+    assert newcomer.receive(ROUTE, m.Identify(0)) == [], "the leader's check has to wait"
     assert newcomer.receive(LINK, OLD_TOPOLOGY) == [REFUSED]
+    newcomer.wait(LEVEL_SECONDS)
+    assert newcomer.receive(ROUTE, m.Identify(0)) == []
 
 
 def test_a_newcomer_asks_no_further_member_because_of_that_topology():
@@ -94,20 +98,21 @@ def test_a_newcomer_asks_no_further_member_because_of_that_topology():
     newcomer = seeking(7, founder=False)
     newcomer.receive(LINK, m.JoinAnswer(NAMES_LEVEL, m.JoinReason.BUSY, "not yet"))
     assert newcomer.receive(LINK, m.TopologyReply(NAMES_LEVEL, shown(UNFINISHED))) == []
+    assert only(m.Identified, newcomer.receive(ROUTE, m.Identify(0)))
 
 
 def test_a_client_gives_up_if_no_seed_has_a_present_record():
     client = Asking(known=False)
     assert client.receive(SEED, OLD_TOPOLOGY) == []
-    assert not of(e.JoinFailed, client.after(LINK_SECONDS / 2))
-    assert of(e.JoinFailed, client.after(LINK_SECONDS)) == [REFUSED]
+    assert not of(e.JoinFailed, client.after(SEEDS_SECONDS / 2))
+    assert of(e.JoinFailed, client.after(SEEDS_SECONDS)) == [REFUSED]
 
 
 def test_one_outdated_seed_does_not_keep_a_client_from_a_lifted_ring():
     client = Asking(known=False)
     client.receive(OTHER_SEED, OLD_TOPOLOGY)
     assert of(e.Ready, client.learn(UNFINISHED))
-    assert not of(e.JoinFailed, client.after(2 * LINK_SECONDS))
+    assert not of(e.JoinFailed, client.after(2 * SEEDS_SECONDS))
 
 
 def test_a_client_passes_over_a_member_that_is_too_old_for_levels():
