@@ -73,7 +73,7 @@ def test_an_unfinished_ring_rolls_after_the_named_command(old, release, new, tmp
 
 @pytest.fixture
 def new_ring(new, tmp_path):
-    ring = Ring(tmp_path, shared=True).found(new, 1)
+    ring = Ring(tmp_path).found(new, 1)
     yield ring
     assert len(ring.members[0].status()["members"]) == 1
     ring.members[0].put("still", "serving")
@@ -81,7 +81,7 @@ def new_ring(new, tmp_path):
 
 @releases([*OLDER, PREVIOUS], always=["0.1.0b", "0.8.0", PREVIOUS])
 def test_a_new_ring_refuses_earlier_members(old, new_ring):
-    text = refusal(new_ring.start, old, 1, shared=False)
+    text = refusal(new_ring.start, old, 1)
     assert "upgrade" in text.lower()
     assert dynamokv.__version__ in text or PREVIOUS in text
 
@@ -100,11 +100,12 @@ def test_a_new_ring_refuses_older_clients(old, new_ring):
 
 
 @releases(OLDER, always=["0.8.0"])
-def test_a_new_member_refuses_older_workers(old, capfd, new_ring):
+def test_a_new_member_refuses_older_workers(old, new, tmp_path, capfd):
     """Such a worker ignores a refusal, so the member logs it."""
-    host = {"data_dir": str(new_ring.directory(0)), "shared": True, **SMALL}
+    ring = Ring(tmp_path, shared=True).found(new, 1)
+    host = {"data_dir": str(ring.directory(0)), "shared": True, **SMALL}
     with pytest.raises(RemoteError) as raised:
-        old.join(*new_ring.seeds, timeout=2, **host).get("key")
+        old.join(*ring.seeds, timeout=3, **host).get("key")
     assert_names_release_and_cure(f"{raised.value} {capfd.readouterr().err}", old)
 
 
