@@ -91,7 +91,7 @@ def test_the_copies_of_a_lost_member_fill_no_other():
         *others, lost = self.world.members()
         for member in others:
             self.world.room.squeeze(member, 0.9)
-        yield 1.5
+        yield 1.4  # between two visits of the operator, who cannot remove a member that seems up
         self.world.lose(lost)
         begun.append((yield from self.until(self.world.takers, 3.0)))
 

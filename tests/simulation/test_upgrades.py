@@ -131,7 +131,7 @@ def test_the_level_waits_for_a_member_that_has_stayed_dead_through_a_restart(mon
     """The leader checks that itself, whatever the member that was asked has let through."""
     monkeypatch.setattr(upgrades, "DEAD_SHARE", 1.0)
     monkeypatch.setattr(RingLevel, "_obstacle", lambda *_: None)
-    plan = replace(OLD_RING, upgrade="restarted", seconds=6.0)
+    plan = replace(OLD_RING, upgrade="restarted", seconds=15.0)
     _, named, of_ring = play_and_watch_levels(plan)
     assert FEATURE_LEVEL in named
     assert of_ring == {BASE_LEVEL}

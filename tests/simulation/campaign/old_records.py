@@ -5,7 +5,8 @@ each store's record and vote are rewritten just before its next member reads the
 one that is lifted to the same record again, so the checkers still know one record for each epoch.
 
 Rules:
-    - A member that has started from an old record serves only once it has written the lifted one.
+    - A member that has started from an old record writes the lifted one as it takes its place.
+      From then on it serves its peers, even if it is not ready for calls.
 """
 
 from __future__ import annotations
@@ -89,7 +90,7 @@ class OldRecords:
         self._world = world
         self._random = Random(f"{world.plan.seed} old records")
         self.due: set[Machine] = set()
-        self._unwatched: set[Machine] = set()  # their members have not served since
+        self._unwatched: set[Machine] = set()  # their members have not taken their places since
         if world.plan.upgrade == "restarted":
             world.cluster.watchers.append(self._watch)
 
@@ -127,7 +128,8 @@ class OldRecords:
         return self._random.choice([*old_forms(codec.decode(stored))])
 
     def _watch(self, process: Process, _event: Event | None, _effects: list[Effect]) -> None:
-        if process.machine in self._unwatched and process.core.ready:
+        state = process.state
+        if process.machine in self._unwatched and state.ring.is_member(state.node_id):
             self._unwatched.remove(process.machine)
             stored = process.committer.newest(TOPOLOGY_ROW)
             if stored and codec.decode(stored)[0] < BASE_FORMAT:
