@@ -35,7 +35,8 @@ def refusals_of_this_release(ring, running, new):
     texts.append(refusal(new.connect, ring.seeds))
     ring.start(running, 2)
     ring.settle()
-    assert all(len(it["members"]) == 3 for it in ring.statuses())
+    if running.name in since("0.2.0"):  # the earlier ones admit a newcomer before it can refuse
+        assert all(len(it["members"]) == 3 for it in ring.statuses())
     return texts
 
 

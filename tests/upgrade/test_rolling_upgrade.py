@@ -30,7 +30,8 @@ def finish(ring, load, new):
 
 
 @pytest.mark.program
-def test_a_ring_is_upgraded_rolled_back_upgraded_again_and_finished(old, new, tmp_path):
+def test_a_rolling_upgrade_keeps_all_values_and_counts(old, new, tmp_path):
+    """The ring is upgraded, rolled back, upgraded again, and finished."""
     ring = Ring(tmp_path, shared=True, **PATIENT).found(old)
     load = Load(ring, old, new, workers=True)
     for number in range(3):
