@@ -51,6 +51,8 @@ class Year:
         return sorted(it for it in self.late if self.late[it] > max(2 * early[it], NOISE_BYTES))
 
 
+# This cache takes years of connections to fill. A small one shows that it keeps to its limit.
+@patch("dynamokv.wire.previous_release.CONNECTIONS_MAX", 8)
 def play(seed: int = 0, events: int = 1000, first: int = 100) -> Year:
     """Sizes rise and fall between two collections, so the early size of each kind is its largest
     during the ``first`` events. The late size of a message is its largest during as many at the
