@@ -220,6 +220,11 @@ class RateLimited(Overloaded):
         return f"rate limit reached, retry after {self.retry_after:.3f} s"
 
 
+class LockLost(DynamoKVError):
+    """A lock was lost before its release, so another holder may have had it meanwhile. Check or
+    repair what it protects. The lock object can be acquired again."""
+
+
 class IndexNotReady(DynamoKVError):
     """A query has met a stored index that is still building at its timeout, or has been dropped.
     Such an index would give only a part of the matches. ``create_index`` and ``drop_index`` also

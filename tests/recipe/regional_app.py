@@ -44,12 +44,13 @@ class Application:
     def compete(self):
         lock = self._kv.lock("contended", ttl=LOCK_SECONDS)
         while True:
-            if lock.acquire(timeout=LOCK_SECONDS):
-                token, since = lock.token, time.monotonic()
-                while (now := time.monotonic()) < since + 1 and lock.held:
-                    self._note("held", since, now, token)
-                    pass_time(0.1)
-                lock.release()
+            with suppress(dynamokv.QuorumError, dynamokv.Overloaded, dynamokv.LockLost):
+                if lock.acquire(timeout=LOCK_SECONDS):
+                    token, since = lock.token, time.monotonic()
+                    while (now := time.monotonic()) < since + 1 and lock.held:
+                        self._note("held", since, now, token)
+                        pass_time(0.1)
+                    lock.release()
             pass_time(random.uniform(1, 5))
 
     def found(self, kind, keys):
@@ -67,12 +68,15 @@ class Application:
         return [key for key in keys if values[key] == key]
 
     def take_kept_lock(self, timeout):
-        return self._kept.acquire(timeout=timeout)
+        with suppress(dynamokv.QuorumError):
+            return self._kept.acquire(timeout=timeout)
+        return False
 
     def release_kept_lock(self):
         """Returns whether it was still held."""
         was_held = self._kept.held
-        self._kept.release()
+        with suppress(dynamokv.LockLost):
+            self._kept.release()
         return was_held
 
 

@@ -11,6 +11,7 @@ from functools import cache, partial
 
 import pytest
 
+import dynamokv
 from dynamokv import NodeConfig, ReadFailed, Unavailable
 from dynamokv.protocol.base.effects import Send
 from dynamokv.protocol.membership.leaving.attendance import REJOIN_SECONDS
@@ -351,7 +352,8 @@ def a_short_acquire_without_a_majority():
     with Ring(3) as ring:
         ring.partition([0])
         began = ring.seconds
-        assert not ring[0].lock("job").acquire(timeout=0.1)
+        with pytest.raises(dynamokv.QuorumError):
+            ring[0].lock("job").acquire(timeout=0.1)
         return ring.seconds - began
 
 

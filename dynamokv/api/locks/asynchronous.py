@@ -108,15 +108,16 @@ class AsyncLock(AsyncHolder):
     across all processes, is renewed automatically until it is released, and is not reentrant.
 
     Tasks that share this object wait for each other. A holder that is paused or disconnected for
-    about ``ttl`` seconds loses the lock: check ``held``, and use the fencing ``token``.
-    ``docs/promises.md`` has the guarantees, and the rules for clocks.
+    about ``ttl`` seconds loses the lock: check ``held``, and use the fencing ``token``. The end of
+    its block then raises ``LockLost``. ``docs/promises.md`` has the guarantees, and the rules for
+    clocks.
     """
 
     async def acquire(
         self, blocking: bool | Duration | None = True, timeout: Duration | None = None
     ) -> bool:
-        """Wait for the lock, and return True once it is acquired, or False if the timeout passes.
-        While the ring is unreachable, the call retries and logs a warning.
+        """Wait for the lock, and return True once it is acquired, or False if another holder has it
+        until the timeout. While the ring is unreachable, the call retries and logs a warning.
 
         Args:
             blocking: False makes a single attempt. A number here is treated as ``timeout``.
@@ -124,6 +125,8 @@ class AsyncLock(AsyncHolder):
                 with a shorter timeout, the call waits up to one second for the ring's reply.
 
         Raises:
+            QuorumError, Overloaded: at the timeout, the ring could not say who holds the lock. It
+                was not acquired.
             UsageError: the caller already holds this lock, and would wait forever.
             JoinTimeout: the store had not connected yet, and no member answered in time.
             HandleError: the store is closed, or was opened before a fork.
@@ -132,10 +135,17 @@ class AsyncLock(AsyncHolder):
         return await run_async(self._session, self._acquire(self._new_lease(timeout), timeout))
 
     async def release(self) -> None:
-        """Release the lock. Logs a warning if the lock had already been lost, or if the ring is
-        unreachable; the release is then retried in the background. Raises ``UsageError`` if the
-        lock was not acquired."""
-        await self._release(self._to_release(must_be_held=True))
+        """Release the lock. If the ring is unreachable, this logs a warning, and the release is
+        retried in the background.
+
+        Raises:
+            LockLost: the lock had been lost, so another holder may have had it.
+            UsageError: the lock was not acquired.
+        """
+        lease, is_lost = self._to_release(must_be_held=True)
+        await self._release(lease)
+        if is_lost:
+            self._report_loss()
 
     async def locked(self) -> bool:
         """Ask the ring whether any process holds this lock. To check this object only, use
@@ -148,8 +158,11 @@ class AsyncLock(AsyncHolder):
         await self.acquire()
         return self
 
-    async def __aexit__(self, *exception: object) -> None:
-        await self._release(self._to_release(must_be_held=False))
+    async def __aexit__(self, _class: object, raised: BaseException | None, _trace: object) -> None:
+        lease, is_lost = self._to_release(must_be_held=False)
+        await self._release(lease)
+        if is_lost:
+            self._report_loss(raised)
 
 
 class AsyncElection(AsyncHolder):

@@ -6,7 +6,8 @@ Rules:
     - Any thread or task may release a lock, as with ``threading.Lock``.
     - ``on_lost`` has the context variables of the call that acquired the lock.
     - ``on_lost`` acts for the owner of the lost lease. After it has released, the owner's own
-      release does nothing. Otherwise that would free the lock of the object's next user.
+      release frees nothing. Otherwise that would free the lock of the object's next user.
+    - The release of a lost lock raises, except in ``on_lost``. The work under it was unprotected.
 """
 
 from __future__ import annotations
@@ -21,14 +22,15 @@ from typing import TypeVar
 from weakref import WeakSet
 
 from dynamokv.api.atomic import calls as atomic_calls
-from dynamokv.api.locks.lease import NOT_ACQUIRED, REPLY_SECONDS, Candidacy, Lease, terms_of
+from dynamokv.api.locks.lease import REPLY_SECONDS, Candidacy, Lease, terms_of
 from dynamokv.api.plumbing.calls import Call, Key
 from dynamokv.api.plumbing.drivers import Until, seconds_to_wait
 from dynamokv.api.plumbing.handles import BaseStore, Handle
 from dynamokv.api.plumbing.sessions.scheduler import Scheduler, log
 from dynamokv.api.plumbing.sessions.waiters import ANSWER_GRACE_SECONDS, STUCK
-from dynamokv.errors import DynamoKVError, UsageError, repr_of
+from dynamokv.errors import DynamoKVError, LockLost, Overloaded, UsageError, repr_of
 from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import ignoring
 from dynamokv.wire.messages.atomic import Action
 
 L = TypeVar("L", bound=Lease)
@@ -57,7 +59,7 @@ class Holder(Handle, abc.ABC):
         self._queues: dict[Scheduler, deque[Lease]] = {}
         # The threads or tasks that run ``on_lost``, and the lease that each acts on.
         self._handlers: dict[object, Lease] = {}
-        # The owners whose lost lease another caller has released. Their own release does nothing.
+        # The owners whose lost lease another caller has released. Their own release frees nothing.
         self._released_for: WeakSet[object] = WeakSet()
 
     @property
@@ -145,9 +147,8 @@ class Holder(Handle, abc.ABC):
                 raise result
             # The result is whether the lease was taken, or None if the loop has not answered.
             if result is None:
-                lease.release()
-                log.warning(NOT_ACQUIRED, self._terms.name, STUCK)
-            elif result:
+                raise Overloaded(f"the lock {self._terms.name!r} was not acquired: {STUCK}")
+            if result:
                 self._lease = lease
                 self._released_for.discard(lease.owner)
                 if self._caller() in self._handlers:
@@ -157,36 +158,45 @@ class Holder(Handle, abc.ABC):
             lease.release()
             raise
 
-    def _to_release(self, *, must_be_held: bool) -> Lease | None:
-        """The lease that a call of ``release`` ends; None if there is nothing to do."""
+    def _to_release(self, *, must_be_held: bool) -> tuple[Lease | None, bool]:
+        """The lease that a call of ``release`` ends, if any, and whether the caller has to be told
+        that the lock was lost."""
         caller = self._caller()
         lease = self._current()
         handled = self._handlers.get(caller)
         if handled is not None:
             # The caller is ``on_lost``, which releases only the lease that it acts on.
             lease = handled if handled.wanted else None
+            is_lost = False
         elif caller in self._released_for and (lease is None or lease.owner is not caller):
             self._released_for.discard(caller)
-            self._warn_of_loss()
-            return None
+            return None, True
         elif lease is None:
-            # It is no mistake to release a lease that was lost, or was inherited through a fork.
             last = self._lease
-            if must_be_held and not (last is not None and (last.lost or last.inherited)):
+            # It is no mistake to release a lease that was inherited through a fork.
+            is_inherited = last is not None and last.inherited
+            is_lost = last is not None and last.lost and not is_inherited
+            if must_be_held and not (is_lost or is_inherited):
                 raise UsageError("the lock is not held: acquire() it first")
-        elif lease.lost:
-            self._warn_of_loss()
+        else:
+            is_lost = lease.lost
         # ``on_lost`` or another caller releases in the owner's place, so the owner's own release
-        # has to do nothing.
+        # has to free nothing.
         if lease is not None and (handled or (lease.lost and lease.owner is not caller)):
             self._released_for.add(lease.owner)
-        return lease
+        return lease, is_lost
 
-    def _warn_of_loss(self) -> None:
-        log.warning(
-            "the lock %r was lost before it was released: another holder may have had it meanwhile",
-            self._terms.name,
+    def _report_loss(self, raised: BaseException | None = None) -> None:
+        """Raise ``LockLost``. An exception that has ended the block gets a note instead, because
+        it may be a cancellation, or the reaction to the loss."""
+        text = (
+            f"the lock {self._terms.name!r} was lost before it was released, so another holder may "
+            "have had it meanwhile: check what it protects"
         )
+        if raised is None:
+            raise LockLost(text)
+        with ignoring(AttributeError):  # a frozen dataclass takes no note
+            raised.add_note(text)
 
     @contextlib.contextmanager
     def _handling(self, lease: Lease) -> Iterator[None]:

@@ -22,6 +22,8 @@ Rules:
       Otherwise the holder would not know the version that it has to renew or delete.
     - An attempt with an unknown outcome is withdrawn. Otherwise it could leave a lock without a
       holder for a whole ``ttl``.
+    - A timeout is answered with False only if another holder is the reason. Otherwise a caller
+      would skip its work during an outage, in the belief that somebody else does it.
     - A lease belongs to the process that took it. A forked child holds and releases nothing.
 """
 
@@ -30,6 +32,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Iterator
+from copy import copy
 from typing import Final, TypeVar
 
 from dynamokv.api.atomic import calls as atomic_calls
@@ -37,7 +40,14 @@ from dynamokv.api.locks.waiters import Waiters
 from dynamokv.api.plumbing.calls import Call, Key, Scope, milliseconds
 from dynamokv.api.plumbing.drivers import Future, settle
 from dynamokv.api.plumbing.sessions.scheduler import Scheduler, Task, Timer, log
-from dynamokv.errors import ClosedError, DynamoKVError, Indeterminate, InvalidKey, UsageError
+from dynamokv.errors import (
+    ClosedError,
+    DynamoKVError,
+    Indeterminate,
+    InvalidKey,
+    Unavailable,
+    UsageError,
+)
 from dynamokv.records.keys import LEASE_BUCKET
 from dynamokv.runtime.threads.thread import CLOSED
 from dynamokv.util import forks
@@ -73,8 +83,6 @@ REQUEST_TIMEOUT: Final = 0.25
 
 WARNING_SECONDS: Final = 30.0
 """Time between two warnings of a caller that waits for an unreachable ring."""
-
-NOT_ACQUIRED: Final = "the lock %r was not acquired, because the ring could not decide in time: %s"
 
 _NO_SUCH_VERSION: Final = 1
 """Versions are timestamps, so a write that expects this one is always refused."""
@@ -178,8 +186,8 @@ class Lease:
         return -math.inf < self._end <= self._now() or self._lost
 
     def acquire(self, timeout: float | None, future: Future) -> None:
-        """Take the lease, and renew it until ``release``. The future gets True, False at the
-        timeout, or a ``UsageError``."""
+        """Take the lease, and renew it until ``release``. The future gets True, False if another
+        holder has the lease at the timeout, or an error."""
         self._deadline = math.inf if timeout is None else self._now() + timeout
         if timeout is not None and timeout < REPLY_SECONDS:
             self._out_of_turn = self._deadline
@@ -313,15 +321,17 @@ class Lease:
             log.warning("cannot take the lock %r, and will try again: %s", self._name, error)
 
     def _time_out(self) -> None:
-        """The caller's timeout is over. Any reason but another holder is logged."""
-        if self._active:
-            # ``asked`` is since when an attempt has been waiting for its answer; infinite if none
-            # is.
-            silent = self._now() - self._waiters.asked >= REPLY_SECONDS / 2
-            # If an earlier caller of this lock object has taken the lock, the ring is not to blame.
-            error = None if self._queue[0].token else self._waiters.error
-            if error or silent:
-                log.warning(NOT_ACQUIRED, self._name, error or "no reply")
+        """The caller's timeout is over. Any reason but another holder is an error."""
+        if not self._active:
+            return
+        if self._queue[0].token:  # an earlier caller of this lock object has the lock
+            self._abort(False)
+        elif error := self._waiters.error:
+            self._abort(copy(error))  # other waiters may raise it too
+        # ``asked`` is since when an attempt has been waiting for its answer; infinite if none is.
+        elif self._now() - self._waiters.asked >= REPLY_SECONDS / 2:
+            self._abort(Unavailable(0, 0, (), f"no reply for the lock {self._name!r} in time"))
+        else:
             self._abort(False)
 
     def _abort(self, result: DynamoKVError | bool) -> None:

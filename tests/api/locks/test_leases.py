@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from dynamokv import ClosedError, UsageError
+from dynamokv import ClosedError, LockLost, QuorumError, UsageError
 from dynamokv.records.keys import LEASE_BUCKET
 from dynamokv.testing import Ring, session
 from dynamokv.wire import messages as m
@@ -120,7 +120,8 @@ def test_a_lost_lock_stays_lost_when_a_renewal_succeeds_late(ring):
     ring.advance(0.1)
     assert not lock.held
     assert len(lost) == 1
-    lock.release()
+    with pytest.raises(LockLost):
+        lock.release()
     ring.advance(0.1)
     assert not lock.locked()
 
@@ -166,7 +167,7 @@ def test_release_continues_in_the_background_while_the_ring_is_unreachable(ring,
 @pytest.mark.slow
 def test_release_of_a_lost_lock_spares_the_next_holder(ring):
     second = ring[1].lock("job")
-    with ring[0].lock("job", ttl=3):
+    with pytest.raises(LockLost), ring[0].lock("job", ttl=3):  # noqa: PT012
         ring.pause(ring[0])
         assert second.acquire(timeout=10)
         ring.heal()
@@ -174,12 +175,18 @@ def test_release_of_a_lost_lock_spares_the_next_holder(ring):
     assert second.locked()
 
 
-def test_leaving_the_block_of_a_lost_lock_logs_a_warning(ring, caplog):
-    with ring[0].lock("job", ttl=3):
+@pytest.mark.parametrize("own", [None, KeyboardInterrupt], ids=["ends", "raises"])
+def test_the_block_of_a_lost_lock_raises_and_masks_no_exception(ring, own):
+    """It ended as if it had been alone throughout."""
+    lock = ring[0].lock("job", ttl=3)
+    with pytest.raises(own or LockLost, match="'job'"), lock:  # noqa: PT012
         ring.pause(ring[0])
         ring.advance(3)
         ring.heal()
-    assert "'job' was lost before it was released" in caplog.text
+        if own:
+            raise own
+    with lock:
+        assert lock.held
 
 
 @pytest.mark.sampled
@@ -187,7 +194,8 @@ def test_leaving_the_block_of_a_lost_lock_logs_a_warning(ring, caplog):
 def test_an_acquire_that_ends_with_an_uncertain_attempt_leaves_no_lock(ring, mode):
     wire, lock = Wire(ring[0]), ring[0].lock("job", ttl=600)
     wire.mode = mode
-    assert not lock.acquire(timeout=0)
+    with pytest.raises(QuorumError):
+        lock.acquire(timeout=0)
     wire.mode = "pass"
     ring.advance(1)
     wire.deliver()
@@ -197,13 +205,13 @@ def test_an_acquire_that_ends_with_an_uncertain_attempt_leaves_no_lock(ring, mod
 
 
 @pytest.mark.slow
-def test_acquire_warns_and_fails_at_its_timeout_while_the_ring_is_unreachable(ring, caplog):
+def test_acquire_raises_at_its_timeout_while_the_ring_is_unreachable(ring):
+    """It returned False, as if another process did the job."""
     ring.partition([ring[0]])
     for _ in ("before the cut is noticed", "afterwards"):
         began = ring.seconds
-        caplog.clear()
-        assert not ring[0].lock("job").acquire(timeout=1.5)
-        assert "'job' was not acquired, because the ring could not decide" in caplog.text
+        with pytest.raises(QuorumError):
+            ring[0].lock("job").acquire(timeout=1.5)
         assert ring.seconds - began == pytest.approx(1.5, abs=0.01)
 
 
@@ -237,7 +245,7 @@ def test_on_lost_may_acquire_again_and_the_block_releases_that(ring):
 @pytest.mark.slow
 def test_a_crash_ends_a_lock_and_its_object_works_after_the_restart(ring):
     lock = ring[0].lock("job", ttl=3)
-    with lock:
+    with pytest.raises(LockLost), lock:  # noqa: PT012
         ring.crash(ring[0])
         assert not lock.held
     with pytest.raises(ClosedError):

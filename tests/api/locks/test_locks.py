@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import dynamokv
-from dynamokv import ClosedError, ForkedError, InvalidKey, JoinTimeout, UsageError
+from dynamokv import ClosedError, ForkedError, InvalidKey, JoinTimeout, LockLost, UsageError
 from dynamokv.api.locks import holder, lease
 from dynamokv.records.keys import LEASE_BUCKET
 from dynamokv.runtime.threads.thread import ThreadFuture
@@ -102,16 +102,15 @@ def test_a_lock_is_renewed_and_keeps_its_token(kv, key):
         assert lock.token == token
 
 
-def test_on_lost_may_call_the_store_and_release(kv, key, caplog):
+def test_on_lost_may_call_the_store_and_release(kv, key):
     seen = ThreadFuture()
 
     def on_lost():
         seen.set_result((lock.held, lock.locked(), lock.release()))
 
-    with kv.lock(key, ttl=2, on_lost=on_lost) as lock:
+    with pytest.raises(LockLost), kv.lock(key, ttl=2, on_lost=on_lost) as lock:  # noqa: PT012
         overwrite(kv, key)
         assert seen.wait(waiting.SECONDS) == (False, True, None)
-    assert "was lost before it was released" in caplog.text
     assert lock.locked(), "the next holder keeps it"
 
 
@@ -119,7 +118,7 @@ def test_on_lost_may_call_the_store_and_release(kv, key, caplog):
 def test_a_thread_whose_lock_was_lost_does_not_release_that_of_the_next_thread(kv, key):
     lock = kv.lock(key, ttl=3, on_lost=lambda: lock.release())
     with ThreadPoolExecutor(1) as pool:
-        with lock:
+        with pytest.raises(LockLost), lock:  # noqa: PT012
             kv.atomic(LEASE_BUCKET).delete(key)
             assert pool.submit(lock.acquire, timeout=waiting.SECONDS).result()
         assert lock.held
@@ -186,7 +185,8 @@ def test_closing_a_handle_ends_its_locks_and_wakes_its_waiters(node, key):
         assert isinstance(waiter.exception(waiting.SECONDS), ClosedError)
     assert not lock.held
     assert lost.wait(waiting.SECONDS)
-    lock.release()
+    with pytest.raises(LockLost):
+        lock.release()
     assert node.lock(key).locked(), "the application may still be at work"
     for call in (lock.acquire, lock.locked, kv.elect(key).__enter__):
         with pytest.raises(ClosedError):
@@ -288,10 +288,11 @@ async def test_on_lost_may_be_a_coroutine_function_that_releases(key):
 
     released = asyncio.Event()
     kv = dynamokv.AsyncNode("127.0.0.1:0")
-    async with kv, kv.lock(key, ttl=2, on_lost=on_lost) as lock:
-        await overwrite(kv, key)
-        await asyncio.wait_for(released.wait(), waiting.SECONDS)
-        assert not lock.held
+    with pytest.raises(LockLost):  # noqa: PT012
+        async with kv, kv.lock(key, ttl=2, on_lost=on_lost) as lock:
+            await overwrite(kv, key)
+            await asyncio.wait_for(released.wait(), waiting.SECONDS)
+            assert not lock.held
     with pytest.raises(ClosedError):
         await lock.acquire()
 
@@ -315,7 +316,7 @@ async def test_a_member_that_was_not_started_refuses_to_lock():
 
 
 @pytest.mark.parametrize("api", ["blocking", "asyncio"])
-def test_acquire_returns_false_if_the_event_loop_stands_still(node, key, api, monkeypatch, caplog):
+def test_acquire_raises_if_the_event_loop_stands_still(node, key, api, monkeypatch):
     """As in a process that is paused, if the caller wakes before the loop."""
     monkeypatch.setattr(holder, "ANSWER_GRACE_SECONDS", 0.01 - holder.REPLY_SECONDS)
     go = threading.Event()
@@ -323,11 +324,10 @@ def test_acquire_returns_false_if_the_event_loop_stands_still(node, key, api, mo
         lock = kv.lock(key) if api == "blocking" else kv.asyncio.lock(key)
         kv._thread.post(go.wait, 20)
         try:
-            result = lock.acquire(timeout=1)
-            assert (result if api == "blocking" else asyncio.run(result)) is False
+            with pytest.raises(dynamokv.Overloaded, match="event loop"):
+                lock.acquire(1) if api == "blocking" else asyncio.run(lock.acquire(1))
         finally:
             go.set()
-        assert "was not acquired" in caplog.text
         assert not lock.held
         with kv.lock(key) as other:
             assert other.held

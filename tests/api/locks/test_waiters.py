@@ -5,6 +5,7 @@ from collections import Counter
 
 import pytest
 
+from dynamokv import Unavailable
 from dynamokv.api.plumbing.feeds.keys import WatchedKeys
 from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.testing import Ring
@@ -188,12 +189,11 @@ def test_a_lost_lock_holds_up_only_the_waiters_of_its_own_object(ring):
     assert not behind_it.done()
 
 
-def test_every_waiter_that_times_out_behind_an_unreachable_ring_warns(ring, caplog):
+def test_every_waiter_that_times_out_behind_an_unreachable_ring_gets_an_error(ring):
     ring.partition([ring[0]])
     waiters = [Waiting(ring[0].lock("job"), timeout=1.5) for _ in range(3)]
     ring.advance(2)
-    assert [waiter.wait(0) for waiter in waiters] == [False] * 3
-    assert caplog.text.count("'job' was not acquired") == 3
+    assert [type(waiter.wait(0)) for waiter in waiters] == [Unavailable] * 3
 
 
 @pytest.mark.sampled

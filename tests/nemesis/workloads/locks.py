@@ -13,6 +13,7 @@ import itertools
 from dataclasses import dataclass
 from typing import ClassVar
 
+from dynamokv import LockLost
 from tests.nemesis.caller import FAILED
 from tests.nemesis.history import Call, grouped, with_earlier
 from tests.nemesis.workloads.workload import Finding, Workload
@@ -70,6 +71,7 @@ class Locks(Workload):
         """The token, or None."""
         if not await lock.acquire(timeout=WAIT_SECONDS):
             return None
+        ending.enter_context(contextlib.suppress(LockLost))  # ``on_lost`` has recorded that
         ending.push_async_callback(lock.release)
         return lock.token
 

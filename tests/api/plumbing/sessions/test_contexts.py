@@ -152,9 +152,9 @@ async def test_on_lost_of_a_task_has_the_context_of_acquire():
 
     async def export():
         current.set("globex")
-        async with kv.lock("export", on_lost=lambda: seen.put_nowait(current.get())):
-            runtime_of(kv).hooks.on_ring_lost()
-            return await asyncio.wait_for(seen.get(), SECONDS)
+        await kv.lock("export", on_lost=lambda: seen.put_nowait(current.get())).acquire()
+        runtime_of(kv).hooks.on_ring_lost()
+        return await asyncio.wait_for(seen.get(), SECONDS)
 
     with dynamokv.join("127.0.0.1:0", partitions=8) as member:
         kv = dynamokv.DistributedKVStore([member.address])

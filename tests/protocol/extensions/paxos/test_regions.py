@@ -2,6 +2,7 @@
 
 import pytest
 
+import dynamokv
 from dynamokv import Unavailable
 from dynamokv.testing import Ring
 
@@ -39,7 +40,8 @@ def refuses_at_once(ring, caller):
             counts.get(key)
     errors = counts.batch_put(dict.fromkeys(KEYS, 0)).errors
     assert [type(errors.get(key)) for key in KEYS] == [Unavailable] * len(KEYS)
-    assert not caller.lock("free").acquire(blocking=False)
+    with pytest.raises(dynamokv.QuorumError):
+        caller.lock("free").acquire(blocking=False)
     return ring.seconds - began < ROUND_TRIP
 
 
@@ -69,7 +71,8 @@ def test_counters_and_locks_work_on_one_side_of_a_cut_and_are_refused_on_the_oth
         ring.heal()
         count_up(minority, counts)
         assert kept.held
-        assert not minority[0].lock("lost").acquire(blocking=False)
+        with pytest.raises(dynamokv.QuorumError):
+            minority[0].lock("lost").acquire(blocking=False)
 
 
 def test_the_first_region_needs_all_of_its_owners_in_a_cut():
