@@ -20,8 +20,7 @@ _ADVICE: Final = {
         "them differ, pass consistency= to get() or put()"
     ),
     "pr pw sloppy sloppy_quorum strict_quorum": (
-        "for a strict quorum, pass sloppy=False to put(). Reads are strict unless {consistency} is "
-        "SLOPPY_QUORUM or ANY"
+        "only a key's owners count towards a quorum, unless {consistency} is SLOPPY_QUORUM or ANY"
     ),
     "dw sync fsync appendfsync journal durable durable_writes": (
         "the members' setting {durability} says when writes are synced to disk"

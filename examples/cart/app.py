@@ -16,7 +16,7 @@ import dynamokv
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    # It reads DYNAMOKV_ADDRESS, _SEEDS and _DATA_DIR.
+    # It reads DYNAMOKV_ADDRESS, _SEEDS and _DATA_DIR. This level makes the carts always writable.
     async with dynamokv.AsyncNode(consistency="SLOPPY_QUORUM") as member:
         app.state.carts = member.sets("carts")
         yield

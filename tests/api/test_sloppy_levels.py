@@ -6,7 +6,7 @@ from itertools import count, islice
 import pytest
 
 import dynamokv
-from dynamokv.api.plumbing import drivers
+from dynamokv.api.plumbing import calls, drivers
 from dynamokv.api.sets.calls import RETRIES_MAX, Change
 from dynamokv.testing.ring import Ring
 from dynamokv.wire import messages as m
@@ -20,6 +20,31 @@ NO_COPY = m.Failed.because(0, m.FailedCode.NO_COPY, "unknown")
 @pytest.fixture(params=["SLOPPY_QUORUM", "ANY"])
 def level(request):
     return request.param
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("strict", ["QUORUM", "LOCAL_QUORUM", "EACH_QUORUM", 2])
+def test_only_a_sloppy_level_writes_without_a_quorum_of_owners(strict):
+    """The put succeeded with a fallback member, and a quorum read on the other side missed it."""
+    with Ring(5, partitions=8, consistency=strict) as ring:
+        first, *others = ring.owners("bob")
+        first.put("bob", "granted", consistency="ALL")
+        ring.partition(others)
+        ring.advance(3)
+        with pytest.raises(dynamokv.Unavailable):
+            first.put("bob", "revoked")
+        with pytest.raises(dynamokv.UsageError, match="SLOPPY_QUORUM"):
+            first.put("bob", "revoked", sloppy=True)
+        assert first.put("bob", "revoked", consistency="SLOPPY_QUORUM").sloppy
+
+
+def test_a_strict_put_tells_members_of_the_previous_release_to_count_only_owners():
+    with Ring(1, partitions=8) as ring:
+        requests = [
+            calls.put_request(calls.writing(scope_of(ring[0]), consistency=level), "k", 1, None)
+            for level in ("QUORUM", "ONE", "SLOPPY_QUORUM", "ANY")
+        ]
+    assert [it.sloppy for it in requests] == [False, False, True, True]
 
 
 class Split:

@@ -18,7 +18,7 @@ from tests.cli.commands import alive, start
 from tests.documents import SECONDS, complaints
 from tests.waiting import until
 
-STEPS = 12
+STEPS = 13
 
 
 @pytest.mark.program

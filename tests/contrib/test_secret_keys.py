@@ -102,7 +102,7 @@ def test_no_use_of_a_key_shows_it_to_monitoring(tmp_path):
 
         third.close()
         with pytest.raises(dynamokv.QuorumError):
-            first.put(MARK, MARK, consistency="all", sloppy=False, timeout=0.5)
+            first.put(MARK, MARK, consistency="all", timeout=0.5)
         until(lambda: first.put(MARK, MARK) and first.metrics()["hinted_keys"], "a hint")
         assert_unmarked(first, second)
 

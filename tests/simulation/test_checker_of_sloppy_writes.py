@@ -22,7 +22,7 @@ def told(
     *,
     sloppy: bool = True,
     allowed: bool = True,
-    level: int = Consistency.QUORUM,
+    level: int = Consistency.SLOPPY_QUORUM,
     owners: tuple[NodeId, ...] = OWNERS,
 ) -> bytes:
     """A write, and its receipt. Returns the record."""
@@ -46,22 +46,10 @@ def test_a_stranger_in_a_receipt_that_is_not_sloppy() -> None:
 
 
 def test_stand_ins_where_owners_were_asked_for() -> None:
-    for strict in ({"allowed": False}, {"level": Consistency.ALL}):
+    for strict in ({"allowed": False}, {"level": Consistency.ALL}, {"level": Consistency.QUORUM}):
         story = Story()
         told(story, [NODES[0], STRANGER], [NODES[1]], **strict)
         assert story.broken == [Rule.HINTS]
-
-
-def test_a_stand_in_that_was_not_needed() -> None:
-    story = Story()
-    told(story, [NODES[0], NODES[1], STRANGER], [NODES[2]])
-    assert story.broken == [Rule.HINTS]
-
-
-def test_two_stand_ins_for_one_owner_that_is_away() -> None:
-    story = Story()
-    told(story, [STRANGER, OTHER], [NODES[2]])
-    assert story.broken == [Rule.HINTS]
 
 
 def test_owners_that_are_not_known_are_not_judged() -> None:

@@ -52,7 +52,9 @@ def test_an_entry_must_include_what_was_acknowledged_before_it_was_due(second):
     assert why_wrong(story, old, durable=False) == ""
 
 
-@pytest.mark.parametrize("options", [{"level": Consistency.ONE}, {"sloppy": True}])
+@pytest.mark.parametrize(
+    "options", [{"level": Consistency.ONE}, {"level": Consistency.SLOPPY_QUORUM, "sloppy": True}]
+)
 def test_a_write_without_a_quorum_may_be_missed_until_it_was_shown(options):
     story, old, new = two_writes(**options)
     assert why_wrong(story, old) == why_wrong(story, new, before=old) == ""

@@ -82,7 +82,11 @@ def test_a_write_that_was_made_again_replaces_the_one_before() -> None:
 
 @pytest.mark.parametrize(
     "told",
-    [{"level": Consistency.ONE}, {"sloppy": True}, {"context": b"seen something"}],
+    [
+        {"level": Consistency.ONE},
+        {"level": Consistency.SLOPPY_QUORUM, "sloppy": True},
+        {"context": b"seen something"},
+    ],
     ids=str,
 )
 def test_a_write_that_promises_less_replaces_nothing(told: dict[str, object]) -> None:

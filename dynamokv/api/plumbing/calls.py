@@ -579,10 +579,21 @@ def writing(
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
     level = scope.level if consistency is None else scope.level_of(consistency)
     budget_ms = scope.budget_ms if timeout is None else scope.budget_of(timeout)
-    if sloppy not in (None, True, False):
+    is_sloppy = level in SLOPPY
+    if sloppy is not None:
+        is_sloppy = _checked_sloppy(sloppy, level)
+    return Writing(scope, ttl_ms, level, is_sloppy, budget_ms)
+
+
+def _checked_sloppy(sloppy: bool, level: int) -> bool:
+    if sloppy not in (True, False):
         raise errors.UsageError(f"sloppy must be True, False or None, not {errors.repr_of(sloppy)}")
-    # Unlike the other options, ``sloppy`` has no default in the bucket: None means True.
-    return Writing(scope, ttl_ms, level, sloppy is None or bool(sloppy), budget_ms)
+    if sloppy and level not in SLOPPY:
+        raise errors.UsageError(
+            "sloppy=True does not suit this consistency level, which counts only the key's owners: "
+            'to let other members stand in for them, pass consistency="SLOPPY_QUORUM" instead'
+        )
+    return bool(sloppy)
 
 
 def put(options: Writing, key: Key, value: Any, context: bytes | None) -> Call[Receipt]:

@@ -14,8 +14,6 @@ Rules:
       write that only one replica has, and an add has to win over a concurrent discard.
     - An empty set is written as a value that has expired, not as a tombstone. A tombstone cannot
       say which adds its writer had seen, so a concurrent add would bring all items back.
-    - The write needs a strict quorum, except at ``SLOPPY_QUORUM`` and ``ANY``. Reads at other
-      levels do not ask fallback replicas, so the next discard would miss a sloppy add.
     - One deadline covers the whole change. So its write does not carry items whose removal is so
       old that it was collected.
     - The changes of one handle to one key take turns, because each sibling is a whole set. A write
@@ -61,7 +59,6 @@ from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX, SetState
 from dynamokv.ports import Serializer
 from dynamokv.records.context import NOTHING_SEEN, token_of
 from dynamokv.records.record import LONG_AGO_MS, ONE_VERSION, VERSION_COUNT
-from dynamokv.types import SLOPPY
 from dynamokv.util import forks
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
@@ -265,8 +262,7 @@ class Change:
     ) -> None:
         self._scope = scope
         self._name = scope.name(key)
-        is_sloppy = scope.level_of(consistency) in SLOPPY
-        self._options = calls.writing(scope, ttl, consistency, is_sloppy, timeout)
+        self._options = calls.writing(scope, ttl, consistency, timeout=timeout)
         self._added = encode_items(added, scope.serializer)
         # Checked like added items, or ``discard(key, generator)`` would silently remove nothing.
         self._removed = None if removed is None else encode_items(removed, scope.serializer)

@@ -1,5 +1,5 @@
 """``dynamokv demo``: a ring of three processes on this machine, and its behaviour when one of them
-dies.
+dies. A fourth one joins at the end, to show a sloppy quorum.
 
 Every statement is verified before it is printed. The first one that does not hold ends the demo
 with status 1. All files are in one temporary folder, which is removed at the end.
@@ -35,21 +35,23 @@ SOON_SECONDS = 10.0
 
 WRITES_BEFORE = 50
 WRITES_AFTER = 200
+SLOPPY_WRITES = 20
 CALLS_MEASURED = 2000
 MEASURING_SECONDS = 0.7
 
 
 @dataclass
 class DemoRing:
-    """Three members. ``a`` is the founder."""
+    """Three ``members``, of which ``a`` is the founder, and ``d``, which joins late."""
 
     a: MemberProcess
     b: MemberProcess
     c: MemberProcess
+    d: MemberProcess
 
     @property
     def members(self) -> tuple[MemberProcess, MemberProcess, MemberProcess]:
-        """All three, in order."""
+        """The first three, in order."""
         return self.a, self.b, self.c
 
 
@@ -63,14 +65,14 @@ def run(_: argparse.Namespace) -> int:
     story = Story(sys.stdout)
     story.end(f"dynamokv {dynamokv.__version__}: three members on this machine")
     with exit_on_sigterm(), tempfile.TemporaryDirectory(prefix="dynamokv-demo-") as folder:
-        ring = DemoRing(*(MemberProcess(name, Path(folder)) for name in "abc"))
+        ring = DemoRing(*(MemberProcess(name, Path(folder)) for name in "abcd"))
         try:
             _tell(story, ring)
         except (NotAsStated, CallRefused, MemberFailed, dynamokv.DynamoKVError) as error:
             print(f"dynamokv: the demo failed: {error}", file=sys.stderr)
             return 1
         finally:
-            for member in ring.members:
+            for member in (*ring.members, ring.d):
                 member.discard()
     story.check(not Path(folder).exists(), f"{folder} is removed")
     story.end(f"{story.statements} statements held, in {time.perf_counter() - started:.1f} s.")
@@ -89,6 +91,7 @@ def _tell(story: Story, ring: DemoRing) -> None:
     _apart(story, ring)
     _wipe(story, ring, written)
     _latency(story, ring)
+    _sloppy(story, ring)
     _stop(story, ring)
 
 
@@ -381,7 +384,50 @@ def _latency(story: Story, ring: DemoRing) -> None:
     )
 
 
+def _sloppy(story: Story, ring: DemoRing) -> None:
+    story.step("Always writable: d joins, and then half of the ring stands still")
+    _spawn(story, ring.d, ring.a.address)
+    keys = [f"order:{number}" for number in range(SLOPPY_WRITES)]
+    ring.b.freeze()
+    ring.c.freeze()
+    try:
+        _soon(
+            story,
+            lambda: [_states_of(it, seen_by=(ring.a, ring.d)) for it in (ring.b, ring.c)],
+            [["down", "down"]] * 2,
+            "a and d know that b and c are down, which leaves some keys with one owner",
+        )
+        refused = [key for key in keys if not _is_written(ring.a, key, "QUORUM")]
+        story.check(
+            bool(refused), f"QUORUM counts only owners, and refuses {len(refused)} of {len(keys)}"
+        )
+        story.check(
+            all(_is_written(ring.a, key, "SLOPPY_QUORUM") for key in refused),
+            "SLOPPY_QUORUM takes them all: the member that is no owner stands in for one",
+        )
+    finally:
+        ring.b.thaw()
+        ring.c.thaw()
+    _soon(
+        story,
+        lambda: _own_copies(ring.b, refused),
+        refused,
+        "b goes on, and hinted handoff brings those writes to its own copy",
+    )
+
+
+def _is_written(member: MemberProcess, key: str, level: str) -> bool:
+    """Put the key as its own value. False if too few owners are up."""
+    try:
+        member.call("put", key=key, value=key, level=level)
+    except CallRefused as error:
+        if error.kind != "Unavailable":
+            raise
+        return False
+    return True
+
+
 def _stop(story: Story, ring: DemoRing) -> None:
     story.step("Stop")
-    codes = [member.stop() for member in ring.members]
-    story.check(codes == [0, 0, 0], "all three members stopped cleanly", codes)
+    codes = [member.stop() for member in (*ring.members, ring.d)]
+    story.check(codes == [0, 0, 0, 0], "all four members stopped cleanly", codes)

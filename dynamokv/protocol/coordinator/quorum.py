@@ -1,7 +1,8 @@
 """Quorum counting: collects the answers to one request, until R or W is reached or out of reach.
 
 A key's *owners* are the N members that store it, and a request's consistency *level* says how many
-of them must answer. In a sloppy quorum, a *fallback member* answers for an unreachable owner.
+of them must answer. No other member counts, so two majorities have an owner in common. Only the
+sloppy levels may make a quorum of other members (``sloppy_quorum.py``).
 
 Some requests need a quorum in each of several *groups*. With regions, a level may ask for one in
 each region. While a partition moves, it is needed among both the old and the new owners, as in
@@ -48,12 +49,8 @@ class Quorum:
 
     Attributes:
         groups: all groups, if there are several. ``owners`` are then the members of any of them.
-        yes: owners that acknowledged, or whose fallback member did.
+        yes: owners that acknowledged.
         failed: by owner, why it will not answer.
-        fallbacks: by owner, the fallback member that acknowledged in its place.
-        replaced: owners that are not asked, because a fallback member is asked instead.
-        prefer_owners: do not count fallback members while the owners alone may still reach the
-            level.
         short: owners that are not asked because they have too many unanswered requests of this
             node: their flow-control *credit* is used up.
     """
@@ -74,9 +71,6 @@ class Quorum:
         self.needed = needed
         self.yes: list[NodeId] = []
         self.failed: dict[NodeId, str] = {}
-        self.fallbacks: dict[NodeId, NodeId] = {}
-        self.replaced: Collection[NodeId] = ()
-        self.prefer_owners = True
         self.short: list[NodeId] = []
 
     def add(self, owner: NodeId) -> None:
@@ -87,12 +81,6 @@ class Quorum:
             self.yes.append(owner)
             if self.failed:
                 self.failed.pop(owner, None)
-
-    def add_fallback(self, owner: NodeId, fallback: NodeId) -> None:
-        """Count the acknowledgement of a fallback member for this owner."""
-        if owner in self.owners and owner not in self.yes:
-            self.add(owner)
-            self.fallbacks[owner] = fallback
 
     def fail(self, owner: NodeId, reason: str) -> None:
         """Record why this owner is not expected to answer."""
@@ -121,14 +109,10 @@ class Quorum:
 
     @property
     def result(self) -> QuorumResult:
-        """Won with ``needed`` answers; lost when too few owners are left to reach that number.
-
-        While ``prefer_owners`` is set, fallback members count only if the owners alone cannot
-        reach it.
-        """
+        """Won with ``needed`` answers; lost when too few owners are left to reach that number."""
         # The usual case is spelled out, because each answer comes here.
         is_met = self._is_met(self.yes) if self.groups else len(self.yes) >= self.needed
-        if is_met and not (self.fallbacks and self._awaits_owners()):
+        if is_met:
             return WON
         # Several groups may be of different sizes, and one of them alone may be too small.
         uncertain = self.failed or self.groups
@@ -161,24 +145,6 @@ class Quorum:
         return all(
             sum([owner in answered for owner in owners]) >= needed for owners, needed in self.groups
         )
-
-    def _awaits_owners(self) -> bool:
-        """Whether the quorum is only sloppy so far, and a strict one is still worth waiting for."""
-        absent = [*self.failed, *self.replaced]
-        return self.sloppy and self.prefer_owners and self.can_spare(absent)
-
-    @property
-    def sloppy(self) -> bool:
-        """Whether fallback members have answered, and the owners' own answers are too few."""
-        return bool(self.fallbacks) and not self._is_met({*self.yes}.difference(self.fallbacks))
-
-    def replicas(self) -> list[bytes]:
-        """The replicas that acknowledged; fallback members only if the quorum depends on them."""
-        if not self.fallbacks:
-            return list(self.yes)
-        if self.sloppy:
-            return [self.fallbacks.get(owner, owner) for owner in self.yes]
-        return [owner for owner in self.yes if owner not in self.fallbacks]
 
     def failures(self) -> list[str]:
         """One line for each owner that failed, for error texts."""

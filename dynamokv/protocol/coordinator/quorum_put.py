@@ -3,8 +3,8 @@
 1. The coordinator, one of the key's N owners, creates the new version. It writes the record
    locally, and sends it to the other owners. For an owner that is down, it sends a hint to a
    fallback member.
-2. It waits until its own write is durable, and W replicas have acknowledged, itself included. The
-   request's consistency *level* says what W is.
+2. It waits until its own write is durable, and W owners have acknowledged, itself included. The
+   request's consistency *level* says what W is. Hints do not count, so that R + W > N holds.
 3. It replies with the context of the new version.
 
 A put that fails before anything was sent ends as ``UNAVAILABLE``. Afterwards it ends as
@@ -22,7 +22,7 @@ from dynamokv.protocol.base.effects import NO_RECORDS, AcknowledgedRecords, Coor
 from dynamokv.protocol.coordinator import visibility
 from dynamokv.protocol.coordinator.new_versions import count_refusals, make_all
 from dynamokv.protocol.coordinator.quorum import LOST, WON, QuorumOperation, quorum_of
-from dynamokv.protocol.coordinator.sloppy_quorum import NO_FALLBACKS, Fallbacks, prefer_owners_until
+from dynamokv.protocol.coordinator.sloppy_quorum import NO_FALLBACKS, Fallbacks
 from dynamokv.protocol.coordinator.write_path import replicate
 from dynamokv.protocol.coordinator.write_set import SPLIT_BATCH, WriteSet
 from dynamokv.protocol.node_state import NodeState
@@ -38,7 +38,7 @@ class QuorumPut(QuorumOperation[NodeState]):
         owner_sets: the owners of the keys. There are several sets only after a change of the ring.
         quorum: who has acknowledged (``yes``) and who has ``failed``. Its ``result`` is ``WON`` at
             W acknowledgements, and ``LOST`` once W is out of reach.
-        fallbacks: the unreachable owners, and the members that stand in for them.
+        fallbacks: the unreachable owners, and the members that keep hints for them.
         stored: the local write is durable, or none is needed.
     """
 
@@ -80,16 +80,12 @@ class QuorumPut(QuorumOperation[NodeState]):
                 continue
             if why_not := state.why_not(owner):
                 unreachable[owner] = why_not
+                self.quorum.leave_out(owner, why_not)
             else:
                 peers.append(owner)
         self.fallbacks = NO_FALLBACKS
         if unreachable:
-            self.fallbacks = Fallbacks.find(state, self.request, self.owner_sets, key, unreachable)
-            # Tell the quorum which of these owners have a fallback member that counts, and that the
-            # others have failed. The result says whether any has one.
-            if self.fallbacks.replace_owners(self.quorum):
-                # A sloppy quorum is possible. Until this timer fires, a strict one is preferred.
-                self.turn = min(self.deadline, prefer_owners_until(state, level, peers))
+            self.fallbacks = Fallbacks.find(state, self.owner_sets, key, unreachable)
         return peers
 
     def _create_versions(self, state: NodeState, keys: list[bytes]) -> WriteSet:
@@ -124,7 +120,7 @@ class QuorumPut(QuorumOperation[NodeState]):
             rows += (
                 [] if self.stored else self.fallbacks.local_hints(state, self.quorum, self.writes)
             )
-            hints = self.fallbacks.send_hints(state.ring, self.quorum, message)
+            hints = self.fallbacks.send_hints(message)
         # With ``None`` for the rows, it only sends: the local write is done, or none is needed.
         return replicate(state, self.id, None if self.stored else rows, message, peers) + hints
 
@@ -142,7 +138,7 @@ class QuorumPut(QuorumOperation[NodeState]):
         replica = NodeId(peer)
         self.stored |= replica == state.node_id
         if replica in self.fallbacks.owner_of:
-            self.fallbacks.on_acknowledged(self.quorum, replica)
+            self.fallbacks.on_acknowledged(replica)
         else:
             self.quorum.add(replica)
         return self._advance(state)
@@ -150,28 +146,20 @@ class QuorumPut(QuorumOperation[NodeState]):
     def on_failure(
         self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
     ) -> list[Effect]:
-        """Note that a replica will not acknowledge. A fallback member fails for its owner."""
-        if owner := self.fallbacks.owner_of.get(NodeId(peer)):
-            reason = self.fallbacks.why_owner_failed(reason)
-        self.quorum.fail(owner or NodeId(peer), reason)
+        """Note that a replica will not acknowledge."""
+        self.quorum.fail(NodeId(peer), reason)
         if peer == state.node_id:
             return self._give_up(f"the coordinator's own disk failed: {reason}")
-        # Hints that the quorum did not seem to need may have been held back. Send them now.
-        return self.fallbacks.take_deferred() + self._advance(state)
+        return self._advance(state)
 
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
-        """At the deadline, fail. Before it, the owners are late, so a sloppy quorum will do."""
-        if now >= self.deadline:
-            for owner in self.quorum.owners:
-                self.quorum.fail(owner, "no answer in time")
-            return self._give_up()
-        self.turn = self.deadline
-        self.quorum.prefer_owners = False
-        return self.fallbacks.take_deferred() + self._advance(state)
-
-    def waits_for(self, peer: bytes) -> bool:
-        """Whether this replica has neither acknowledged nor failed."""
-        return super().waits_for(self.fallbacks.owner_of.get(NodeId(peer), peer))
+        """At the deadline, fail."""
+        if now < self.deadline:
+            self.turn = self.deadline
+            return []
+        for owner in self.quorum.owners:
+            self.quorum.fail(owner, "no answer in time")
+        return self._give_up()
 
     def _advance(self, state: NodeState) -> list[Effect]:
         """End the wait, if the answers so far decide the put."""
@@ -194,13 +182,11 @@ class QuorumPut(QuorumOperation[NodeState]):
         """Tell the origin of ``call`` that ``writes`` have their quorum."""
         quorum = self.quorum
         written = NO_RECORDS
-        if quorum.fallbacks and quorum.sloppy:  # W was reached only with fallback members.
-            state.counters["sloppy_writes"] += len(writes.keys)
-        elif visibility.meets_quorum_reads(state.ring, self.request.level, self.owner_sets):
+        if visibility.meets_quorum_reads(state.ring, self.request.level, self.owner_sets):
             # R + W > N, so quorum reads must see this write, even those that a read lease answers
             # from a cache. ``acknowledge`` holds the reply back until no cached copy is older.
-            stored = [it for it in quorum.yes if it not in quorum.fallbacks]
-            asked = {*quorum.owners}.difference(quorum.failed, self.fallbacks.unreachable)
+            stored = [*quorum.yes]
+            asked = {*quorum.owners}.difference(quorum.failed)
             written = AcknowledgedRecords(writes.keys, writes.records, stored, asked, is_new=True)
         return state.acknowledge(call, self._receipt(writes), written)
 
@@ -209,8 +195,8 @@ class QuorumPut(QuorumOperation[NodeState]):
             id=self.origin.id,
             epoch=self.epoch,
             needed=self.quorum.needed,
-            replicas=self.quorum.replicas(),
-            sloppy=self.quorum.sloppy,
+            replicas=[*self.quorum.yes],
+            sloppy=False,
             hinted=[*self.fallbacks.hinted],
             contexts=writes.contexts,
             errors=writes.errors,

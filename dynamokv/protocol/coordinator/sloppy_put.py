@@ -82,7 +82,7 @@ class SloppyPut(PutOp):
         writes: the keys and their new records.
         quorum: the count of this round. Its ``owners`` are all members that are asked.
         stored: the local write is durable.
-        fallbacks: in an ordinary round, the unreachable owners and those that stand in for them.
+        fallbacks: in an ordinary round, the unreachable owners and those that keep their hints.
         abstains: in an ordinary round, this node stores the records but does not count towards W.
         cause: the flag by which a failure tells its caller's code the reason.
         spreads: the present round counts the first reachable members, and not the owners.
@@ -107,7 +107,12 @@ class SloppyPut(PutOp):
             return self._with_owners(state)
         self.epoch = state.ring.epoch
         self.owner_sets = (owners,)
-        self.quorum = first_reachable(state, self.request.level, owners, {})
+        # An owner that hangs runs out of credit before it counts as down.
+        busy = [it for it in replicas_of(owners) if state.why_not(it) is NotAsked.NO_CREDIT]
+        self.passed_over = dict.fromkeys(busy, NotAsked.NO_CREDIT)
+        self.quorum = first_reachable(state, self.request.level, owners, self.passed_over)
+        if self.quorum.result is LOST and busy:
+            return self._end(*state.overloaded(state.load.credit.refusal(busy)))
         if self.quorum.result is LOST:
             return self._end(FailedCode.UNAVAILABLE, too_few(state, self.quorum))
         if state.node_id not in owners:
@@ -118,8 +123,8 @@ class SloppyPut(PutOp):
     def _has_strict_quorum(
         self, state: NodeState, keys: list[bytes], owners: tuple[NodeId, ...]
     ) -> bool:
-        """Whether this node is an owner whose copy counts, and enough owners can be asked."""
-        up = state.peers.up - state.peers.withdrawn
+        """Whether this node is an owner whose copy counts, and enough owners can store the put."""
+        up = {it for it in replicas_of(owners) if not state.why_not(it)} - state.peers.stalled
         groups = state.needs(self.request.level, owners)
         is_able = state.node_id in owners and not why_not_here(state, keys)
         return is_able and all(len(up.intersection(it)) >= needed for it, needed in groups)
@@ -240,8 +245,8 @@ class SloppyPut(PutOp):
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
         """Pass over the members that are silent, if others can take their places."""
         is_due = self.stage is REPLICATE and self.silent_from <= now < self.deadline
-        # Members are passed over only once the own write is durable.
-        if is_due and self.stored:
+        # Members are passed over only once the own write is durable, or is known to hang.
+        if is_due and (self.stored or state.node_id in state.peers.stalled):
             silent = dict.fromkeys(filter(self.waits_for, self.quorum.owners), SILENT)
             if self._pass_over(state, silent):
                 return self._spread(state)
@@ -268,7 +273,8 @@ class SloppyPut(PutOp):
     def _lose(self, state: NodeState) -> list[Effect]:
         """The round has failed. Go on without its failed members, or else wait for them."""
         # Hints for owners that are merely overloaded would add to their load later.
-        is_overload = self.quorum.has_failed_for(NotAsked.NO_CREDIT)
+        # Those that had no credit from the start (``short``) have their hints already.
+        is_overload = self.quorum.has_failed_for(NotAsked.NO_CREDIT) and not self.quorum.short
         if not is_overload and state.health.writable and self._pass_over(state, {}):
             return self._spread(state)
         return super()._lose(state)

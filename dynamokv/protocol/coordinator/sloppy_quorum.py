@@ -4,14 +4,14 @@ If one of a key's N owners is unreachable, the next healthy member of the key's 
 stands in for it. This *fallback member* stores the record with a hint, and hands it to the owner
 when that returns. There are two ways to use fallback members:
 
-- ``Fallbacks`` serves a put that an owner coordinates. It pairs each unreachable owner with a
-  fallback member, and the coordinator keeps a hint of its own too. If the put allows a sloppy
-  quorum, the fallback member's acknowledgement counts in place of that owner's.
+- ``Fallbacks`` serves a put that an owner coordinates, at every level. It pairs each unreachable
+  owner with a fallback member, and the coordinator keeps a hint of its own too. These hints do not
+  count towards W, because a read among the owners would not find them.
 - ``first_reachable`` serves gets and puts at the levels ``SLOPPY_QUORUM`` and ``ANY``, once the
   owners cannot reach the level. It counts the first N reachable members alike, owners or not.
 
 For example, the preference list is A, B, C, D, E, the owners are A, B and C, and B is down. Then
-``Fallbacks`` lets D answer for B, and ``first_reachable`` makes a quorum among A, C and D.
+``Fallbacks`` lets D keep a hint for B, and ``first_reachable`` makes a quorum among A, C and D.
 """
 
 from __future__ import annotations
@@ -22,15 +22,14 @@ from typing import Final
 from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.process_state import NotAsked
-from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.coordinator.quorum import Quorum
-from dynamokv.protocol.coordinator.visibility import OwnerSets, must_invalidate
+from dynamokv.protocol.coordinator.visibility import OwnerSets
 from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.hinted_handoff.delivery import fallback_replicas, hint_targets
 from dynamokv.ring.record import replicas_of
-from dynamokv.types import LOCAL_MAJORITIES, Consistency, NodeId, replicas_needed
-from dynamokv.wire.messages import Hint, PutRequest, Replicate
+from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.wire.messages import Hint, Replicate
 
 SILENT_SECONDS: Final = 1.0
 """A call at a sloppy level passes over a member that has not answered for this long. Owners that
@@ -40,55 +39,34 @@ SILENT: Final = "no answer in time"
 
 
 class Fallbacks:
-    """The fallback members of one attempt of a put. The put calls ``replace_owners`` when it
-    chooses its replicas, and ``local_hints`` and ``send_hints`` when it writes.
+    """The hints of one attempt of a put. The put calls ``local_hints`` and ``send_hints`` when it
+    writes.
 
     Attributes:
         unreachable: the owners that are not asked, and why.
         owner_of: by fallback member, the owner that it stands in for. Some owners may have none.
-        counts_in_quorum: whether the acknowledgements of fallback members count towards W.
         hinted: the owners for which a hint is stored, here or at a fallback member.
     """
 
-    def __init__(
-        self,
-        unreachable: dict[NodeId, NotAsked],
-        owner_of: dict[NodeId, NodeId],
-        *,
-        counts_in_quorum: bool,
-    ) -> None:
+    def __init__(self, unreachable: dict[NodeId, NotAsked], owner_of: dict[NodeId, NodeId]) -> None:
         self.unreachable = unreachable
         self.owner_of = owner_of
-        self.counts_in_quorum = counts_in_quorum
         self.hinted: list[bytes] = []
-        self._deferred: list[Effect] = []
 
     @classmethod
     def find(
         cls,
         state: NodeState,
-        put: PutRequest,
         owner_sets: OwnerSets,
         key: bytes,
         unreachable: dict[NodeId, NotAsked],
     ) -> Fallbacks:
         """The next healthy members in the preference list of ``key``, one of the put's keys."""
+        # An owner that was removed from the ring never returns, and so needs no hint.
+        expected = {*filter(state.ring.is_member, unreachable)}
         # Keys with different owners have no common preference list.
-        owner_of = fallback_replicas(state, key, unreachable) if len(owner_sets) == 1 else {}
-        is_sloppy = put.sloppy and put.level != Consistency.ALL
-        # If the key has moved away from this node, those who acknowledge must also invalidate
-        # cached copies of it. Fallback members cannot do that.
-        needs_owners = must_invalidate(state.ring, put.level, owner_sets)
-        return cls(unreachable, owner_of, counts_in_quorum=is_sloppy and not needs_owners)
-
-    def replace_owners(self, quorum: Quorum) -> bool:
-        """Tell the quorum which unreachable owners have a fallback member that counts, and that
-        the others have failed. Returns whether any has one."""
-        quorum.replaced = self.owner_of.values() if self.counts_in_quorum else ()
-        for owner, why_not in self.unreachable.items():
-            if owner not in quorum.replaced:
-                quorum.leave_out(owner, why_not)
-        return bool(quorum.replaced)
+        owner_of = fallback_replicas(state, key, expected) if len(owner_sets) == 1 else {}
+        return cls(unreachable, owner_of)
 
     def local_hints(self, state: NodeState, quorum: Quorum, writes: WriteSet) -> list[Row]:
         """The coordinator's own hints, which refer to its records and are written with them."""
@@ -104,38 +82,17 @@ class Fallbacks:
                 self.hinted.append(owner)
         return rows
 
-    def send_hints(self, ring: RingMap, quorum: Quorum, write: Replicate) -> list[Effect]:
+    def send_hints(self, write: Replicate) -> list[Effect]:
         """Send the records of this write to the fallback members."""
-        sends: list[Effect] = []
-        for fallback, owner in self.owner_of.items():
-            # An owner that was removed from the ring never returns, so its hints would later be
-            # sent to all owners again. That is worth it only if the quorum needs them.
-            can_wait = not ring.is_member(owner) and quorum.can_spare(self.unreachable)
-            queue = self._deferred if can_wait else sends
-            queue.append(Send(fallback, hint_of(write, owner)))
-        return sends
+        return [Send(fallback, hint_of(write, owner)) for fallback, owner in self.owner_of.items()]
 
-    def take_deferred(self) -> list[Effect]:
-        """The hints that ``send_hints`` has held back, for when another owner fails or is late."""
-        hints = self._deferred
-        self._deferred = []
-        return hints
-
-    def why_owner_failed(self, reason: str) -> str:
-        """The reason to note for an owner, if its fallback member has failed for this one."""
-        text = f"down, and its fallback member failed: {reason}"
-        # A lack of credit has a constant of its own, by which the put recognizes an overload.
-        return NotAsked.FALLBACK_NO_CREDIT if reason is NotAsked.NO_CREDIT else text
-
-    def on_acknowledged(self, quorum: Quorum, fallback: NodeId) -> None:
+    def on_acknowledged(self, fallback: NodeId) -> None:
         """A fallback member has stored its hint."""
         if (owner := self.owner_of[fallback]) not in self.hinted:
             self.hinted.append(owner)
-        if self.counts_in_quorum:
-            quorum.add_fallback(owner, fallback)
 
 
-NO_FALLBACKS: Final = Fallbacks({}, {}, counts_in_quorum=False)
+NO_FALLBACKS: Final = Fallbacks({}, {})
 """Shared by all requests whose owners are all reachable. It stays empty."""
 
 
@@ -149,14 +106,6 @@ def hint_of(write: Replicate, owner: NodeId) -> Hint:
         keys=write.keys,
         records=write.records,
     )
-
-
-def prefer_owners_until(state: NodeState, level: int, asked: list[NodeId]) -> float:
-    """Until when a put that has a sloppy quorum still waits for a strict one. It gives the
-    ``asked`` owners the time of the setting ``hedge_after``, plus twice their round trip."""
-    if level in LOCAL_MAJORITIES:
-        asked = [it for it in asked if it not in state.ring.abroad]  # Other regions do not count.
-    return state.clock.monotonic() + state.patience(state.settings.hedge_after, asked)
 
 
 def first_reachable(

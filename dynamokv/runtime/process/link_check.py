@@ -145,8 +145,7 @@ class LinkCheck:
             return coordinator in usable
         # This member coordinates. In a sloppy quorum, usable members that are no owners count too.
         # ``needs`` has each group of owners, with the number of answers that it has to give.
-        may_fall_back = getattr(request, "sloppy", False) or needs_no_owner(request)
-        spare = len(usable.difference(owners)) if may_fall_back and not awaited else 0
+        spare = len(usable.difference(owners)) if needs_no_owner(request) and not awaited else 0
         needs = state.needs(getattr(request, "level", Consistency.QUORUM), owners)
         return all(len(usable.intersection(group)) + spare >= needed for group, needed in needs)
 

@@ -341,7 +341,7 @@ def test_a_change_is_not_acknowledged_by_fallback_replicas(key):
             ring.crash(node)
         ring.advance(10)
         assert type(shared.session.call(shared.put)) is Failed
-        assert ring[0].bucket("carts").put(key, "ordinary").sloppy
+        assert ring[0].bucket("carts").put(key, "ordinary", consistency="SLOPPY_QUORUM").sloppy
         shared.first.close()
         shared.second.close()
 

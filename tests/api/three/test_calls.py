@@ -210,7 +210,7 @@ def test_bad_sloppy(kv: Store, key: str, sloppy: Any) -> None:
     with pytest.raises(UsageError, match="sloppy"):
         kv.put(key, 1, sloppy=sloppy)
     assert kv.put(key, 1, sloppy=False).acks >= 2
-    assert kv.delete(key, sloppy=True).acks >= 2
+    assert kv.delete(key, consistency="SLOPPY_QUORUM", sloppy=True).acks >= 2
 
 
 # Contexts and siblings.

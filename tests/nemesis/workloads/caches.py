@@ -42,7 +42,7 @@ class Cache(QuorumKeys):
         return [value for value, _ in (await kv.bucket(self.name, evict=True).read(key)).values]
 
     async def _store(self, kv, key, value):
-        await kv.bucket(self.name, evict=True).put(key, value, sloppy=False)
+        await kv.bucket(self.name, evict=True).put(key, value)
 
     def check(self, calls, counts):
         ends = [call.end for call in calls if call.action == "write" and call.ok]

@@ -42,7 +42,7 @@ class LocalCopies(Workload):
         # A write through a bucket without copies is one of this process, too.
         max_stale = caller.random.choice((MAX_STALE_SECONDS, None))
         bucket = caller.kv.bucket(self.name, max_stale=max_stale)
-        return await change(caller, key, bucket, sloppy=False) is not FAILED
+        return await change(caller, key, bucket) is not FAILED
 
     async def read(self, caller, key):
         bucket = caller.kv.bucket(self.name, max_stale=MAX_STALE_SECONDS)

@@ -2,8 +2,8 @@
 
 The checker demands:
     - No read counts an increment twice, before it began, or although it was refused.
-    - A read at ``QUORUM`` counts each increment at ``ALL`` that was acknowledged before it began.
-      Any other one may be sloppy, which ``incr`` does not report, and may still wait in a hint.
+    - A read at ``QUORUM`` counts each increment at ``QUORUM`` or ``ALL`` that was acknowledged
+      before it began. One at a sloppy level may still wait in a hint.
     - The last read follows the delivery of all hints, and counts each acknowledged increment. Only
       those at ``ANY`` are excused: they may be on one disk, and faults damage one disk at a time.
 
@@ -97,4 +97,6 @@ def _judged(read, by_digit, counts):
 
 
 def _sees(read, digit):
-    return digit.level != "ANY" if read.action == "last get" else digit.level == "ALL"
+    if read.action == "last get":
+        return digit.level != "ANY"
+    return digit.level in ("QUORUM", "ALL")

@@ -44,7 +44,7 @@ class QuorumKeys(Workload):
         return list((await kv.bucket(self.name).read(key)).values)
 
     async def _store(self, kv, key, value):
-        await kv.bucket(self.name).put(key, value, sloppy=False)
+        await kv.bucket(self.name).put(key, value)
 
     def check(self, calls, counts):
         writes = {call.argument: call for call in calls if call.action == "write"}
@@ -82,7 +82,7 @@ class QuorumSets(QuorumKeys):
 
     async def _store(self, kv, key, value):
         sets = kv.bucket(self.name, resolver="union")
-        await sets.update(key, lambda values: [*values, value], default=[], sloppy=False)
+        await sets.update(key, lambda values: [*values, value], default=[])
 
     def _lost(self, read, shown, before):
         values = set(read.result)

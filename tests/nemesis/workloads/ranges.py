@@ -58,7 +58,7 @@ class Ranges(Workload):
 
     async def _write(self, caller, key, action, arguments):
         async def write():
-            await getattr(self._bucket(caller, key), action)(*arguments, sloppy=False)
+            await getattr(self._bucket(caller, key), action)(*arguments)
 
         return await caller.call(key, action, arguments, write())
 

@@ -70,7 +70,7 @@ class RegionalKeys(Workload):
         return list((await kv.bucket(self.name).read(key, consistency=level)).values)
 
     async def _store(self, kv, key, value, level):
-        await kv.bucket(self.name).put(key, value, consistency=level, sloppy=False)
+        await kv.bucket(self.name).put(key, value, consistency=level)
 
     def check(self, calls, counts):
         writes = {call.argument[0]: call for call in calls if call.action == "write"}
@@ -109,9 +109,7 @@ class RegionalSets(RegionalKeys):
 
     async def _store(self, kv, key, value, level):
         sets = kv.bucket(self.name, resolver="union")
-        await sets.update(
-            key, lambda values: [*values, value], default=[], consistency=level, sloppy=False
-        )
+        await sets.update(key, lambda values: [*values, value], default=[], consistency=level)
 
     def _lost(self, read, shown, before):
         values = set(read.result)

@@ -14,16 +14,16 @@ from tests.nemesis.workloads.workload import Finding
 DELETE_SHARE = 0.15
 
 
-async def change(caller, key, bucket, **options):
+async def change(caller, key, bucket):
     """Put a new value, or sometimes delete the key."""
 
     async def without_result(call):
         await call
 
     if caller.random.random() < DELETE_SHARE:
-        return await caller.call(key, "delete", None, without_result(bucket.delete(key, **options)))
+        return await caller.call(key, "delete", None, without_result(bucket.delete(key)))
     value = caller.unique()
-    return await caller.call(key, "put", value, without_result(bucket.put(key, value, **options)))
+    return await caller.call(key, "put", value, without_result(bucket.put(key, value)))
 
 
 class Writes:

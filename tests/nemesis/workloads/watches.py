@@ -35,7 +35,6 @@ class Watches(Workload):
     name = "watches"
     rest_seconds = 0.3
     needed: ClassVar = {"states of watch": 60, "states of wait": 20, "quiet looks": 60}
-    write_options: ClassVar = {"sloppy": False}
 
     async def turn(self, caller):
         key = caller.key(among=KEYS)
@@ -44,7 +43,7 @@ class Watches(Workload):
 
     async def probe(self, caller, key):
         bucket = self._bucket(caller.kv)
-        if await change(caller, key, bucket, **self.write_options) is FAILED:
+        if await change(caller, key, bucket) is FAILED:
             return False
         return await self.read(caller, key) is not FAILED
 
@@ -62,7 +61,7 @@ class Watches(Workload):
     async def _write(self, caller, key, until):
         while caller.now() < until and not caller.stopping:
             if caller.now() // WRITING_SECONDS % 2 == 0:
-                await change(caller, key, self._bucket(caller.kv), **self.write_options)
+                await change(caller, key, self._bucket(caller.kv))
             await caller.rest(caller.random.uniform(0, 2 * self.rest_seconds))
 
     async def _follow(self, caller, key, until):
@@ -133,7 +132,6 @@ class AtomicWatches(Watches):
     name = "atomic watches"
     tasks = 1
     needed: ClassVar = {"states of watch": 20, "states of wait": 5, "quiet looks": 20}
-    write_options: ClassVar = {}
 
     def _bucket(self, kv, **options):
         return kv.atomic(self.name, **options)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
 from typing import Any
 
 import pytest
 
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.coordinator.sloppy_quorum import prefer_owners_until
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
 from dynamokv.records import keys as row_keys
 from dynamokv.records import record as records
@@ -53,6 +53,13 @@ class Away(SingleNode):
 
     def acknowledge(self, peer: bytes) -> list[e.Effect]:
         return self.receive(peer, m.Replicated(self.id))
+
+    def exhaust(self, peer: NodeId) -> None:
+        """Use up this peer's credit with questions that it never answers."""
+        now = self.state.clock.monotonic()
+        for id in itertools.count(1 << 30):
+            if not self.state.load.credit.take(peer, id, (1 << 20, now, now + 60), fetches=False):
+                return
 
     def begin(self, **request: Any) -> list[e.Effect]:
         """A put, and its id."""
@@ -118,7 +125,7 @@ def test_there_is_no_fallback_replica_where_all_members_are_owners() -> None:
 
 def test_two_that_are_away_have_two_stand_ins() -> None:
     lone = Away(2)
-    effects = lone.begin()
+    effects = lone.begin(level=ONE)
     hints = sent(m.Hint, effects)
     assert {message.target for message in hints.values()} == set(lone.others)
     assert len(hints) == 2
@@ -128,9 +135,9 @@ def test_two_that_are_away_have_two_stand_ins() -> None:
 def test_the_next_members_of_the_preference_list_stand_in() -> None:
     lone = Away(2)
     able = fallback_order(lone.peers, (lone.me, *lone.others))
-    assert list(sent(m.Hint, lone.begin())) == list(able)[:2]
+    assert list(sent(m.Hint, lone.begin(level=ONE))) == list(able)[:2]
     lone.step(e.PeerDown(next(iter(able))))
-    assert list(sent(m.Hint, lone.begin(ticket=2))) == list(able)[1:3]
+    assert list(sent(m.Hint, lone.begin(ticket=2, level=ONE))) == list(able)[1:3]
 
 
 @pytest.mark.parametrize("joint", [False, True])
@@ -163,16 +170,6 @@ def test_a_next_owner_that_is_away_has_a_stand_in() -> None:
 # --- what counts ----------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
-def test_a_stand_in_counts_for_its_owner_and_the_receipt_says_so() -> None:
-    lone = Away(2)
-    fallback_replicas = list(sent(m.Hint, lone.begin()))
-    assert no_reply(lone.durable())
-    done = reply(lone.acknowledge(fallback_replicas[1]))
-    assert (done.needed, done.sloppy, done.replicas) == (2, True, [lone.me, fallback_replicas[1]])
-    assert set(done.hinted) == set(lone.others)
-
-
 def test_a_level_that_the_owners_reach_alone_is_not_sloppy() -> None:
     lone = Away(1)
     (fallback,) = sent(m.Hint, lone.begin())
@@ -182,81 +179,52 @@ def test_a_level_that_the_owners_reach_alone_is_not_sloppy() -> None:
     assert done.hinted == [lone.others[0]]
 
 
-def test_owners_that_may_be_enough_are_waited_for_a_moment() -> None:
-    """With one of three owners down, a quorum of owners is there, and later reads meet it."""
+def test_a_put_counts_owners_only_and_leaves_its_hints_all_the_same() -> None:
     lone = Away(1)
-    (fallback,) = sent(m.Hint, lone.begin())
-    assert no_reply(lone.acknowledge(fallback) + lone.durable())
-    assert not reply(lone.acknowledge(lone.others[1])).sloppy
-    (fallback,) = sent(m.Hint, lone.begin(ticket=2))
-    assert no_reply(lone.acknowledge(fallback) + lone.durable())
-    done = reply(lone.after(lone.state.settings.hedge_after))
-    assert (done.sloppy, done.replicas) == (True, [fallback, lone.me])
-
-
-def test_a_stand_in_counts_once() -> None:
-    lone = Away(2)
-    (first, second) = sent(m.Hint, lone.begin(level=3))
-    lone.durable()
-    assert no_reply(lone.acknowledge(first) + lone.acknowledge(first))
-    assert reply(lone.acknowledge(second)).sloppy
-
-
-def test_an_owner_and_its_stand_in_are_one() -> None:
-    """It was away when the put began, so only the fallback replica was asked."""
-    lone = Away(2)
-    (first, second) = sent(m.Hint, lone.begin(level=3))
-    lone.durable()
-    operation = lone.node.pending.operations[lone.id]
-    target = operation.fallbacks.owner_of[first]  # type: ignore[union-attr]
-    assert no_reply(lone.acknowledge(first) + lone.acknowledge(target))
-    done = reply(lone.acknowledge(second))
-    assert (done.sloppy, done.replicas) == (True, [lone.me, first, second])
-
-
-def test_a_strict_put_counts_owners_only_and_leaves_its_hints_all_the_same() -> None:
-    lone = Away(1)
-    effects = lone.begin(sloppy=False)
+    effects = lone.begin()
     (fallback,) = sent(m.Hint, effects)
     assert list(lone.hinted(effects)) == [lone.others[0]]
     lone.durable()
-    assert no_reply(lone.acknowledge(fallback))
+    assert no_reply(lone.acknowledge(fallback) + lone.after(lone.state.settings.hedge_after))
     done = reply(lone.acknowledge(lone.others[1]))
     assert (done.sloppy, done.replicas) == (False, [lone.me, lone.others[1]])
     assert done.hinted == [lone.others[0]]
 
 
-@pytest.mark.parametrize("request_", [{"sloppy": False}, {"level": ALL}])
-def test_where_owners_are_asked_for_a_stand_in_is_none(request_: dict[str, Any]) -> None:
-    assert failed(Away(2).put(**request_)) == FailedCode.UNAVAILABLE
-
-
-def test_without_enough_stand_ins_nothing_is_begun() -> None:
-    lone = Away(2, strangers=1)
-    effects = lone.put(level=3)
+@pytest.mark.parametrize("level", [QUORUM, TWO, ALL, Consistency.LOCAL_QUORUM])
+def test_without_enough_owners_nothing_is_begun(level) -> None:
+    """Fallback members completed the quorum, and a quorum read missed the write. Clients of 0.9.0
+    ask for that with the flag."""
+    effects = Away(2).put(level=level, sloppy=True)
     assert (failed(effects), of(e.Write, effects)) == (FailedCode.UNAVAILABLE, [])
-    assert failed(Away(2, strangers=0).put()) == FailedCode.UNAVAILABLE
 
 
-@pytest.mark.parametrize("way", ["refused", "down", "undelivered"])
-def test_a_stand_in_that_fails_may_cost_the_level(way: str) -> None:
-    lone = Away(2, strangers=1)
-    ((fallback, message),) = sent(m.Hint, lone.begin()).items()
+def test_a_sloppy_put_passes_over_an_owner_without_credit() -> None:
+    """One owner is down, and another hangs, but does not count as down yet."""
+    lone = Away(1)
+    lone.exhaust(lone.others[1])
+    fallback, _ = sent(m.Hint, lone.begin(level=Consistency.SLOPPY_QUORUM))
     lone.durable()
-    if way == "refused":
-        lone.receive(fallback, m.Refused(lone.id, m.RefusedReason.STORAGE, "full"))
-    elif way == "down":
-        lone.step(e.PeerDown(fallback))
-    else:
-        lone.step(e.Undelivered(fallback, message))
-    assert failed(lone.last) == FailedCode.INDETERMINATE
-    (reason,) = [line for line in reply(lone.last).failed if "fallback member" in line]
-    assert reason.startswith(lone.state.ring.address_of(message.target))
+    assert reply(lone.acknowledge(fallback)).sloppy
+
+
+def test_a_sloppy_put_goes_on_if_its_last_owner_with_credit_fails() -> None:
+    lone = Away(0)
+    lone.exhaust(lone.others[0])
+    lone.begin(level=Consistency.SLOPPY_QUORUM)
+    lone.durable()
+    assert len(sent(m.Hint, lone.step(e.PeerDown(lone.others[1])))) == 2
+
+
+def test_a_sloppy_put_is_shed_if_nobody_can_replace_an_owner_without_credit() -> None:
+    lone = Away(1, strangers=0)
+    lone.exhaust(lone.others[1])
+    assert failed(lone.put(level=Consistency.SLOPPY_QUORUM)) == FailedCode.OVERLOADED
 
 
 def test_a_put_does_not_fail_with_a_fallback_replica_that_does_not_count() -> None:
     lone = Away(1)
-    (fallback,) = sent(m.Hint, lone.begin(sloppy=False))
+    (fallback,) = sent(m.Hint, lone.begin())
     lone.durable()
     assert no_reply(lone.step(e.PeerDown(fallback)))
     assert reply(lone.acknowledge(lone.others[1]))
@@ -278,13 +246,12 @@ def test_without_room_the_write_goes_on_and_the_partition_is_noted() -> None:
     lone.begin(ticket=2)
     lone.acknowledge(fallback)
     lone.durable()
-    assert reply(lone.after(lone.state.settings.hedge_after)).hinted == [lone.others[0]]
+    assert reply(lone.acknowledge(lone.others[1])).hinted == [lone.others[0]]
 
 
 def test_a_write_that_starts_again_is_owed_to_those_that_are_away_by_then() -> None:
     lone = Away(1)
-    lone.begin()
-    lone.durable()
+    lone.begin(level=ONE)
     lone.step(e.PeerDown(lone.others[1]))
     effects = lone.refresh(lone.strangers[0], lone.id, renewed(lone.topology))
     hints = {
@@ -295,9 +262,7 @@ def test_a_write_that_starts_again_is_owed_to_those_that_are_away_by_then() -> N
     }
     assert hints == set(lone.others)
     assert {message.target for message in sent(m.Hint, effects).values()} == set(lone.others)
-    lone.durable()
-    lone.id = request_id(effects)
-    assert set(reply(lone.acknowledge(next(iter(sent(m.Hint, effects))))).hinted) == hints
+    assert set(reply(lone.durable()).hinted) == hints
 
 
 def test_a_write_that_is_refused_by_the_disk_leaves_no_hints_in_the_sums() -> None:
@@ -311,33 +276,8 @@ def test_a_write_that_is_refused_by_the_disk_leaves_no_hints_in_the_sums() -> No
 
 
 def test_a_put_of_which_nothing_is_written_is_no_sloppy_one() -> None:
-    lone = Away(2, sibling_cap=1)
+    lone = Away(1, sibling_cap=1)
     lone.put(b"one", contexts=[lone.token(b"")])
     effects = lone.put(b"two", contexts=[lone.token(b"")], ticket=2)
     done = reply(effects)
     assert (done.errors, done.sloppy, done.hinted) == ([m.PutError.SIBLINGS], False, [])
-
-
-@pytest.mark.slow
-def test_owners_that_go_during_a_put_get_fallback_replicas_too() -> None:
-    """The put waited for the owners and failed, while later puts of its key succeeded."""
-    for sloppy in (False, True):
-        lone = Away(0, restart_seconds=10.0)
-        first, _ = sent(m.Replicate, lone.begin(sloppy=sloppy)).values()
-        for owner in lone.others:
-            assert no_reply(lone.durable() + lone.step(e.PeerDown(owner)))
-        hints = sent(m.Hint, lone.after(0.1))
-        assert [hint.records for hint in hints.values()] == [first.records] * 2 * sloppy
-    lone.id = request_id(lone.last)
-    lone.durable()
-    assert reply(lone.acknowledge(min(hints))).sloppy
-
-
-def test_a_local_quorum_does_not_wait_for_owners_in_other_regions(monkeypatch):
-    lone = SingleNode(3)
-    state, (near, far) = lone.state, lone.peers
-    state.ring.abroad = frozenset({far})
-    monkeypatch.setattr(type(state), "patience", lambda _, __, asked: 9 if far in asked else 1)
-    now = state.clock.monotonic()
-    assert prefer_owners_until(state, Consistency.LOCAL_QUORUM, [near, far]) == now + 1
-    assert prefer_owners_until(state, Consistency.QUORUM, [near, far]) == now + 9

@@ -116,25 +116,6 @@ def test_once_is_enough() -> None:
     assert type(reply(done)) is m.PutDone
 
 
-def test_with_a_stand_in_it_is_sloppy_and_not_made_again() -> None:
-    """The owner that is away may have what no other one shows; made again, the put would not be
-    sloppy any more, and would not cover that."""
-    lone = SingleNode(count=6, n=5, up=())
-    name = lone.name(mine=True)
-    unreachable, near, *failing = (one for one in lone.state.ring.locate(name)[1] if one != lone.me)
-    for peer in set(lone.peers) - {unreachable}:
-        lone.peer_up(peer)
-    first = lone.put(names=[name])
-    (fallback,) = sent(m.Hint, first)
-    id = request_id(first)
-    lone.durable()
-    lone.receive(near, siblings(id, ELSEWHERE))
-    lone.receive(fallback, m.Replicated(id))
-    for peer in failing:
-        lone.receive(peer, m.Refused(id, m.RefusedReason.STORAGE, "full"))
-    assert reply(lone.last).sloppy
-
-
 def test_a_delete_is_made_again_as_a_delete() -> None:
     lone = SingleNode()
     shown(lone, lone.put(values=[b""], delete=True), ELSEWHERE)

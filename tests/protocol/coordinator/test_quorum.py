@@ -60,38 +60,6 @@ def test_who_failed_is_told_with_the_latest_reason() -> None:
     assert quorum.failures() == ["host0:1 (no answer in time)"]
 
 
-def test_a_fallback_replica_counts_for_its_owner_once() -> None:
-    quorum = Quorum(OWNERS, 2)
-    quorum.fail(OWNERS[1], "down")
-    quorum.add_fallback(OWNERS[1], STRANGER)
-    quorum.add_fallback(STRANGER, node_id(98))
-    assert (quorum.yes, quorum.failed, quorum.result) == ([OWNERS[1]], {}, QuorumResult.PENDING)
-    quorum.add(OWNERS[0])
-    assert (quorum.result, quorum.sloppy) == (QuorumResult.PENDING, True), (
-        "the third may still answer"
-    )
-    quorum.prefer_owners = False
-    assert (quorum.result, quorum.sloppy) == (QuorumResult.WON, True)
-    assert quorum.replicas() == [STRANGER, OWNERS[0]]
-    quorum.add_fallback(OWNERS[1], STRANGER)
-    assert quorum.replicas() == [STRANGER, OWNERS[0]]
-
-
-def test_a_stand_in_that_was_not_needed_is_not_named() -> None:
-    quorum = Quorum(OWNERS, 1)
-    quorum.add(OWNERS[0])
-    quorum.add_fallback(OWNERS[1], STRANGER)
-    assert (quorum.sloppy, quorum.replicas()) == (False, [OWNERS[0]])
-
-
-def test_stand_ins_count_at_once_where_owners_cannot_be_enough() -> None:
-    quorum = Quorum(OWNERS, 2)
-    quorum.replaced = OWNERS[1:]
-    quorum.add(OWNERS[0])
-    quorum.add_fallback(OWNERS[1], STRANGER)
-    assert (quorum.result, quorum.sloppy) == (QuorumResult.WON, True)
-
-
 @pytest.mark.parametrize("owners", range(1, 10))
 def test_any_two_quorums_share_an_owner(owners: int) -> None:
     assert 2 * replicas_needed(Consistency.QUORUM, owners) > owners
@@ -164,23 +132,6 @@ def test_of_several_groups_those_are_asked_that_count_in_most() -> None:
     assert quorum.missing(ids(2), ids(0, 3)) == 0
     assert quorum.missing((), ids(0, 3)) == 2
     assert quorum.missing((), ids(0)) == 1, "it is not enough, and all that is left"
-
-
-def test_in_a_joint_move_a_stand_in_makes_the_quorum_sloppy_if_one_group_depends_on_it() -> None:
-    """The old owners have a quorum of their own here, and the next owners do not."""
-    quorum = quorum_of(STATE, Consistency.QUORUM, JointOwners(ids(0, 1, 2), ids(2, 3, 4)))
-    for owner in ids(0, 1, 2):
-        quorum.add(owner)
-    quorum.add_fallback(node_id(3), STRANGER)
-    assert (quorum.sloppy, quorum.result) == (True, QuorumResult.PENDING), (
-        "owner 4 may still answer"
-    )
-    quorum.fail(node_id(4), "down")
-    quorum.replaced = ids(3)
-    assert (quorum.sloppy, quorum.result) == (True, QuorumResult.WON)
-    assert STRANGER in quorum.replicas()
-    quorum.add(node_id(4))
-    assert (quorum.sloppy, quorum.result) == (False, QuorumResult.WON)
 
 
 def test_a_failure_has_the_numbers_of_the_group_that_lacks_answers() -> None:

@@ -203,8 +203,9 @@ def test_a_fallback_member_is_in_the_region_of_the_owner_that_it_replaces():
         [spare] = [it for it in ring.nodes_in("us") if it is not far]
         ring.crash(far)
         ring.advance(2)
-        receipt = owner.put("key", 1, consistency="EACH_QUORUM")
-        assert (receipt.sloppy, set(receipt.replicas)) == (True, {owner.node_id, spare.node_id})
+        owner.put("key", 1, consistency="LOCAL_QUORUM")
+        ring.advance(1)
+        assert {it for it in ring if it is not far and state_of(it).hints.size} == {owner, spare}
 
 
 @pytest.mark.slow
@@ -237,4 +238,4 @@ def test_a_member_that_owns_nothing_is_a_fallback_member_too():
         owner, other = ring.owners("key")
         ring.crash(other)
         ring.advance(12)
-        assert owner.put("key", 1).sloppy
+        assert owner.put("key", 1, consistency="SLOPPY_QUORUM").sloppy

@@ -27,6 +27,16 @@ def test_a_sloppy_put_does_not_wait_for_a_coordinator_that_cannot_withdraw(level
 
 
 @pytest.mark.slow
+def test_a_sloppy_put_goes_on_if_its_coordinator_stalls_meanwhile():
+    with Ring(4, partitions=8) as ring:
+        sick, _, down = ring.owners("k")
+        ring.crash(down)
+        ring.advance(4)
+        freeze(sick)
+        assert sick.put("k", 1, consistency="SLOPPY_QUORUM", timeout=10).sloppy
+
+
+@pytest.mark.slow
 def test_a_withdrawn_owner_gets_a_hint_of_a_sloppy_put():
     with Ring(4, partitions=8) as ring:
         owners = sick, *others = ring.owners("k")

@@ -337,7 +337,8 @@ class History:
             for target in map(NodeId, done.hinted):
                 history.promised[target] = history.promised.get(target, 0) | minted.bit
         replaces = 0
-        if _meets(self.strict(asked.level), done, owners):
+        is_sloppy = done.sloppy and asked.level in SLOPPY
+        if not is_sloppy and _meets(self.strict(asked.level), owners):
             history.quorum |= known
             history.quorum_at.append((self.now_ns(), history.quorum))
             replaces = 0 if asked.token else asked.before
@@ -348,7 +349,7 @@ class History:
         told = Acknowledged(asked, history, minted, known, done, copies, owners, replaces)
         for checker in self.checkers:
             checker.on_acknowledged(told)
-        if asked.level == Consistency.ALL and not done.sloppy:
+        if asked.level == Consistency.ALL:
             history.everywhere[done.epoch] = history.everywhere.get(done.epoch, 0) | known
 
     def read_begins(self, key: bytes, level: int) -> Read:
@@ -402,9 +403,9 @@ class History:
             checker.at_the_end(key, self.of(key), copies)
 
 
-def _meets(level: int, done: PutDone, owners: tuple[NodeId, ...]) -> bool:
+def _meets(level: int, owners: tuple[NodeId, ...]) -> bool:
     """Whether each majority of the owners has a replica that the receipt counts."""
-    if done.sloppy or level == Consistency.LOCAL_QUORUM:
+    if level == Consistency.LOCAL_QUORUM:
         return False
     groups = (owners, owners.next_owners) if type(owners) is JointOwners else (owners,)
     return level in (Consistency.QUORUM, Consistency.ALL) or (

@@ -159,9 +159,7 @@ class _Run:
         """From now on, checkers watch all members."""
         plan = world.plan
         repeats = any(kind.repeats for kind in plan.kinds)
-        history.checkers = all_checkers(
-            history.report, durable=plan.durable, repeats=repeats, has_regions=plan.has_regions
-        )
+        history.checkers = all_checkers(history.report, durable=plan.durable, repeats=repeats)
         lossy = any(kind.lossy for kind in plan.kinds)
         forgets = lossy or any(kind.damages or kind.alone for kind in plan.kinds)
         detector_checks = DetectorChecks(

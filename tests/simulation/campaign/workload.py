@@ -20,7 +20,7 @@ from dynamokv.records import record as records
 from dynamokv.records.context import NOTHING_SEEN, token_of
 from dynamokv.records.keys import name_of, partition_of
 from dynamokv.testing.simulation.process import Process
-from dynamokv.types import SLOPPY, Consistency, NodeId
+from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
 from tests.simulation.campaign.client_operations import ClientOperations
@@ -42,7 +42,7 @@ COUNTED_SHARE: Final = 0.1
 """Of the requests, so many ask for a number of replicas."""
 
 STRICT_SHARE: Final = 0.2
-"""Of the writes, so many take no stand-ins."""
+"""Of the writes, so many lack the flag ``sloppy``. Clients of 0.9.0 set it at every level."""
 
 TTLS_MS: Final = (*[0] * 6, 1, 3_000, 86_400_000)
 PUT_SHARE: Final = 0.5
@@ -335,14 +335,12 @@ def _copies(world: ProcessManager, asked: Asked, done: m.PutDone) -> list[tuple[
         there = member.state.ring.replicas(partition)
         if may_have_parted and not done.sloppy and member.state.node_id not in there:
             continue  # it owns others of these names, whose owners have parted meanwhile
-        # At the sloppy levels, a receipt names only the targets of its coordinator's own hints.
+        # A sloppy receipt names only the targets of its coordinator's own hints.
         # A next owner coordinates as a stand-in does.
-        hinted = there if asked.level in SLOPPY else done.hinted
-        with_rows = record.owners[partition] if asked.level in SLOPPY else there
-        if not done.sloppy or member.state.node_id in with_rows:
+        if not done.sloppy or member.state.node_id in record.owners[partition]:
             copies.append((member.name, stored(member, key)))
-        elif by_id.keys() >= set(hinted):
-            targets = [stored(by_id[NodeId(owner)], key) for owner in hinted]
+        elif by_id.keys() >= set(there):
+            targets = [stored(by_id[NodeId(owner)], key) for owner in there]
             copies.append((member.name, reduce(_join, targets, kept(member, key))))
     return copies
 

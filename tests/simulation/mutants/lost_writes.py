@@ -145,8 +145,8 @@ LOST_WRITES = (
         "a coordinator ignores what owners show",
         Edit(
             "dynamokv.protocol.coordinator.put:PutOp._reply",
-            "if self.writes.missed and",
-            "if False and",
+            "if self.writes.missed:",
+            "if False:",
         ),
         "protocol/coordinator/test_put_reissue.py::test_it_is_made_again_over_what_an_owner_shows",
     ),
@@ -252,12 +252,12 @@ LOST_WRITES = (
     Mutant(
         "a stand-in counts for a strict write",
         Edit(
-            "dynamokv.protocol.coordinator.sloppy_quorum:Fallbacks.find",
-            "put.sloppy and put.level",
-            "put.level",
+            "dynamokv.protocol.coordinator.quorum_put:QuorumPut.on_reply",
+            "self.fallbacks.on_acknowledged(replica)",
+            "self.quorum.add(self.fallbacks.owner_of[replica])",
         ),
         "protocol/coordinator/test_fallback_replicas.py::"
-        "test_where_owners_are_asked_for_a_stand_in_is_none",
+        "test_a_put_counts_owners_only_and_leaves_its_hints_all_the_same",
     ),
     Mutant(
         "what is fetched replaces what is held",

@@ -107,8 +107,8 @@ STALE_READS = (
         "a put waits for no holder",
         Edit(
             "dynamokv.protocol.coordinator.quorum_put:QuorumPut._acknowledge",
-            "elif ",
-            "elif False and ",
+            "if visibility.",
+            "if False and visibility.",
         ),
         "simulation/schedules/test_leases.py::test_a_holder_is_cut_off_from_the_writer",
     ),

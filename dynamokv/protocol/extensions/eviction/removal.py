@@ -210,7 +210,7 @@ class Remover:
             version=0,
             budget_ms=BUDGET_MS,
             level=level,
-            sloppy=True,
+            sloppy=False,
             delete=True,
             ttl_ms=0,
             names=names,

@@ -85,8 +85,7 @@ def fallback_replicas(
     if not able:
         return {}
     down = [owner for owner in state.ring.replicas(partition) if owner in unreachable]
-    down.sort(key=state.ring.is_member, reverse=True)  # those given up as gone come last
-    # A fallback is in the region of the owner that it replaces, in whose quorum it counts.
+    # A fallback is in the region of the owner that it replaces.
     region_of = state.ring.record.region_of
     fallbacks: dict[NodeId, NodeId] = {}
     for member in fallback_order(able, state.ring.requested[partition]):

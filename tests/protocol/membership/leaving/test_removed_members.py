@@ -140,7 +140,7 @@ def test_it_counts_beside_an_owner_in_memory():
     owner = next(it for it in ring.members if it.state.ring.owns_data)
     cut_off(ring, owner, next(it for it in ring.members if not it.state.ring.owns_data))
     ring.cluster.run(3.0)
-    put(ring.cluster, owner, "key", "twice")
+    put(ring.cluster, owner, "key", "twice", level=Consistency.SLOPPY_QUORUM)
 
 
 # --- remove_after ---------------------------------------------------------------------------------

@@ -7,7 +7,7 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.ring.record import MemberState
 from dynamokv.wire import messages as m
-from tests.protocol.single_node import SingleNode, reply, sent
+from tests.protocol.single_node import SingleNode, sent
 
 
 def hints_of_a_put(*, n: int, lost: bool) -> tuple[int, int]:
@@ -27,10 +27,6 @@ def test_only_an_owner_that_may_return_gets_hints() -> None:
     assert hints_of_a_put(n=3, lost=True) == (0, 0)
 
 
-def test_a_lost_owner_has_a_fallback_replica_if_the_level_needs_it() -> None:
-    assert hints_of_a_put(n=2, lost=True) == (0, 1)
-
-
 def beside_a_lost_owner() -> tuple[SingleNode, bytes, bytes]:
     """A coordinator with one fallback replica, a name, and the other owner of it that is left."""
     lone = SingleNode(4)
@@ -41,17 +37,9 @@ def beside_a_lost_owner() -> tuple[SingleNode, bytes, bytes]:
     return lone, name, other
 
 
-@pytest.mark.parametrize("late", [False, True])
-def test_its_fallback_replica_is_asked_when_another_owner_fails_or_is_late(late: bool) -> None:
-    lone, name, other = beside_a_lost_owner()
-    assert sent(m.Hint, lone.put(names=[name]) + lone.durable()) == {}
-    effects = lone.after(0.05) if late else lone.step(e.PeerDown(other))
-    ((fallback, hint),) = sent(m.Hint, effects).items()
-    assert reply(lone.receive(fallback, m.Replicated(hint.id))).sloppy
-
-
 @pytest.mark.slow
 def test_the_only_fallback_replica_is_for_the_owner_that_may_return() -> None:
     lone, name, other = beside_a_lost_owner()
     lone.step(e.PeerDown(other))
-    assert [hint.target for hint in sent(m.Hint, lone.put(names=[name])).values()] == [other]
+    effects = lone.put(names=[name], level=1)
+    assert [hint.target for hint in sent(m.Hint, effects).values()] == [other]

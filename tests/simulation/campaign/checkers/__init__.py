@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 
 from tests.simulation.campaign.checkers.acknowledged import AcknowledgedStays
 from tests.simulation.campaign.checkers.answers import AnswersAreTrue, RefusedIsNotMade
@@ -21,11 +20,7 @@ from tests.simulation.campaign.history import Checker
 
 
 def all_checkers(
-    report: Callable[[Rule, bytes, str], None],
-    *,
-    durable: bool,
-    repeats: bool = False,
-    has_regions: bool = False,
+    report: Callable[[Rule, bytes, str], None], *, durable: bool, repeats: bool = False
 ) -> list[Checker]:
     """One of each. Not ``durable``: what was acknowledged may be lost, so that rule (a) and the
     reads of rule (c) are not held. ``repeats``: a request may come twice."""
@@ -39,7 +34,7 @@ def all_checkers(
             AcknowledgedStays,
             OnlyTheSeenIsErased,
             QuorumsMeet,
-            partial(StandInsAreTold, has_regions=has_regions),
+            StandInsAreTold,
             ReplacedStaysAway,
             PlainWritesReplace,
             CopiesAreEqual,

@@ -1,5 +1,5 @@
-"""A receipt tells who stood in: only where that was allowed and needed, and each for one owner. In
-the end, whoever it names as hinted has what it missed, before anybody has read it.
+"""A receipt tells who stood in: nobody, except at the sloppy levels. In the end, whoever it names
+as hinted has what it missed, before anybody has read it.
 
 Knows: receipts, the owners of a row in the ring of the receipt, and what they hold when all hints
 are gone. That they do go is looked at by ``quiet_phase.py``.
@@ -7,10 +7,8 @@ are gone. That they do go is looked at by ``quiet_phase.py``.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from dynamokv.ring.record import replicas_of
-from dynamokv.types import SLOPPY, Consistency, NodeId
+from dynamokv.types import SLOPPY, NodeId
 from dynamokv.wire.messages import GetDone
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import Acknowledged, Checker, Read
@@ -18,17 +16,10 @@ from tests.simulation.campaign.key_history import KeyHistory, Seen
 
 
 class StandInsAreTold(Checker):
-    """Held at every receipt whose owners are known. With regions, a stand-in may be needed in one
-    of them however many owners answer in the others."""
-
-    def __init__(
-        self, report: Callable[[Rule, bytes, str], None], *, durable: bool, has_regions: bool
-    ) -> None:
-        super().__init__(report, durable=durable)
-        self._has_regions = has_regions
+    """Held at every receipt whose owners are known."""
 
     def on_acknowledged(self, told: Acknowledged) -> None:
-        """Owners first; the others are as many as owners that miss the write, at most."""
+        """Only the sloppy levels count others than owners, and say so."""
         asked, done = told.asked, told.done
         if not told.owners:
             return
@@ -39,16 +30,8 @@ class StandInsAreTold(Checker):
             # Names whose owners have parted meanwhile are still answered together.
             if others and len(done.contexts) == 1 and done.contexts[0] not in told.history.parted:
                 self._report(told, f"counts {others} that are no owners, and is not called sloppy")
-            return
-        away = [node_id for node_id in done.hinted if node_id not in owners]
-        if not asked.sloppy or asked.level == Consistency.ALL:
+        elif not (asked.sloppy and asked.level in SLOPPY):
             self._report(told, "counts stand-ins where owners were asked for")
-        elif asked.level in SLOPPY:
-            return  # These count the first members that they reach alike, owners or not.
-        elif len(owners) >= done.needed and holders == told.owners and not self._has_regions:
-            self._report(told, "is called sloppy, and needs no stand-in")
-        elif others > len(away):
-            self._report(told, f"counts {others} stand-ins for {len(away)} owners that are away")
 
     def on_read(self, read: Read, history: KeyHistory, seen: Seen, done: GetDone) -> None:
         """Only the sloppy levels ask stand-ins, and only an owner can call a key missing."""

@@ -1,5 +1,5 @@
-"""(c) A quorum is one, and a read after an acknowledged, non-sloppy write sees it or something
-newer.
+"""(c) A quorum is one, and a read after an acknowledged write sees it or something newer. Only an
+answer at a sloppy level can exempt itself from that.
 
 Knows: what each answer says of who took part. Holds what the levels promise: QUORUM after QUORUM
 or ALL, ALL after anything, and any level after ALL, also when owners have changed since.

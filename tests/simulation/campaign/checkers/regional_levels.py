@@ -14,7 +14,7 @@ Rules, for each write that was acknowledged by some kind of quorum, and was not 
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Collection
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -89,7 +89,7 @@ class RegionalLevels:
                 if minted is None or self._history.found.get((row, request.values[at], token)):
                     continue
                 self._count(row, level, reply)
-                if level.level in QUORUMS and not reply.sloppy and self._world.plan.durable:
+                if level.level in QUORUMS and self._world.plan.durable:
                     replaced = 0 if request.contexts and request.contexts[at] else due.known
                     # A dot entry replaces the write of a receipt, which only hints may have.
                     history = self._history.of(row)
@@ -117,12 +117,6 @@ class RegionalLevels:
         regions, move = world.region_of, record.moves[partition]
         owners = {*record.owners[partition], *(move.next_owners if move else ())}
         counted = owners.intersection(done.replicas)
-        if type(done) is m.PutDone and done.sloppy:
-            fallbacks = Counter(regions[it] for it in done.replicas if it not in owners)
-            for owner in sorted(owners - counted, key=lambda it: (it not in done.hinted, it)):
-                if fallbacks[regions[owner]]:
-                    fallbacks[regions[owner]] -= 1
-                    counted.add(owner)
         is_regional_read = level.region and type(done) is m.GetDone
         is_abroad = is_regional_read and {regions[it] for it in done.replicas} != {level.region}
         if is_abroad or not level.is_met_in(record, partition, counted, regions):
