@@ -18,6 +18,7 @@ from celery.app.task import Context
 from celery.exceptions import ChordError, SoftTimeLimitExceeded
 
 import dynamokv
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.large.bucket import LargeBucket
 from tests import waiting
 from tests.contrib.celery_shop import RETRIES, fail_first
@@ -219,7 +220,7 @@ def test_a_late_retry_sets_the_size_once(shop_of, url, node, monkeypatch):
 def test_a_late_retry_adds_a_part_once(shop_of, url, node, monkeypatch):
     shop = shop_of(url, **RETRIES)
     result, parts = shop.chord(shop.grow.s(1), shop.echo.s(2))
-    errors = lose_first_answer(monkeypatch, type(shop.app.backend.store), "transact")
+    errors = lose_first_answer(monkeypatch, Internals, "transact")
     shop.finish(*parts)
     assert (errors, len(shop.bodies), keys_of(node, result)) == ([], 1, [])
 

@@ -28,6 +28,7 @@ from dynamokv.api.plumbing import updates
 from dynamokv.api.plumbing.calls import Call, Key, Scope, milliseconds
 from dynamokv.api.plumbing.markers import apply_to_marker, changeable
 from dynamokv.api.plumbing.replies import is_shed
+from dynamokv.api.plumbing.single_use import refuse_single_use
 from dynamokv.api.plumbing.turns import TURN_SECONDS, Seen, Turn, next_number
 from dynamokv.api.serializers.values import PLAIN
 from dynamokv.util.durations import Duration
@@ -71,6 +72,7 @@ def update(
     unless ``renew`` is set."""
     if not callable(fn):
         raise errors.UsageError(f"fn of update() must be a function, not {errors.repr_of(fn)}")
+    refuse_single_use("update", fn)
 
     def value_of(content: bytes) -> Any:
         return calls.decode(scope, content) if content else changeable(default, scope.serializer)

@@ -63,6 +63,11 @@ class FenceRefusal(errors.UsageError):
     cause = m.Cause.INDEXED
 
 
+class RetryToken(bytes):
+    """A ``request`` for the retries of an adapter. The write costs no more than a plain one, but
+    its key remembers it only for a minute, and among its last ``REQUESTS_KEPT`` writes."""
+
+
 def ask(
     scope: Scope,
     key: Key,

@@ -36,6 +36,7 @@ from dynamokv.api.plumbing.calls import Call, Key, Level, Scope, Writing
 from dynamokv.api.plumbing.markers import apply_to_marker, changeable
 from dynamokv.api.plumbing.replies import error_of, is_shed
 from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.plumbing.single_use import refuse_single_use
 from dynamokv.api.plumbing.turns import TURN_SECONDS, Turn
 from dynamokv.api.receipts import Receipt
 from dynamokv.api.serializers.values import PLAIN, decode_value, encode_value
@@ -75,6 +76,7 @@ def update(
 ) -> Call[Receipt]:
     """The receipt of the write, or of the read when nothing is written. ``renew`` says whether the
     write sets a new expiry, or keeps the old one. With None, it sets one if it has a ``ttl``."""
+    refuse_single_use("update", change)
     now = options.scope.clock.monotonic
     seconds = options.budget_ms / 1000
     deadline = inf if timeout is None else now() + seconds

@@ -1,8 +1,8 @@
 """Refuses the writes by which a transaction's function would make its own attempt lose.
 
-An *outside write* is one that the function makes without ``tx``, or in a nested transaction. If it
-changes a key that the attempt has read, the attempt loses. The function would then run again, and
-repeat that write until the timeout.
+An *outside write* is one that the function makes without ``tx``. If it changes a key that the
+attempt has read, the attempt loses. The function would then run again, and repeat that write until
+the timeout.
 
 Rules:
     - Such a write raises before it is sent. One that would change nothing passes, and so does one
@@ -18,7 +18,6 @@ from typing import Any, TypeVar
 
 from dynamokv import errors
 from dynamokv.api.plumbing.calls import Call
-from dynamokv.api.plumbing.drivers import call_guard
 from dynamokv.api.plumbing.key_errors import describe_key
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.transactions.workspace import Workspace
@@ -32,24 +31,19 @@ class OutsideWrites:
     of that function through this object.
 
     Attributes:
-        outer: the guard of the transaction whose running function has begun this one.
         space: the workspace of the attempt whose function is running, if one is. The transaction
             sets and clears it around each run of the function.
     """
 
     def __init__(self, session: Access) -> None:
-        outer = call_guard.get()
         self._session = session
-        self.outer = outer if isinstance(outer, OutsideWrites) and outer.space else None
         self.space: Workspace | None = None
         # By key: the first attempt that has written it through another handle.
         self._first_made_by: dict[bytes, Workspace] = {}
 
     def __call__(self, session: Access, call: Call[T]) -> Call[T]:
-        """The same call. A refusal is raised within it, so that a nested transaction releases
+        """The same call. A refusal is raised within it, so that a write with indexes releases
         the keys that it holds."""
-        if self.outer is not None:
-            call = self.outer(session, call)
         try:
             step = next(call)
             while True:
@@ -88,9 +82,9 @@ class OutsideWrites:
         # ``named`` are the keys that the function has asked for. Indexes have read the others.
         key = describe_key(name) if name in space.named else "a key to check a unique index"
         raise errors.UsageError(
-            f"a transaction has read {key}, and its function writes that key without tx, or in a "
-            "nested transact(). The transaction would lose to that write, so it was not made: use "
-            "tx[bucket], and pass tx to the function's helpers"
+            f"a transaction has read {key}, and its function writes that key without tx. The "
+            "transaction would lose to that write, so it was not made: use tx[bucket], and pass tx "
+            "to the function's helpers"
         )
 
 

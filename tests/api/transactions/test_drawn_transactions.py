@@ -173,7 +173,7 @@ class Game:
         script += [("plain", False, "raise")] * (random.random() < 0.1)
         self._conflicts, self._runs = random.choice([0, 1, 2]), 0
         try:
-            result = self._transact(iter(script))
+            result = self._transact(script)
         except (dynamokv.DynamoKVError, Refused):
             result = None
         # Each rival has written before the transaction ended.

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from dynamokv import Index, UsageError
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.testing import Ring
 
 BEFORE = {"a": 10, "b": 10}
@@ -26,11 +27,6 @@ WRITES = {
     "batch": lambda kv, bank: bank.batch_put({"b": 0, "a": 0}),
     "clear": lambda kv, bank: bank.clear(),
     "indexed": lambda kv, bank: kv.atomic(bank._scope.bucket, indexes=[Index("i", int)]).decr("a"),
-    "nested": lambda kv, bank: kv.transact(lambda tx: tx[bank].decr("a")),
-    "nested, with an earlier key": lambda kv, bank: kv.transact(
-        lambda tx: (tx[bank].incr("0"), tx[bank].decr("a"))
-    ),
-    "within a nested one": lambda kv, bank: kv.transact(lambda tx: bank.decr("a")),
     "task": lambda kv, bank: asyncio.run(bank.asyncio.decr("a")),
 }
 
@@ -72,7 +68,8 @@ async def test_an_awaited_function_is_guarded_too(node, key, how):
         lambda kv, bank: bank.delete("missing"),
         lambda kv, bank: bank.expire("a"),
         lambda kv, bank: bank.put("a", 10, request="once"),
-        lambda kv, bank: kv.transact(lambda tx: tx[bank].put("c", tx[bank].get("missing"))),
+        lambda kv, bank: kv.atomic(bank._scope.bucket, indexes=[Index("i", int)]).incr("b"),
+        lambda kv, bank: Internals(kv).transact(lambda tx: tx[bank].incr("b")),
     ],
 )
 def test_other_writes_are_made(store, bank, write):
@@ -126,24 +123,48 @@ async def test_other_tasks_and_those_that_outlive_the_function_are_free(store, b
     assert await bank.get("a") == 14
 
 
-def test_a_nested_transaction_commits_alone_and_warns_once(simulated, key, caplog):
+NESTED = {
+    "same handle": lambda kv, other, pay: kv.transact(pay),
+    "other handle": lambda kv, other, pay: other.transact(pay),
+    "task": lambda kv, other, pay: asyncio.run(kv.asyncio.transact(pay)),
+}
+
+
+@pytest.mark.parametrize("how", NESTED)
+def test_a_nested_transaction_is_refused(simulated, key, how):
+    """It paid at each attempt of the outer one, and also if that failed."""
     kv, bank = simulated[0], simulated[0].atomic(key)
 
-    def reserve(tx):
-        tx[bank].incr("reserved")
+    def pay(tx):
+        tx[bank].incr("paid")
 
-    def order(tx):
-        kv.transact(reserve)
-        raise LookupError
+    with pytest.raises(UsageError, match="outer tx"):
+        kv.transact(lambda tx: (tx[bank].put("order", 1), NESTED[how](kv, simulated[1], pay)))
+    assert [*bank] == []
+    kv.transact(lambda tx: pay(tx))
+    assert bank["paid"] == 1
 
-    kv.transact(reserve)
-    assert not caplog.records
-    for _ in range(2):
-        with pytest.raises(LookupError):
-            kv.transact(order)
-    assert bank["reserved"] == 3
-    [warning] = [it for it in caplog.records if it.name == "dynamokv.transactions"]
-    assert "reserve" in warning.message
+
+@pytest.mark.asyncio
+async def test_only_the_running_function_may_not_transact(store, bank):
+    kv, has_ended = store.asyncio, asyncio.Event()
+
+    async def pay(tx):
+        await tx[bank].incr("a")
+
+    async def pay_later():
+        await has_ended.wait()
+        await kv.transact(pay)
+
+    async def order(tx):
+        with pytest.raises(UsageError, match="outer tx"):
+            await kv.transact(pay)
+        return asyncio.create_task(pay_later())
+
+    later = await kv.transact(order)
+    has_ended.set()
+    await later
+    assert await bank.asyncio.get("a") == 11
 
 
 def test_the_refusal_names_no_entry_of_an_index(store, key):

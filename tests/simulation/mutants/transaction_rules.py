@@ -152,9 +152,14 @@ TRANSACTION_RULES = (
     Mutant(
         "a second attempt gets a used-up iterator",
         Edit(
-            "dynamokv.api.transactions.reruns:_Replay._rewind", "deque(self._outcomes)", "deque()"
+            "dynamokv.api.plumbing.single_use:refuse_single_use", "_is_single_use(thing)", "False"
         ),
-        _DRAWN,
+        "api/transactions/test_single_use.py::test_what_can_be_read_only_once_is_refused_at_once",
+    ),
+    Mutant(
+        "a nested transaction commits at each attempt",
+        Edit("dynamokv.api.transactions.transactions:transact", "outer.space is not None", "False"),
+        "api/transactions/test_outside_writes.py::test_a_nested_transaction_is_refused",
     ),
     Mutant(
         "a function writes without tx what it has read",
