@@ -1,6 +1,7 @@
-"""Lets a member tell from the bytes of a stored set, without decoding them, whether its write only
-removes items.
+"""What can be told of stored sets without decoding them: whether a record has one, and whether a
+write only removes items.
 
+Sets and ordinary values share their keys, and a write of one kind must not replace the other kind.
 ``api/sets/stored.py`` writes them, and ``docs/formats/value.md`` has the layout.
 """
 
@@ -9,8 +10,14 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from dynamokv.records import record as records
+
 SET_HEADER: Final = bytes.fromhex("db5e7c41d2a9306b03")
 """Begins a set of ``kv.sets``. It is a random CBOR tag, which no other value has."""
+
+SHAPE, SMALL_SHAPE = slice(2, 6), b"\0\1\0\x09"
+"""``record[SHAPE] <= SMALL_SHAPE`` says that it has one version and at most 9 actors. Its first
+``ROW_HEAD_BYTES`` then include the header of a set. Every put asks, so it is no function."""
 
 _NEW_ADD: Final = re.compile(rb"\x84\x48.{8}\x40\x00", re.DOTALL)
 """The CBOR that begins an add which this write makes: a list of four (0x84), an id of 8 bytes
@@ -21,3 +28,27 @@ def is_removal(value: bytes) -> bool:
     """Whether a value is a set whose write adds no item. An item that looks like a new add makes
     the answer False."""
     return value.startswith(SET_HEADER) and _NEW_ADD.search(value) is None
+
+
+def has_set(record: bytes, wall_ms: int) -> bool:
+    """Whether a version is a set that has not expired, as an emptied one has. For the head of a
+    record, it is also True if a value that is cut off may be such a set."""
+    at, versions = records.version_heads(record)
+    for *_, expires_ms, length in versions:
+        is_alive = not 0 < expires_ms <= wall_ms
+        start = record[at : at + len(SET_HEADER)]
+        if is_alive and length >= len(SET_HEADER) and SET_HEADER.startswith(start):
+            return True
+        at += length
+    return False
+
+
+def without_sets(record: bytes, wall_ms: int) -> bytes:
+    """The record for an ordinary read: without its sets, if a live ordinary value is beside
+    them."""
+    if SET_HEADER not in record:
+        return record
+    found = records.decode(record)
+    others = tuple([it for it in found.versions if not it.value.startswith(SET_HEADER)])
+    has_value = any(it.alive(wall_ms) for it in others)
+    return records.encode(found._replace(versions=others)) if has_value else record

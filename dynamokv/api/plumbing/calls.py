@@ -44,6 +44,7 @@ from dynamokv.records import keys as row_keys
 from dynamokv.records import record as records
 from dynamokv.records.context import NOTHING_SEEN, SEAL_BYTES, token_of
 from dynamokv.records.key_kinds import KeyKind
+from dynamokv.records.set_values import without_sets
 from dynamokv.runtime.system.clocks import SystemClock
 from dynamokv.types import REGIONAL, SINGLES, SLOPPY, Consistency
 from dynamokv.types import Level as Level
@@ -500,6 +501,9 @@ def value_of(scope: Scope, record: bytes, default: Any, seal: bytes, key: Key = 
         return decode_value(value, scope.serializer)
     if record[records.VERSION_COUNT] > records.ONE_VERSION:
         scope.lookups.with_siblings += 1
+        # The error of ``keep_all`` has a context, with which a put would replace the sets.
+        if scope.resolver is not keep_all:
+            record = without_sets(record, scope.clock.wall_ms())
     if scope.resolver is latest:
         value = records.latest_value(record, scope.clock.wall_ms())
         return default if value is None else decode_value(value, scope.serializer)

@@ -69,6 +69,13 @@ def put_error(code: int, name: bytes = b"") -> errors.UsageError:
             "(siblings), so nothing was written: read() the key, merge .values, and put() the "
             "result with the new .context"
         )
+    if code == m.PutError.SET:
+        key = errors.key_phrase(*whole_key(name)) if name else "a key"
+        return errors.UsageError(
+            f"{key} holds a set, so nothing was written: "
+            "kv.sets(name) and kv.bucket(name) share their keys, so give them different names. To "
+            "replace the set, delete() the key first"
+        )
     return errors.InvalidContext(
         "the context is damaged, or belongs to another key or ring: pass read(key).context "
         "unchanged"

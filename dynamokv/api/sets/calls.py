@@ -342,7 +342,7 @@ class Change:
 
     def _look_up(self, put: _Put, read: _SetRead) -> None:
         """Make sure that a put whose outcome is unknown does not add its items a second time."""
-        found = _set_of(self._scope, read.record)
+        found = _set_to_change(self._scope, read.record)
         ids = put.recent
         recent = found.state.recent
         if put.is_done or put.is_refused or not ids:
@@ -422,7 +422,7 @@ class Change:
 
     def _prepare(self, read: _SetRead, others: list[Change]) -> None:
         """Make the write of this change, with as many of the others as possible."""
-        found = _set_of(self._scope, read.record)
+        found = _set_to_change(self._scope, read.record)
         context = read.context
         changes = [self, *filter(self._can_include, others)]
         if not read.has_owner:
@@ -531,10 +531,21 @@ def _set_of(scope: Scope, record: bytes) -> stored.StoredSet:
     found = stored.set_in(record, scope.clock.wall_ms())
     # For the metrics, count the read if the record has several versions.
     scope.lookups.with_siblings += record[VERSION_COUNT] > ONE_VERSION
-    if found.others:
+    if found.others and not found.state.adds:
         raise errors.SerializationError(
             "a key holds an ordinary value, not a set: read or delete it with "
             "kv.bucket(name), and give sets a bucket of their own"
+        )
+    return found
+
+
+def _set_to_change(scope: Scope, record: bytes) -> stored.StoredSet:
+    """``_set_of`` for a change, whose write replaces all siblings."""
+    found = _set_of(scope, record)
+    if found.others:
+        raise errors.SerializationError(
+            "a key holds an ordinary value beside its set, so the set was not changed: get() both, "
+            "delete the key with kv.bucket(name), and give sets a bucket of their own"
         )
     return found
 

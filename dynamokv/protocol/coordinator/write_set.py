@@ -5,7 +5,8 @@ by a *dot*: its coordinator's id and logical time.
 
 A put without a context must replace all that was acknowledged before it began. Its coordinator may
 have missed such a write. An owner that has it then reports it as a sibling, and the put is
-*reissued*: its value gets a later dot, with a context that covers the missed write.
+*reissued*: its value gets a later dot, with a context that covers the missed write. A set is not
+reported, and so stays.
 
 An increment of a counter replaces no other writes, but it has to take the counter's expiry. A
 coordinator that has missed the counter's creation or its deletion gives it the wrong one. So owners
@@ -137,11 +138,11 @@ class WriteSet:
             rows += [(key, merged)] if merged is not None else []
             if abstained:
                 # Repair may have restored lost writes since. Note them as missed, just as if
-                # another owner had reported them as siblings. ``beside`` makes such a report: the
-                # context of ``held`` if that has siblings, else nothing.
+                # another owner had reported them as siblings. ``missed_by`` makes such a report.
                 held = merged or state.store.peek(key) or record
-                is_increment = self._token(at) == INCREMENT
-                self._note(at, held if is_increment else records.beside(record, held))
+                if self._token(at) != INCREMENT:
+                    held = state.store.missed_by(key, record, held, state.clock.wall_ms())
+                self._note(at, held)
         return rows
 
     # --- When a put without a context has missed earlier writes -----------------------------------

@@ -42,6 +42,7 @@ from dynamokv.wire.messages import PutDone, PutError, PutRequest, Replicate
 from dynamokv.wire.schema import needs_no_owner
 
 _RECORD, _CONTEXT = attrgetter("record"), attrgetter("token")
+_OVER_SET = PutError.SET
 
 # Quicker constructors of these named tuples.
 _new_acknowledged_records = constructor(AcknowledgedRecords)
@@ -67,19 +68,21 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         put.turn = silent_at(state, put.deadline, others)  # Then fallback members are asked.
     # Make a ``NewVersion`` of each key: its new record, and the causal context for the caller. A
     # refused key gets an error instead, and a batch that has to be split gets nothing at all.
+    # If the general path has to begin again, the logical clock is set back to this reading, so that
+    # both paths make the same versions.
+    clock = state.hybrid.last, state.hybrid.needs_ceiling
     if request.contexts:  # It has one for each key, or none at all.
-        # If the general path has to begin again, the logical clock is set back to this reading, so
-        # that both paths make the same versions.
-        clock = state.hybrid.last, state.hybrid.needs_ceiling
         put.versions, put.keeps_siblings = make_all(state, request, keys), all(request.contexts)
         # Siblings that an owner reports need no further round if each key has a context. But an
         # increment, whose context is ``INCREMENT``, may get another expiry from them.
         put.keeps_siblings &= request.contexts[0] != INCREMENT
-        if NewVersion not in map(type, put.versions):
-            state.hybrid.take_back(clock)
-            return None  # each key or the batch is refused, which the general path reports
+        is_refused = NewVersion not in map(type, put.versions)  # each key, or the batch
     else:
         put.versions = make_plain(state, request, keys, request.values)
+        is_refused = _OVER_SET in put.versions
+    if is_refused:
+        state.hybrid.take_back(clock)
+        return None  # The general path reports it.
     errors: list[int] = []
     if request.contexts[1:]:  # With several, ``WriteSet`` drops refused and repeated keys.
         writes = WriteSet(keys, put.versions, request.contexts)

@@ -94,6 +94,8 @@ class PutError(IntEnum):
     """The key would have too many siblings, or too large ones."""
     ELSEWHERE = 3
     """No refusal: another reply to this request answers the name. It never leaves a process."""
+    SET = 4
+    """The key holds a set, and the value is an ordinary one."""
 
 
 ONE_BY_ONE: Final = "the coordinator takes only one write of a key in a request"

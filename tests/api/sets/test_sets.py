@@ -215,7 +215,6 @@ def test_ordinary_reads_refuse_a_set(simulated, carts, key):
 
 def test_sets_refuse_an_ordinary_value(simulated, carts, key):
     rows = simulated[0].bucket("carts")
-    carts.add(key, "milk")
     rows.put(key, {"tea"})
     for call in (carts.get, carts.delete, lambda k: carts.add(k, 1), lambda k: carts.discard(k, 1)):
         with pytest.raises(dynamokv.SerializationError, match="holds an ordinary value"):

@@ -250,6 +250,11 @@ LOST_WRITES = (
         "protocol/repair/hinted_handoff/test_delivery.py::test_a_hint_is_acknowledged_when_it_is_durable",
     ),
     Mutant(
+        "a put replaces a set that it has missed",
+        Edit("dynamokv.protocol.replica.store:ReplicaStore.missed_by", "if keeps_set", "if False"),
+        "protocol/coordinator/test_put_over_sets.py::test_an_owner_reports_its_set_only_to_a_delete",
+    ),
+    Mutant(
         "a stand-in counts for a strict write",
         Edit(
             "dynamokv.protocol.coordinator.quorum_put:QuorumPut.on_reply",
