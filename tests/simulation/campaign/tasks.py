@@ -51,14 +51,6 @@ class VirtualForTurn(Wait):
             left -= POLL_SECONDS
 
 
-class NoQueue(Turnstile):
-    """A session with one task has nobody to wait for."""
-
-    async def wait(self, opening):
-        if opening is not None:
-            await opening()
-
-
 class TaskSession(Access):
     """The session of one task.
 
@@ -67,7 +59,7 @@ class TaskSession(Access):
     """
 
     opened = True
-    turnstile = NoQueue()
+    turnstile = Turnstile()
 
     def __init__(self, host, timeout=None):
         self.process, self._host, self.replies = host.process, host, []
