@@ -272,8 +272,6 @@ class PendingRequests(Generic[State]):
         self.retries.forget(ticket)
         id = self.by_ticket.get(ticket)
         if id is not None:
-            if isinstance(operation := self.operations[id], ForwardOp):
-                operation.on_cancelled(self.state)
             self.end(id, self.state.clock.monotonic())
         return []
 

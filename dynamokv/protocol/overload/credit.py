@@ -145,10 +145,6 @@ class Credit:
             window.fetches[id] = window.questions[id][1]
             window.fetches.move_to_end(id, last=False)
 
-    def is_unanswered(self, peer: bytes, id: int) -> bool:
-        """Whether this message still holds credit."""
-        return peer in self._windows and id in self._windows[peer].questions
-
     def is_behind(self, peer: bytes, since: float, now: float) -> bool:
         """Whether a read sent before ``since`` is unanswered, and the answer may still come. For a
         far peer, it must have been sent two round trips earlier still (``patience``).

@@ -1,8 +1,9 @@
 """The application's calls, on their way from the event loop to the protocol core and back.
 
 ``pending``       takes each call, and delivers its reply to a ``reply_future``. Begin here.
-``write_order``   lets an atomic write wait for the earlier ones of its key.
+``put_order``     lets a write wait for the earlier ones of its key, among the ``waiting_writes``.
+``write_order``   does the same for atomic keys.
 ``call_queue``    lets calls wait while too many are in flight, in the order of ``queue_order``.
-``batcher``       joins concurrent calls into one request, with ``shared_put`` and ``followers``.
+``batcher``       joins concurrent calls into one request, with ``shared_put``.
 ``observer``      notes slow calls, and finds hot keys by ``sampling``.
 """

@@ -22,8 +22,6 @@ from __future__ import annotations
 from collections.abc import Hashable
 from typing import Final, TypeAlias
 
-from dynamokv.runtime.calls.followers import UNCOUNTED_SHARE
-
 Kind: TypeAlias = tuple[Hashable, Hashable]
 """The route of calls, and their options."""
 
@@ -31,6 +29,9 @@ WAIT_SECONDS: Final = 0.02
 """How long a batch may wait for one of its own kind, however quick answers are."""
 
 WAIT_SECONDS_MAX: Final = 0.5
+
+UNCOUNTED_SHARE: Final = 1 / 16
+"""A wait under this share of a timeout is not deducted, so that the call still shares a batch."""
 
 PATIENCE: Final = 5
 """Under load, a request is waited for until it has taken this multiple of the usual time."""

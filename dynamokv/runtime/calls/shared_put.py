@@ -1,6 +1,6 @@
 """One request for the puts of several calls, and each call's share of its reply.
 
-Writes of one key keep their order, in one of three ways:
+Writes of one key are all of one of three kinds:
 
 - Those with a *context*, which names the versions that a put replaces, are all sent. The
   coordinator applies one after the other.
@@ -10,16 +10,32 @@ Writes of one key keep their order, in one of three ways:
 
 from __future__ import annotations
 
+from operator import attrgetter
+from typing import Any, Final
+
 from dynamokv.records import counters
 from dynamokv.records.context import NOTHING_SEEN
-from dynamokv.wire.messages import PutDone, PutError, PutRequest
+from dynamokv.wire.messages import Failed, FailedCode, PutDone, PutError, PutRequest
 
 Call = tuple[int, PutRequest]
 """The ticket of a call, and its own request."""
 
+PUT_OPTIONS: Final[attrgetter[Any]] = attrgetter(
+    "level", "sloppy", "delete", "ttl_ms", "expires_ms"
+)
+"""The fields of a request that apply to all its writes."""
+
+_NOT_TOGETHER: Final = (FailedCode.REGROUP, FailedCode.RATE_LIMITED, FailedCode.NO_COPY)
+
+
+def may_succeed_alone(failure: Failed) -> bool:
+    """Whether a shared request has done nothing, for a reason that some of its calls may lack."""
+    is_full = failure.code == FailedCode.OVERLOADED and failure.no_room
+    return is_full or failure.code in _NOT_TOGETHER
+
 
 class SharedPut:
-    """The puts of these calls, which have one key each, and the same options.
+    """The puts of these calls, which have one key each. The options are those of the last.
 
     Attributes:
         request: what is sent for all of them.
@@ -52,7 +68,7 @@ class SharedPut:
             self._senders[at] = ticket
         # A request has a context for each name, or none at all.
         given = contexts if any(contexts) else []
-        self.request = calls[0][1]._replace(names=names, values=values, contexts=given)
+        self.request = calls[-1][1]._replace(names=names, values=values, contexts=given)
 
     def split(self, reply: PutDone) -> tuple[list[PutDone], list[Call]]:
         """The replies of single calls, whose ids are their tickets, and the calls that this reply

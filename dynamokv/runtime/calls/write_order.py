@@ -14,9 +14,6 @@ Rules:
       come back behind the later writes. If it may have been applied, it is marked ``again``. The
       owners recognise it by its unique token, and do not apply it twice.
     - A cancelled write that was sent may still be applied, so the next one waits for its answer.
-    - Waiting uses up the call's timeout (``budget_ms``), and is bounded in calls and in bytes. But
-      the rest of the event loop's round in which it was made does not: no answer could be read
-      meanwhile. Otherwise gathered tasks that compute before they write would fail each other.
     - Locks and elections take no part. Their writes name the version that they replace, and a
       renewal must not wait for an attempt to acquire.
 """
@@ -32,9 +29,9 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
-from dynamokv.protocol.overload.admission import Refusal
-from dynamokv.runtime.calls.call_queue import SHARE_LEFT, coarse_ms
+from dynamokv.runtime.calls.call_queue import coarse_ms
 from dynamokv.runtime.calls.reply_future import ReplyFuture
+from dynamokv.runtime.calls.waiting_writes import WaitingWrite, WaitingWrites
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 
@@ -44,34 +41,16 @@ WRITES_MAX: Final = limits.REQUESTS_KEPT
 CANCELLED_SECONDS: Final = 1.0
 """A cancelled write holds up its key for this long at most: a few round trips between regions."""
 
-LONG_ROUND_SECONDS: Final = 0.05
-"""The deadlines of waiting writes are moved only after a round of the event loop that has taken
-longer than this. A shorter one is not worth new timers."""
-
 _SEND_AGAIN: Final = (m.FailedCode.REGROUP, m.FailedCode.REPEAT)
 """The failures that ask the sender for another attempt."""
 
 _UNCERTAIN: Final = (m.FailedCode.REPEAT, m.FailedCode.INDETERMINATE)
 """The failures after which the write may have been applied."""
 
-_TOO_LATE: Final = Refusal(
-    "overloaded_waiting", "the call's time was over while it waited for earlier writes of its key"
-)
-_TOO_MANY: Final = Refusal(
-    "overloaded_calls", "too many atomic writes of this process wait for earlier ones of their keys"
-)
 
+class _OrderedWrite(WaitingWrite):
+    """One call. ``sent`` is the request in flight that it is a part of."""
 
-class _OrderedWrite:
-    """One call.
-
-    Attributes:
-        timer: ends its wait; None unless it waits.
-        sent: the request in flight that it is a part of.
-        is_alone: it may not share a request.
-    """
-
-    timer: asyncio.TimerHandle | None = None
     sent: _SentWrites | None = None
 
     def __init__(self, ticket: int, request: Any, waiter: ReplyFuture, now: float) -> None:
@@ -79,6 +58,7 @@ class _OrderedWrite:
         self.request = request
         self.waiter = waiter
         self.deadline = now + request.budget_ms / 1000
+        self.size_bytes = len(request.content)
         self.is_alone = request.again  # a batch has only first attempts
 
 
@@ -135,15 +115,13 @@ class WriteOrder:
         forget: Callable[[int], None],
     ) -> None:
         self._loop = loop
-        self._state = state
         self._now = state.clock.monotonic
         self._submit = submit
         self._is_unsent = is_unsent
         self._forget = forget
         self._lines: dict[bytes, _KeyLine] = {}
         self._writes: dict[int, _OrderedWrite] = {}
-        self._waiting_bytes = 0
-        self._arrivals: list[tuple[_OrderedWrite, float]] = []  # in lines since this round
+        self._waiting = WaitingWrites(loop, state, self._answer)
 
     def add(self, ticket: int, request: m.AtomicRequest, waiter: ReplyFuture) -> None:
         """Send a write, or let it wait for the earlier ones of its key."""
@@ -155,17 +133,8 @@ class WriteOrder:
             line.in_flight = 1
             sent = _SentWrites([write], now, self._on_end)
             sent.ticket = self._submit(request, sent)
-        elif (
-            len(self._writes) > limits.CALLS_WAITING_MAX
-            or self._waiting_bytes > limits.CALLS_WAITING_BYTES * self._state.settings.queue_scale
-        ):
-            self._refuse(write, _TOO_MANY)
-        else:
-            self._begin_wait(write)
+        elif self._waiting.admit(write, now):
             self._lines[name].append(write)
-            if not self._arrivals:
-                self._loop.call_soon(self._end_round)
-            self._arrivals.append((write, now))
 
     def forget(self, ticket: int) -> bool:
         """Drop a cancelled call. Returns False if it is none of these."""
@@ -173,7 +142,7 @@ class WriteOrder:
         if write is None:
             return False
         if (sent := write.sent) is None:  # it is still in its line
-            self._end_wait(write)
+            self._waiting.end(write)
         elif self._is_unsent(sent.ticket):  # the other writes of its batch return to the line
             self._withdraw(sent)
         elif not any(it.ticket in self._writes for it in sent.writes):  # all are cancelled
@@ -187,34 +156,6 @@ class WriteOrder:
             while writes := self._take(line, 1):
                 line.in_flight += 1
                 self._send(writes)
-
-    # --- waiting ----------------------------------------------------------------------------------
-
-    def _end_round(self) -> None:
-        """Give the new writes the time back for which the loop has been busy since."""
-        arrivals = self._arrivals
-        self._arrivals = []
-        now = self._now()
-        for write, since in arrivals:
-            if write.timer is not None and now - since > LONG_ROUND_SECONDS:
-                self._end_wait(write)
-                write.deadline += now - since
-                self._begin_wait(write)
-
-    def _begin_wait(self, write: _OrderedWrite) -> None:
-        due = self._loop.time() + max(0.0, write.deadline - self._now())
-        write.timer = self._loop.call_at(due, partial(self._refuse, write, _TOO_LATE))
-        self._waiting_bytes += len(write.request.content)
-
-    def _end_wait(self, write: _OrderedWrite) -> None:
-        if write.timer is not None:
-            write.timer.cancel()
-            write.timer = None
-            self._waiting_bytes -= len(write.request.content)
-
-    def _refuse(self, write: _OrderedWrite, refusal: Refusal) -> None:
-        self._end_wait(write)
-        self._answer(write, m.Failed.because(write.ticket, *self._state.overloaded(refusal)))
 
     # --- sending ----------------------------------------------------------------------------------
 
@@ -230,7 +171,7 @@ class WriteOrder:
         # The increments of a failed batch are repeated at once, because their sum has no order.
         while line and all(map(_is_repeated_increment, (requests[0][0], line[0]))):
             if (write := line.popleft()).timer is not None:
-                self._end_wait(write)
+                self._waiting.end(write)
                 requests.append([write])
         line.in_flight = len(requests)  # first, because one may be answered at once
         for writes in requests:
@@ -243,18 +184,13 @@ class WriteOrder:
         now = self._now()
         while line and len(writes) < most:
             write = line[0]
-            request = write.request
             if write.timer is None:  # it was cancelled or refused
                 line.popleft()
-            elif write.deadline - now < min(line.seconds, request.budget_ms / 1000 * SHARE_LEFT):
-                # It has less time left than a request takes, and less than half of its timeout.
-                # If it ran out in flight, the outcome of its whole batch would be unknown.
-                self._refuse(write, _TOO_LATE)
-            else:
-                size += len(request.content)
+            elif not self._waiting.refuse_if_late(write, now, line.seconds):
+                size += write.size_bytes
                 if writes and (size > limits.BATCH_GROUP_BYTES or not _may_share(writes[0], write)):
                     break
-                self._end_wait(write)
+                self._waiting.end(write)
                 writes.append(line.popleft())
         return writes
 
@@ -301,7 +237,7 @@ class WriteOrder:
             for write in reversed(self._answer_or_repeat(writes, reply)):
                 if write.ticket in self._writes:  # not cancelled: back to the front of the line
                     write.sent = None
-                    self._begin_wait(write)
+                    self._waiting.begin(write)
                     line.appendleft(write)
         line.in_flight -= 1
         if line:

@@ -59,7 +59,7 @@ CHECK_SECONDS: Final = (2 * HEARTBEAT_MS + HEARTBEAT_TIMEOUT_MS) / 1000
 
 RETURN_SECONDS: Final = 0.25
 """Links that a freeze has broken are expected back within this time of the first one. Writes wait
-for that, because they could change their order if they went to another coordinator meanwhile."""
+for that, because another coordinator may lack the key's earlier writes."""
 
 POLL_SECONDS: Final = 0.02
 

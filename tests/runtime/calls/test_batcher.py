@@ -162,7 +162,7 @@ def test_under_load_the_batches_for_all_owners_leave_together() -> None:
 
 
 def test_a_batch_is_due_at_the_same_time_after_each_round() -> None:
-    calls, _ = behind_forwarded_puts(batching.LARGE_CALLS)
+    calls = behind_forwarded_puts(batching.LARGE_CALLS)
     calls.lone.wait(batching.WAIT_SECONDS * 3 / 4)
     calls.batcher.flush()
     assert calls.waits[-1] == pytest.approx(batching.WAIT_SECONDS / 4)
@@ -183,12 +183,13 @@ def test_a_put_replaces_an_earlier_one_whose_receipt_then_covers_nothing() -> No
 def test_puts_with_contexts_share_a_request_and_are_all_sent() -> None:
     calls = Calls()
     calls.put(1, "a", b"first", contexts=[b"seen"])
-    calls.put(2, "b")
+    calls.put(2, "b", contexts=[b"other"])
     calls.put(3, "a", b"second", contexts=[b"seen"])
+    calls.put(4, "a", b"of another worker")
     calls.batcher.flush()
-    [(ticket, request)] = calls.begun
-    assert request.values == [b"first", b"value", b"second"]
-    assert request.contexts == [b"seen", b"", b"seen"]
+    (ticket, request), (without_context, _) = calls.begun
+    assert (request.values, without_context) == ([b"first", b"value", b"second"], 4)
+    assert request.contexts == [b"seen", b"other", b"seen"]
     calls.batcher.reply(ticket, stored(b"1", b"2", b"3"))
     assert [it.contexts for it in calls.answers.values()] == [[b"1"], [b"2"], [b"3"]]
 
@@ -206,19 +207,6 @@ def test_a_reply_in_parts_answers_each_call_once(fails: bool) -> None:
     calls.batcher.reply(ticket, failed if fails else stored(b"A", b"", errors=[0, later]))
     assert [it == failed for it in calls.answers.values()] == [False, fails, fails]
     assert not calls.batcher.reply(ticket, failed)
-
-
-def test_writes_of_one_key_stay_in_order_where_they_are_not_alike() -> None:
-    calls = Calls()
-    calls.put(1, "x", delete=True)
-    calls.put(2, "k")
-    calls.put(3, "k", delete=True)
-    calls.put(4, "k", b"seen", contexts=[b"context"])
-    calls.batcher.flush()
-    order = [request for _, request in calls.begun if name("k") in request.names]
-    assert [(request.delete, request.contexts) for request in order] == [
-        *((False, []), (True, []), (False, [b"context"]))
-    ]
 
 
 def test_each_write_gets_its_own_outcome() -> None:
@@ -330,8 +318,8 @@ def test_forwarded_puts_at_one_share_their_first_owner() -> None:
         assert len({state.ring.owners_of(int.from_bytes(one))[0] for one in partitions}) == 1
 
 
-def behind_forwarded_puts(count: int) -> tuple[Calls, str]:
-    """A batch of this size is under way, and a round has ended with one more put, of this key."""
+def behind_forwarded_puts(count: int) -> Calls:
+    """A batch of this size is under way, and a round has ended with one more put."""
     calls = Calls(4)
     state = calls.lone.state
     owners = state.ring.locate(calls.lone.name(mine=False))[1]
@@ -339,28 +327,26 @@ def behind_forwarded_puts(count: int) -> tuple[Calls, str]:
     for ticket in range(1, count + 1):
         calls.put(ticket, next(keys))
     calls.batcher.flush()
-    calls.put(50, key := next(keys))
+    calls.put(50, next(keys))
     calls.batcher.flush()
-    return calls, key
+    return calls
 
 
 def test_forwarded_puts_do_not_wait_for_a_small_batch() -> None:
-    calls, _ = behind_forwarded_puts(batching.LARGE_CALLS - 1)
+    calls = behind_forwarded_puts(batching.LARGE_CALLS - 1)
     assert (len(calls.begun), calls.waits) == (2, [])
 
 
-@pytest.mark.parametrize("until", ["reply", "time", "same key", "context"])
+@pytest.mark.parametrize("until", ["reply", "time"])
 def test_forwarded_puts_collect_behind_a_large_batch(until: str) -> None:
     """The batches of a client with 64 callers fell apart into batches of six."""
-    calls, key = behind_forwarded_puts(batching.LARGE_CALLS)
+    calls = behind_forwarded_puts(batching.LARGE_CALLS)
     [(ticket, _)] = calls.begun
     assert calls.waits == [pytest.approx(batching.WAIT_SECONDS)]
     if until == "reply":
         calls.batcher.reply(ticket, stored(*[b""] * batching.LARGE_CALLS))
-    elif until == "time":
-        calls.lone.wait(batching.WAIT_SECONDS)
     else:
-        calls.put(51, key, budget_ms=77, contexts=[b"context"] * (until == "context"))
+        calls.lone.wait(batching.WAIT_SECONDS)
     calls.batcher.flush()
     assert calls.begun[1][0] == 50
 

@@ -11,7 +11,6 @@ import pytest
 from dynamokv import limits
 from dynamokv.limits import KiB, MiB
 from dynamokv.protocol.base.process_state import Settings
-from dynamokv.records.context import NOTHING_SEEN
 from dynamokv.records.keys import LEASE_BUCKET, atomic_name
 from dynamokv.runtime.calls.call_queue import CallQueue
 from dynamokv.runtime.startup.client import client_core
@@ -52,7 +51,6 @@ class Process:
     Attributes:
         begun: the requests of the calls that were begun, in that order.
         refused: why others were not.
-        replies: the other answers of calls that were not begun.
     """
 
     def __init__(self) -> None:
@@ -61,7 +59,6 @@ class Process:
         self.unanswered: set[int] = set()
         self.begun: dict[int, Any] = {}
         self.refused: dict[int, str] = {}
-        self.replies: dict[int, m.Message] = {}
         self.queue = CallQueue(
             self.state,
             self.unanswered,
@@ -83,10 +80,9 @@ class Process:
 
     def answer(self, ticket: int, message: m.Message) -> None:
         self.unanswered.remove(ticket)
-        if type(message) is m.Failed and message.code == m.FailedCode.OVERLOADED:
-            self.refused[ticket] = message.detail
-        else:
-            self.replies[ticket] = message
+        assert type(message) is m.Failed
+        assert message.code == m.FailedCode.OVERLOADED
+        self.refused[ticket] = message.detail
 
     def fill(self) -> list[int]:
         """Fill the window."""
@@ -96,10 +92,10 @@ class Process:
         self.unanswered.remove(ticket)
         assert self.queue.remove(ticket)
 
-    def end_all(self, reply: Any = None) -> None:
+    def end_all(self) -> None:
         """Answer one call after the other, until none is in flight."""
         while in_flight := self.unanswered.intersection(self.begun):
-            self.end(min(in_flight), reply=reply)
+            self.end(min(in_flight))
 
     def call(self, request: Any) -> int:
         self.tickets += 1
@@ -107,12 +103,12 @@ class Process:
         self.queue.add(self.tickets, request)
         return self.tickets
 
-    def end(self, *tickets: int, reply: Any = None) -> None:
+    def end(self, *tickets: int) -> None:
         """These are answered, and all that follows from it at once."""
         for ticket in tickets:
             self.unanswered.remove(ticket)
             if not self.queue.room:
-                self.queue.call_ended(ticket, reply)
+                self.queue.call_ended(ticket)
         self.later(0)
 
     def later(self, seconds: float) -> None:
@@ -366,76 +362,6 @@ def test_a_cancelled_write_keeps_the_order_of_those_around_it() -> None:
     assert [*process.begun][AT_ONCE:] == [first, last]
 
 
-DONE = m.PutDone(0, 1, 2, [b"a", b"b"], False, [], [b"context"], [])
-LOST = m.Failed.because(0, m.FailedCode.INDETERMINATE, "lost")
-
-
-@pytest.mark.parametrize(
-    ("reply", "shared"), [(DONE, DONE._replace(contexts=[NOTHING_SEEN])), (LOST, LOST)]
-)
-def test_a_replaced_put_gets_the_answer_of_the_later_one_without_its_context(
-    reply: Any, shared: Any
-) -> None:
-    process = Process()
-    window = process.fill()
-    first, second, last = [process.call(put_of(b"k", blind=True)) for _ in range(3)]
-    process.end(*window)
-    assert [*process.begun] == [*window, last]
-    assert not process.replies, "nothing is stored yet"
-    process.end(last, reply=reply)
-    assert process.replies == {first: shared, second: shared}
-    assert (len(process.queue), process.queue.bytes) == (0, 0)
-
-
-@pytest.mark.parametrize(
-    "other",
-    [
-        put_of(b"k"),
-        put_of(b"k", b"l", blind=True),
-        put_of(b"k", blind=True, level=Consistency.ONE),
-        put_of(b"k", blind=True, sloppy=False),
-    ],
-)
-def test_only_a_put_of_the_same_kind_replaces_another(other: m.PutRequest) -> None:
-    process = Process()
-    process.fill()
-    calls = [process.call(it) for it in (put_of(b"k", blind=True), other, put_of(b"k", blind=True))]
-    process.end_all()
-    assert [*process.begun][AT_ONCE:] == calls
-
-
-def test_a_put_is_sent_after_all_if_the_later_one_leaves_the_queue() -> None:
-    process = Process()
-    window = process.fill()
-    first, cancelled = [process.call(put_of(b"k", blind=True)) for _ in range(2)]
-    hasty = process.call(put_of(b"k", blind=True, budget_ms=10))
-    process.cancel(cancelled)
-    process.later(0.02)
-    process.end(*window)
-    assert ([*process.begun], [*process.refused]) == ([*window, first], [hasty])
-
-
-def test_a_replaced_put_is_refused_if_the_later_one_is_not_answered_in_its_time() -> None:
-    process = Process()
-    window = process.fill()
-    hasty = process.call(put_of(b"k", blind=True, budget_ms=100))
-    patient, last = [process.call(put_of(b"k", blind=True)) for _ in range(2)]
-    process.end(*window)
-    process.later(0.11)
-    assert [*process.refused] == [hasty]
-    process.end(last, reply=DONE)
-    assert [*process.replies] == [patient]
-
-
-def test_a_put_does_not_replace_one_that_has_more_time() -> None:
-    """The timeout of the later put failed both."""
-    process = Process()
-    window = process.fill()
-    puts = [process.call(put_of(b"k", blind=True, budget_ms=it)) for it in (5000, 100)]
-    process.end(*window)
-    assert [*process.begun] == [*window, *puts]
-
-
 def test_a_read_stays_behind_a_write_of_its_level_when_n_is_lowered() -> None:
     """The write was still taken to need more answers than the read."""
     process = Process()
@@ -445,7 +371,7 @@ def test_a_read_stays_behind_a_write_of_its_level_when_n_is_lowered() -> None:
     write = process.call(put_of(b"k"))
     process.state.change_settings(n=3)
     read = process.call(get())
-    process.end_all(DONE)
+    process.end_all()
     assert [ticket for ticket in process.begun if ticket >= write] == [write, read]
 
 
@@ -462,12 +388,11 @@ def test_no_call_overtakes_a_write_of_its_key_and_none_is_left(seed: int) -> Non
         if waiting and random.random() < 0.1:
             process.cancel(random.choice(waiting))
         if random.random() < 0.3:
-            process.end(min(process.unanswered.intersection(process.begun)), reply=DONE)
+            process.end(min(process.unanswered.intersection(process.begun)))
         process.later(0.01)
-    process.end_all(DONE)
+    process.end_all()
     assert not process.unanswered
     assert [*process.begun] != sorted(process.begun)
-    assert process.replies
     written: dict[bytes, int] = {}
     for ticket, request in process.begun.items():
         if type(request) is m.PutRequest:

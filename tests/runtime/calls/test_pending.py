@@ -64,8 +64,8 @@ def test_refused_calls_say_nothing_about_how_long_calls_take(
     monkeypatch.setattr(limits, "CALLS_AT_ONCE", 1)
     monkeypatch.setattr(limits, "CALLS_WAITING_MAX", 1)
     calls, waiter = calls_of(Noted()), Waiter()
-    for _ in range(5):
-        calls.submit(put_request(), cast(Any, waiter))
+    for number in range(5):
+        calls.submit(put_request(names=[b"\0%d" % number]), cast(Any, waiter))
     assert [type(reply) for reply in waiter.replies] == [m.Failed] * 2
     assert calls.queue._ended == 0
 
@@ -82,51 +82,6 @@ def test_the_reply_to_a_batch_ends_a_round():
     noted.told.clear()
     calls.on_reply(*tickets, m.Failed.because(0, m.FailedCode.INDETERMINATE, "no"))
     assert noted.told == ["end soon"]
-
-
-@pytest.fixture
-def shared(monkeypatch):
-    """Calls in which a put is under way for itself, and for an earlier one that it has replaced."""
-    monkeypatch.setattr(limits, "CALLS_AT_ONCE", 1)
-    noted, waiter = Noted(), Waiter()
-    noted.call_at = noted.call_later = lambda *_, **__: Noted()
-    calls = calls_of(noted)
-    window = [calls.submit(put_request(names=[b"\0%d" % it]), Waiter()) for it in range(2)]
-    replaced, sent = calls.submit(put_request(), waiter), calls.submit(put_request(), Waiter())
-    for ticket in window:
-        calls.forget(ticket)
-    calls.queue.admit()
-    calls.end_round()
-    assert calls.queue.is_shared(sent)
-    return calls, replaced, sent, waiter
-
-
-def test_a_cancelled_put_goes_on_for_the_one_that_it_has_replaced(shared):
-    """That one raised ``Overloaded``."""
-    calls, _, sent, waiter = shared
-    calls.forget(sent)
-    calls.on_reply(sent, m.PutDone(0, 1, 1, [b"a"], False, [], [b"context"], []))
-    assert [type(it) for it in waiter.replies] == [m.PutDone]
-    assert not calls
-
-
-@pytest.mark.parametrize("step", [1, -1])
-def test_a_shared_put_ends_with_its_last_caller(shared, step):
-    calls, *tickets, _ = shared
-    for ticket in tickets[::step]:
-        calls.forget(ticket)
-    assert not calls
-
-
-def test_a_replaced_put_waits_for_the_next_member_in_place_of_a_cancelled_one(shared):
-    calls, replaced, sent, _ = shared
-    retries = Retries(SingleNode().state)
-    failure = m.Failed.because(0, m.FailedCode.UNAVAILABLE, "")
-    retries.close = list
-    retries.waiting[sent] = FailedCall(1, put_request(), 1e6, failure)
-    calls.forget(sent)
-    held = calls.hold(retries)
-    assert (replaced in held, sent in held) == (True, False)
 
 
 def test_a_batched_call_waits_for_the_next_member():

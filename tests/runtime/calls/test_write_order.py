@@ -136,7 +136,7 @@ def test_a_long_round_of_the_loop_does_not_use_up_the_timeouts_of_its_writes(sen
 
 
 def test_the_wait_ends_at_the_timeout_at_the_bound_and_at_the_close(sender, monkeypatch):
-    monkeypatch.setattr(limits, "CALLS_WAITING_MAX", 3)
+    monkeypatch.setattr(limits, "CALLS_WAITING_MAX", 2)
     sent, late, waiting, extra = (sender.write(0, budget_ms=it) for it in (900, 100, 900, 900))
     sender.run()
     sender.run(0.2)

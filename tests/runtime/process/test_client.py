@@ -106,6 +106,18 @@ def test_a_late_write_is_sent_once_and_its_line_is_used_again(member, client, mo
     until(lambda: line in line.pool.idle, "the line is returned")
 
 
+@pytest.mark.usefixtures("patient")
+def test_a_put_waits_for_the_direct_put_of_another_thread(member, client, threads):
+    """Each had a connection of its own, and the member read them in any order."""
+    with held(member):
+        earlier = threads.submit(client.put, "job", "running")
+        until(runtime_of(member).transport.has_frames, "the request arrives")
+        later = threads.submit(client.put, "job", "done")
+        until(lambda: runtime_of(client).calls.put_order._lines, "the later put waits")
+    assert earlier.result().acks == later.result().acks == 1
+    assert client.get("job") == "done"
+
+
 def test_a_write_without_an_answer_ends_at_its_timeout(member, client):
     with held(member), pytest.raises(Indeterminate, match="no answer in time"):
         client.put("k", 1, timeout=0.05)

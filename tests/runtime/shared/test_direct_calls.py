@@ -208,7 +208,9 @@ def test_no_call_overtakes_an_interrupted_write_that_went_through_the_core(host,
         signal_when(lambda: replies, interrupt),
         pytest.raises(KeyboardInterrupt),
     ):
-        worker.put("order", bytes(100_000), timeout=60)
+        worker.put("interrupted", bytes(100_000), timeout=60)
+    with pytest.raises(dynamokv.Overloaded, match="earlier writes"):
+        worker.put("interrupted", "last", timeout=0.05)
     assert passes_the_core(worker, lambda: worker.put("order", "last"))
     assert not passes_the_core(worker, lambda: worker.get("order"))
 

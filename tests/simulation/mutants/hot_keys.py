@@ -3,6 +3,7 @@
 from tests.simulation.mutants.patch import Edit, Mutant
 
 _SPLIT = "dynamokv.runtime.calls.shared_put:SharedPut.split"
+_ORDER = "dynamokv.runtime.calls.put_order:PutOrder"
 _COORDINATOR = "dynamokv.protocol.coordinator"
 _REISSUE = f"{_COORDINATOR}.put:PutOp._reissue"
 
@@ -31,17 +32,12 @@ HOT_KEYS = (
     Mutant(
         "a write overtakes one of its key that waits for room",
         Edit("dynamokv.runtime.waiting.needs:names_written", "message.names if", "() if"),
-        "bounded",
+        "runtime/waiting/test_line.py",
     ),
     Mutant(
-        "a put overtakes a batch that has taken its key to another owner",
-        Edit(f"{_COORDINATOR}.forward:ForwardOp.start", " or len(request.names) > 1", ""),
-        "protocol/coordinator/test_put_order.py",
-    ),
-    Mutant(
-        "a sibling is sent behind a put that may be reissued",
-        Edit(f"{_COORDINATOR}.forward:_may_replace", "return not ", "return False and not "),
-        "protocol/coordinator/test_put_order.py",
+        "a thread's put overtakes that of another thread",
+        Edit(f"{_ORDER}.add", " or name in self._claims", ""),
+        "runtime/calls/test_put_order.py",
     ),
     Mutant(
         "one context lets a whole batch keep its siblings",

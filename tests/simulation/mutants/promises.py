@@ -17,6 +17,11 @@ _CLOCKS = "promises/test_clocks.py::test_"
 
 PROMISES = (
     Mutant(
+        "a put is sent while an earlier one of its key is in flight",
+        Edit("dynamokv.runtime.calls.put_order:PutOrder.add", "name in in_flight or ", ""),
+        "promises/test_order.py::test_the_later_write_wins_after_a_pause_of_any_owner",
+    ),
+    Mutant(
         "one disk is enough for a quorum",
         Edit(_PAXOS + "round:PaxosRound._enter", "Consistency.QUORUM,", "Consistency.ONE,"),
         _DURABILITY + "any_majority_of_disks_has_each_write_after_a_power_cut",

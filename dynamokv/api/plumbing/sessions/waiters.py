@@ -33,6 +33,7 @@ from dynamokv.api.plumbing.tracing import traced_call
 from dynamokv.errors import ClosedDuringWrite, ClosedError
 from dynamokv.protocol.extensions.leases.replies import READS, reply_from
 from dynamokv.runtime.calls.observer import SLOW_SECONDS
+from dynamokv.runtime.calls.put_order import ORDERED
 from dynamokv.runtime.process.direct import DirectRuntime, Unfinished
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.threads.greenlets import is_patched
@@ -65,20 +66,37 @@ def block_thread(
         call.note_wait()  # tells the call's tracing span that it was no local hit
     began = monotonic()
     cpu = time.process_time()
+    claimed: list[bytes] | None = None
     try:
         if not isinstance(runtime, DirectRuntime) or len(messages) != 1:
             return _through_loop(runtime, messages, loop, None)
         # A client or a worker sends a single request from this thread, which saves waking the loop.
         # It leaves retries and other hard cases unfinished.
+        if type(messages[0]) in ORDERED:
+            claimed = runtime.calls.put_order.claim(messages[0])
+            if claimed is None:  # it has to wait for earlier writes of its keys
+                return _through_loop(runtime, messages, loop, None)
         reply = runtime.call_directly(messages[0])
-        if isinstance(reply, Unfinished):
-            return _through_loop(runtime, [reply.request], loop, reply)
-        return [reply]
+        if not isinstance(reply, Unfinished):
+            return [reply]
+        if claimed and not reply.is_sent:  # the loop puts it in order
+            _unclaim(runtime, claimed, loop)
+            claimed = None
+        return _through_loop(runtime, [reply.request], loop, reply)
     finally:
+        if claimed:
+            _unclaim(runtime, claimed, loop)
         if messages:
             runtime.latencies.add(messages[0], seconds := monotonic() - began)
             if seconds > SLOW_SECONDS:
                 runtime.observer.note_slow(messages, began, time.process_time() - cpu)
+
+
+def _unclaim(runtime: Runtime, names: list[bytes], loop: LoopThread | ApplicationLoop) -> None:
+    """Let the writes go that have waited for this thread's."""
+    if runtime.calls.put_order.unclaim(names):
+        with contextlib.suppress(ClosedError):
+            loop.post(runtime.calls.put_order.advance, names)
 
 
 def _through_loop(

@@ -1,7 +1,7 @@
-"""A process begins several writes of one key at once, and the last one has to count.
+"""A process begins several writes of one key without waiting for each, and the last has to count.
 
-Each burst has a new key, in one kind of bucket. It is judged only as far as the manual promises:
-all its writes have succeeded, and no owner has failed, changed, refused one or been silent.
+Each burst has a new key, in one kind of bucket. It is judged if all its writes have succeeded,
+whatever has happened to the ring meanwhile.
 """
 
 from __future__ import annotations
@@ -13,10 +13,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.errors import DynamoKVError
-from dynamokv.protocol.base import effects as e
 from dynamokv.testing.simulation.process import Process
-from dynamokv.testing.simulation.schedule import nanoseconds
-from dynamokv.wire import messages as m
 from tests.simulation.campaign.application import Application, Host
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.tasks import TaskSession
@@ -39,10 +36,10 @@ CACHED_BYTES: Final = (10, 15_000, 25_000)
 """In a full store, a large value waits for room that a small one does not need."""
 
 TURN_SECONDS: Final = 0.2
-SILENCE_SECONDS: Final = 0.25
-DELETE_SHARE: Final = 0.4
+GAPS_SECONDS: Final = (0, 0, 0, 0.002, 0.4)
+"""Between the writes of a burst. After a longer one, the next write may avoid a slow owner."""
 
-_FAILURES: Final = (e.PeerDown, e.PeerUp, e.Undelivered, e.WriteFailed, e.TopologyStored)
+DELETE_SHARE: Final = 0.4
 
 
 class WriteOrder(Application):
@@ -57,48 +54,27 @@ class WriteOrder(Application):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._numbers = count()
-        self._failed_ns = 0
-        self._refused: dict[Process, int] = {}
-        # The real transport keeps the order of a connection, and repeats nothing.
-        is_shuffled = any(it.repeats or it.name == "reordering" for it in world.plan.kinds)
-        self._is_promised = world.plan.durable and not is_shuffled
+        # The real transport repeats nothing.
+        self.is_promised = world.plan.durable and not any(it.repeats for it in world.plan.kinds)
 
     def begin(self) -> None:
-        self.world.cluster.watchers.append(self._note_failures)
         self.repeat(TURN_SECONDS / self.count, self._burst)
-
-    def _note_failures(self, process: Process, event: e.Event | None, _effects: object) -> None:
-        is_refusal = type(event) is e.Received and type(event.message) in (m.Refused, m.Refresh)
-        # A member that is full passes its own application's write on, without a message.
-        if (refused := process.state.counters["overloaded"]) != self._refused.get(process, 0):
-            self._refused[process], is_refusal = refused, True
-        if is_refusal or type(event) in _FAILURES or _awaits_overdue_answer(process):
-            self._failed_ns = self.world.now_ns
 
     def _burst(self, host: Host) -> None:
         if not self.world.is_calm:
             # Writes wait for room only in a store with a bound.
             kinds = [*BUCKETS, *["a cached key"] * (6 if self.world.plan.bounds else 0)]
             burst = _Burst(self, self.random.choice(kinds), f"k{next(self._numbers)}")
-            for _ in range(burst.left):
-                TaskSession(host).start(burst.write)
+            gap_seconds = self.random.choice(GAPS_SECONDS)
+            for position in range(burst.left):
+                start = partial(TaskSession(host).start, burst.write)
+                host.scheduler.call_later(position * gap_seconds, start)
 
     def value(self, kind: str) -> str | None:
         """A new one, or ``None`` for a delete."""
         size_bytes = self.random.choice(CACHED_BYTES) if "cached" in kind else 0
         is_delete = self.random.random() < DELETE_SHARE
         return None if is_delete else f"v{next(self._numbers)}".ljust(size_bytes)
-
-    def is_promised_since(self, began_ns: int) -> bool:
-        """Whether the writes that began then, and have just ended, had to keep their order."""
-        is_prompt = self.world.now_ns - began_ns < nanoseconds(SILENCE_SECONDS)
-        return self._is_promised and is_prompt and self._failed_ns < began_ns
-
-
-def _awaits_overdue_answer(process: Process) -> bool:
-    state = process.state
-    now = state.clock.monotonic()
-    return any(state.load.credit.is_silent(it, now) for it in state.ring.member_ids)
 
 
 class _Burst:
@@ -107,7 +83,6 @@ class _Burst:
     def __init__(self, users: WriteOrder, kind: str, key: str) -> None:
         self.left = users.random.choice((2, 2, 2, 3, 4))
         self._users, self._world, self._kind, self._key = users, users.world, kind, key
-        self._began_ns = users.world.now_ns
         self._values: list[str | None] = []
 
     async def write(self, session: TaskSession) -> None:
@@ -119,7 +94,7 @@ class _Burst:
             self._world.happened[WriteOrder.evidence] += 1
             # No read has to show a write that fallback members have acknowledged.
             self.left -= not any(getattr(it, "sloppy", False) for it in session.replies)
-            if not self.left and self._users.is_promised_since(self._began_ns):
+            if not self.left and self._users.is_promised:
                 self._judge(await bucket.get(self._key), session.process)
 
     def _judge(self, found: str | None, caller: Process) -> None:

@@ -1,0 +1,356 @@
+"""Keeps one process's writes of an ordinary key in their order (stop-and-wait).
+
+To send them in order is not enough. If an owner is slow, full or gone, the next write takes another
+way, and may be applied first. So a key has one request in flight, and later writes wait in its
+*line*. A write is a put, a delete or an extension of the expiry. A request for several keys waits
+until it is the first in all their lines.
+
+``Calls`` passes each write to ``add``, with its *ticket* (the number of the call) and its *waiter*
+(the future for its reply). Usually its keys are free. Then ``Calls`` sends it, and reports its end
+to ``on_end``. Otherwise it becomes a ``_Put``, which is sent from here when its turn comes.
+
+Rules:
+    - The writes that have waited for one key share the next request. So a busy key does not take a
+      round trip for each write.
+    - If a shared request is refused, its writes keep their places, and are sent one by one.
+    - A cancelled write that was sent may still be applied, so the next one waits for its answer.
+    - A thread that sends its write past the event loop *claims* its keys for that time.
+    - Counters take no part, because their increments have no order.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterable
+from functools import partial
+from operator import attrgetter
+from threading import get_ident
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.coordinator.retries import LAST_ATTEMPT_SECONDS
+from dynamokv.records import counters
+from dynamokv.runtime.calls.call_queue import coarse_ms
+from dynamokv.runtime.calls.pacing import UNCOUNTED_SHARE
+from dynamokv.runtime.calls.reply_future import ReplyFuture
+from dynamokv.runtime.calls.shared_put import PUT_OPTIONS, SharedPut, may_succeed_alone
+from dynamokv.runtime.calls.waiting_writes import WaitingWrite, WaitingWrites
+from dynamokv.wire import messages as m
+
+ORDERED: Final = frozenset({m.PutRequest, m.Touch})
+"""The requests that write ordinary keys."""
+
+_CALL: Final[attrgetter[Any]] = attrgetter("ticket", "request")
+_DEADLINE: Final[attrgetter[float]] = attrgetter("deadline")
+_TOUCH_OPTIONS: Final[attrgetter[Any]] = attrgetter("level", "ttl_ms")
+_QUORUM_OPTIONS: Final[attrgetter[Any]] = attrgetter("level", "sloppy")
+
+
+class _Put(WaitingWrite):
+    """A call that has had to wait. ``sent`` is the request in flight that it is a part of."""
+
+    sent: _SentPuts | None = None
+
+    def __init__(
+        self, ticket: int, request: Any, names: list[bytes], waiter: ReplyFuture, now: float
+    ) -> None:
+        self.ticket = ticket
+        self.request = request
+        self.names = names
+        self.waiter = waiter
+        self.deadline = now + request.budget_ms / 1000
+        self.size_bytes = sum(map(len, getattr(request, "values", ())))
+
+
+class _SentPuts:
+    """The waiter of a request for such calls. ``on_reply`` gets it with its reply or exception."""
+
+    ticket = 0
+    shared: SharedPut | None = None
+
+    def __init__(self, puts: list[_Put], on_reply: Callable[[_SentPuts, Any], None]) -> None:
+        self.puts = puts
+        self._on_reply = on_reply
+        for put in puts:
+            put.sent = self
+
+    def done(self) -> bool:
+        return False
+
+    def set_result(self, result: Any, /) -> None:
+        self._on_reply(self, result)
+
+    set_exception = set_result
+
+
+class PutOrder:
+    """The unanswered writes of ordinary keys of one process.
+
+    Args:
+        submit: starts or queues a request, and returns its ticket.
+        is_unsent: whether the request of a ticket still waits in this process.
+        drop: drops the request of a ticket.
+        hurry: says that a new call waits for the request of a ticket.
+
+    Attributes:
+        unwaited: by ticket, the names of each write in flight that did not have to wait.
+    """
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        state: ProcessState,
+        submit: Callable[[Any, ReplyFuture], int],
+        is_unsent: Callable[[int], bool],
+        drop: Callable[[int], None],
+        hurry: Callable[[int], None],
+    ) -> None:
+        self._loop = loop
+        self._now = state.clock.monotonic
+        self._submit = submit
+        self._is_unsent = is_unsent
+        self._drop = drop
+        self._hurry = hurry
+        self._waiting = WaitingWrites(loop, state, self._leave_line)
+        self.unwaited: dict[int, list[bytes]] = {}
+        self._puts: dict[int, _Put] = {}  # by ticket, unless they are cancelled
+        self._in_flight: dict[bytes, int] = {}  # by name, the ticket of its request
+        self._lines: dict[bytes, deque[_Put]] = {}
+        self._claims: dict[bytes, tuple[int, float]] = {}  # each with its thread, and its end
+
+    def add(self, ticket: int, request: Any, waiter: ReplyFuture) -> bool:
+        """Whether the caller is to send a write now. If not, it is sent or refused from here."""
+        if type(request) is m.Touch:
+            names = [request.name]
+        elif request.contexts and counters.is_change(request):
+            return True
+        else:
+            names = request.names
+        in_flight = self._in_flight
+        for name in names:
+            if name in in_flight or name in self._lines or name in self._claims:
+                self._wait(ticket, request, names, waiter)
+                return False
+        for name in names:
+            in_flight[name] = ticket
+        self.unwaited[ticket] = names
+        return True
+
+    def on_end(self, ticket: int) -> None:
+        """A write among the ``unwaited`` is answered or dropped."""
+        names = self.unwaited.pop(ticket)
+        for name in names:
+            self._in_flight.pop(name, None)
+        if self._lines and not self._lines.keys().isdisjoint(names):
+            self._advance_soon(names)
+
+    def forget(self, ticket: int) -> bool:
+        """Drop a cancelled call that has had to wait. Returns False if it is none of these."""
+        put = self._puts.pop(ticket, None)
+        if put is None:
+            return False
+        if (sent := put.sent) is None:
+            self._waiting.end(put)
+            self._advance_soon(put.names)
+        elif self._is_unsent(sent.ticket) and not any(map(self._is_wanted, sent.puts)):
+            self._drop(sent.ticket)
+            self._on_reply(sent, None)
+        return True
+
+    def release(self) -> None:
+        """Submit all waiting writes in their order. The process closes, and so refuses them, or
+        holds them for its next member."""
+        self._lines.clear()
+        for put in [*self._puts.values()]:
+            if put.timer is not None:
+                self._waiting.end(put)
+                self._send([put], self._now())
+
+    # --- threads that bypass the event loop -------------------------------------------------------
+
+    def claim(self, request: Any) -> list[bytes] | None:
+        """Let the calling thread send a write by itself, and return the names for ``unclaim``.
+        None: earlier writes of its keys are unanswered, so it has to go through the event loop."""
+        if type(request) is m.Touch:
+            names = [request.name]
+        elif request.contexts and counters.is_change(request):
+            return []
+        else:
+            names = request.names
+        # A signal handler must not wait for the call that it has interrupted. And its exception may
+        # skip ``unclaim``, so a claim ends with the call's timeout.
+        thread = get_ident()
+        for name in names:
+            if name in self._lines or name in self._in_flight:
+                return None
+            if name in self._claims and self._claims.get(name, (thread,))[0] != thread:
+                return None
+        claim = thread, self._now() + request.budget_ms / 1000
+        for name in names:
+            self._claims[name] = claim
+        return names
+
+    def unclaim(self, names: list[bytes]) -> bool:
+        """End a claim, on its thread. Returns whether the loop has to ``advance`` these names."""
+        for name in names:
+            self._claims.pop(name, None)
+        return bool(self._lines) and not self._lines.keys().isdisjoint(names)
+
+    def _is_claimed(self, name: bytes) -> bool:
+        if (claim := self._claims.get(name)) and claim[1] <= self._now():
+            self._claims.pop(name, None)
+        return name in self._claims
+
+    # --- waiting ----------------------------------------------------------------------------------
+
+    def _wait(self, ticket: int, request: Any, names: list[bytes], waiter: ReplyFuture) -> None:
+        now = self._now()
+        self._puts[ticket] = put = _Put(ticket, request, names, waiter, now)
+        if not self._waiting.admit(put, now):
+            return
+        for name in names:
+            if name not in self._lines:
+                self._lines[name] = deque()
+            self._lines[name].append(put)
+            if name in self._in_flight:
+                self._hurry(self._in_flight[name])
+        if name not in self._in_flight and self._lines[name][0] is put:
+            self._advance_soon(names)  # A thread may have ended its claim before it saw this line.
+
+    def _leave_line(self, put: _Put, refusal: m.Failed) -> None:
+        self._answer(put, refusal)
+        self._advance_soon(put.names)
+
+    def _first(self, name: bytes) -> _Put | None:
+        """The first write that waits for a key. Those that have ended meanwhile are skipped."""
+        line = self._lines.get(name)
+        while line and line[0].timer is None:
+            line.popleft()
+        if line:
+            return line[0]
+        self._lines.pop(name, None)
+        return None
+
+    def _has_turn(self, put: _Put) -> bool:
+        for name in put.names:
+            if name in self._in_flight or self._first(name) is not put:
+                return False
+            if self._claims and self._is_claimed(name):
+                return False
+        return True
+
+    # --- sending ----------------------------------------------------------------------------------
+
+    def _advance_soon(self, names: Iterable[bytes]) -> None:
+        """Not at once: the protocol core may still be handling a reply, and the callers that are
+        answered now can join the next request."""
+        self._loop.call_soon(partial(self.advance, names))
+
+    def advance(self, names: Iterable[bytes]) -> None:
+        """Send the writes that are first in the lines of these keys, if they have their turn."""
+        for first in dict.fromkeys(map(self._first, names)):
+            if first is None or not self._has_turn(first):
+                continue
+            now = self._now()
+            if not self._waiting.refuse_if_late(first, now, LAST_ATTEMPT_SECONDS):
+                self._send(self._take(first, now), now)
+
+    def _take(self, first: _Put, now: float) -> list[_Put]:
+        """Remove a write from its lines, and the next ones that can share its request."""
+        # First this, or a thread would find the keys free for a moment.
+        self._in_flight.update(dict.fromkeys(first.names, 0))
+        self._waiting.end(first)
+        puts = [first]
+        later, *other_lines = map(self._first, first.names)  # which also drops the empty lines
+        # Of puts without a context, only the last is sent. So there may be any number of them.
+        is_bounded = bool(getattr(first.request, "contexts", ()))
+        size_bytes = first.size_bytes
+        while later and not other_lines and _may_share(first, later, now):
+            size_bytes += later.size_bytes
+            if is_bounded and (
+                len(puts) == limits.BATCH_GROUP_ITEMS or size_bytes > limits.BATCH_GROUP_BYTES
+            ):
+                break
+            self._waiting.end(later)
+            puts.append(later)
+            later = self._first(first.names[0])
+        return puts
+
+    def _send(self, puts: list[_Put], now: float) -> None:
+        sent = _SentPuts(puts, self._on_reply)
+        request = puts[0].request
+        if puts[1:] and type(request) is m.PutRequest:
+            sent.shared = SharedPut([*map(_CALL, puts)])
+            request = sent.shared.request
+        left = min(map(_DEADLINE, puts)) - now
+        # A short wait is not deducted, so that the request can still join a batch of new calls.
+        if abs(request.budget_ms - left * 1000) > request.budget_ms * UNCOUNTED_SHARE:
+            request = request._replace(budget_ms=coarse_ms(left))
+        sent.ticket = self._submit(request, sent)
+        if sent.puts:  # It may have been answered at once.
+            self._in_flight.update(dict.fromkeys(puts[0].names, sent.ticket))
+
+    # --- answers ----------------------------------------------------------------------------------
+
+    def _on_reply(self, sent: _SentPuts, reply: Any) -> None:
+        """A request has ended with this reply or exception. Answer its calls, or put them back into
+        their line, and let the next writes of its keys go."""
+        puts, sent.puts = sent.puts, []
+        names = puts[0].names
+        if sent.shared and _is_refused(sent.shared.request, reply):
+            line = self._lines.setdefault(names[0], deque())
+            for put in filter(self._is_wanted, reversed(puts)):
+                put.sent = None
+                put.is_alone = True
+                self._waiting.begin(put)
+                line.appendleft(put)
+        elif sent.shared and type(reply) is m.PutDone:
+            for put, own in zip(puts, sent.shared.split(reply)[0], strict=True):
+                self._answer(put, own)
+        else:
+            for put in puts:
+                self._answer(put, reply)
+        if puts[1:]:
+            # These callers may write again at once. An empty line keeps the first from going alone.
+            self._lines.setdefault(names[0], deque())
+        for name in names:
+            self._in_flight.pop(name, None)
+        if not self._lines.keys().isdisjoint(names):
+            self._advance_soon(names)
+
+    def _is_wanted(self, put: _Put) -> bool:
+        return put.ticket in self._puts
+
+    def _answer(self, put: _Put, reply: Any) -> None:
+        if self._puts.pop(put.ticket, None) is None or put.waiter.done():
+            return
+        if isinstance(reply, Exception):
+            put.waiter.set_exception(reply)
+        else:
+            put.waiter.set_result(reply)
+
+
+def _may_share(first: _Put, later: _Put, now: float) -> bool:
+    """Whether a later write of one key may be in the request of the first."""
+    one, other = first.request, later.request
+    if first.is_alone or later.is_alone or later.names[1:] or type(one) is not type(other):
+        return False
+    # The request has the shortest of their timeouts, which must not fail a call with much more.
+    if not 1 / 2 <= (later.deadline - now) / (first.deadline - now) <= 2:
+        return False
+    if type(one) is m.Touch:
+        return bool(_TOUCH_OPTIONS(one) == _TOUCH_OPTIONS(other))
+    if bool(one.contexts) != bool(other.contexts):
+        return False
+    # Without a context, the last write replaces the others, whatever they would have stored.
+    options = PUT_OPTIONS if one.contexts else _QUORUM_OPTIONS
+    return bool(options(one) == options(other))
+
+
+def _is_refused(shared: m.PutRequest, reply: Any) -> bool:
+    """Whether nothing of a shared request was applied, and each of its calls may succeed alone."""
+    if type(reply) is m.PutDone:
+        return bool(reply.errors) and not shared.contexts  # only its last write was tried
+    return type(reply) is m.Failed and may_succeed_alone(reply)

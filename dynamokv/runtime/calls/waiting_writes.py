@@ -1,0 +1,122 @@
+"""Timeouts and bounds for the writes that wait for earlier ones of their keys.
+
+``put_order`` and ``write_order`` decide when a write may go. Until then it is counted here.
+
+Rules:
+    - Waiting uses up the call's timeout (``budget_ms``). But the rest of the event loop's round in
+      which the call was made does not: no answer could be read meanwhile. Otherwise gathered tasks
+      that compute before they write would fail each other.
+    - Waiting is bounded in calls and in bytes.
+    - A write that is refused here has not been sent, and fails as overloaded.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, Generic, TypeVar
+
+from dynamokv import limits
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.overload.admission import Refusal
+from dynamokv.runtime.calls.call_queue import SHARE_LEFT
+from dynamokv.wire import messages as m
+
+LONG_ROUND_SECONDS: Final = 0.05
+"""The deadlines of waiting writes are moved only after a round of the event loop that has taken
+longer than this. A shorter one is not worth new timers."""
+
+_TOO_LATE: Final = Refusal(
+    "overloaded_waiting", "the call's time was over while it waited for earlier writes of its key"
+)
+_TOO_MANY: Final = Refusal(
+    "overloaded_calls", "too many writes of this process wait for earlier ones of their keys"
+)
+
+
+class WaitingWrite:
+    """A call that may have to wait.
+
+    Attributes:
+        deadline: the end of its timeout, in the clock's monotonic seconds.
+        timer: ends its wait; None unless it waits.
+        is_alone: it may not share a request.
+    """
+
+    ticket: int
+    request: Any
+    deadline: float
+    size_bytes: int
+    timer: asyncio.TimerHandle | None = None
+    is_alone = False
+
+
+W = TypeVar("W", bound=WaitingWrite)
+
+
+class WaitingWrites(Generic[W]):
+    """The writes of one order that wait. ``fail`` gets each that is refused, with its reply."""
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        state: ProcessState,
+        fail: Callable[[W, m.Failed], None],
+    ) -> None:
+        self._loop = loop
+        self._state = state
+        self._now = state.clock.monotonic
+        self._fail = fail
+        self._count = self._bytes = 0
+        self._arrivals: list[tuple[W, float]] = []  # those of this round
+
+    def admit(self, write: W, now: float) -> bool:
+        """Begin the wait of a new call. Returns False if it was refused."""
+        bytes_max = limits.CALLS_WAITING_BYTES * self._state.settings.queue_scale
+        if self._count >= limits.CALLS_WAITING_MAX or self._bytes > bytes_max:
+            self._refuse(write, _TOO_MANY)
+            return False
+        self.begin(write)
+        if not self._arrivals:
+            self._loop.call_soon(self._end_round)
+        self._arrivals.append((write, now))
+        return True
+
+    def begin(self, write: W) -> None:
+        """Let a write wait until its deadline."""
+        due = self._loop.time() + max(0.0, write.deadline - self._now())
+        write.timer = self._loop.call_at(due, partial(self._refuse, write, _TOO_LATE))
+        self._count += 1
+        self._bytes += write.size_bytes
+
+    def end(self, write: W) -> None:
+        """End the wait of a write, if it waits."""
+        if write.timer is not None:
+            write.timer.cancel()
+            write.timer = None
+            self._count -= 1
+            self._bytes -= write.size_bytes
+
+    def refuse_if_late(self, write: W, now: float, needed_seconds: float) -> bool:
+        """Refuse a write that has less time left than a request needs, and less than half of its
+        timeout. If it ran out in flight, its outcome would be unknown."""
+        share = write.request.budget_ms / 1000 * SHARE_LEFT
+        if is_late := write.deadline - now < min(needed_seconds, share):
+            self._refuse(write, _TOO_LATE)
+        return bool(is_late)
+
+    def _end_round(self) -> None:
+        """Give the new writes the time back for which the loop has been busy since."""
+        arrivals = self._arrivals
+        self._arrivals = []
+        now = self._now()
+        for write, since in arrivals:
+            if write.timer is not None and now - since > LONG_ROUND_SECONDS:
+                self.end(write)
+                write.deadline += now - since
+                self.begin(write)
+
+    def _refuse(self, write: W, refusal: Refusal) -> None:
+        self.end(write)
+        self._fail(write, m.Failed.because(write.ticket, *self._state.overloaded(refusal)))
