@@ -145,7 +145,7 @@ COMMANDS: Final = (
     Command("inspect", data_files.inspect_arguments, data_files.inspect,
             "print a write-ahead log, SSTable or manifest of a data directory as text"),
     Command("abandon", data_files.abandon_arguments, data_files.abandon,
-            "permanently discard a stopped member's damaged rows that have no other copy"),
+            "give up a stopped member's damaged rows and lost writes that have no other copy"),
     Command("rescue", rescue.add_arguments, rescue.run,
             "back up the keys of a stopped member's directory, also if it was set aside"),
 )  # fmt: skip

@@ -4,19 +4,26 @@ from __future__ import annotations
 
 import argparse
 import json
+from contextlib import closing
 from pathlib import Path
+from typing import Protocol
 
-from dynamokv import UsageError
+from dynamokv import NodeConfig, UsageError
 from dynamokv.cli.text import printable, show
-from dynamokv.config.engines import LSM
+from dynamokv.config.engines import BUILT_IN, LSM
+from dynamokv.ports import Quarantines, StorageEngine
+from dynamokv.protocol.replica.doubt import is_damage_stored
 from dynamokv.records import keys as row_keys
+from dynamokv.ring.record import RingRecord
 from dynamokv.runtime.startup.boot import remembered
+from dynamokv.runtime.startup.opening import open_engine
 from dynamokv.runtime.system.clocks import SystemRng
 from dynamokv.storage.engine_mark import read_mark
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.file_names import parse_name
 from dynamokv.storage.lsm.inspect import DAMAGE
 from dynamokv.storage.lsm.inspect import inspect as describe
+from dynamokv.types import NodeId
 
 EXIT_DAMAGED = 1
 
@@ -53,7 +60,10 @@ def abandon_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--accept-loss",
         action="store_true",
-        help="also in partitions with other owners, if all run and cannot repair them",
+        help="also give up the writes of a damaged log, and rows that other owners cannot repair",
+    )
+    parser.add_argument(
+        "--engine", help="the member's setting `engine`, if that is not a built-in one"
     )
 
 
@@ -77,32 +87,62 @@ def open_store(directory: Path, command: str) -> LSMEngine:
 
 def abandon(arguments: argparse.Namespace) -> int:
     """Lift the quarantine of the partitions that only this member owns, or with ``--accept-loss``
-    of all that it owns. Print the lost ranges."""
-    engine = open_store(arguments.directory, "abandon")
-    try:
+    of all that it owns. That also gives up the writes that its store has lost. Print the losses."""
+    with closing(_open_with_its_engine(arguments.directory, arguments.engine)) as engine:
         lines = _abandon(engine, accept_loss=arguments.accept_loss)
         show(arguments, "\n".join(lines), lines)
-    finally:
-        engine.close()
     return 0
 
 
-def _abandon(engine: LSMEngine, *, accept_loss: bool) -> list[str]:
-    """The result for each partition with quarantined ranges, a line each."""
+def _open_with_its_engine(directory: Path, setting: str | None) -> StorageEngine:
+    marked = read_mark(directory)
+    if marked in (None, LSM):
+        return open_store(directory, "abandon")
+    if setting is None and marked not in BUILT_IN:
+        # A file must not choose what code runs.
+        raise UsageError(
+            f"{directory} belongs to the engine {marked!r}: name its class with --engine"
+        )
+    return open_engine(NodeConfig(data_dir=directory, engine=setting or marked))
+
+
+def _abandon(engine: StorageEngine, *, accept_loss: bool) -> list[str]:
+    """The result for each partition with quarantined ranges, and for lost writes, a line each."""
     # What the member has stored. The random source only draws ids for a next run, which is not
     # stored here.
-    identity, topology = remembered(engine, SystemRng())[:2]
-    if topology is None:
+    known = remembered(engine, SystemRng())
+    if known.topology is None:
         raise UsageError(
-            f"the member in {engine.directory} has not joined a ring yet: move that directory "
-            "aside and keep it, then start the member again"
+            "the member of this directory has not joined a ring yet: move the directory aside and "
+            "keep it, then start the member again"
         )
+    has_lost_writes = known.damaged or is_damage_stored(engine.get)
+    lines = []
+    if isinstance(engine, Quarantines):
+        me = known.identity.node_id
+        lines += _abandon_ranges(engine, me, known.topology, accept_loss=accept_loss)
+    if has_lost_writes and accept_loss:
+        # The member ends its doubt itself, after it has fetched what the other owners still have.
+        engine.apply([(row_keys.ABANDONED_ROW, row_keys.ABANDONED_WRITES.encode())], sync=True)
+        lines.append("the writes that this member has lost are given up, unless another has them")
+    elif has_lost_writes:
+        lines.append("this member may have lost writes: only --accept-loss gives those up")
+    return lines or ["nothing of this member's partitions is quarantined or lost"]
+
+
+class _EngineWithQuarantines(StorageEngine, Quarantines, Protocol): ...
+
+
+def _abandon_ranges(
+    engine: _EngineWithQuarantines, me: NodeId, topology: RingRecord, *, accept_loss: bool
+) -> list[str]:
+    """Lift the quarantines of the partitions that ``me`` owns."""
     lines = []
     for partition, owners in enumerate(topology.owners):
         first, end = row_keys.partition_range(partition)
         ranges = [(max(a, first), min(b, end)) for a, b in engine.quarantined()]
         lost = [(a, b) for a, b in ranges if a < b]
-        if not lost or identity.node_id not in owners:
+        if not lost or me not in owners:
             continue
         if len(owners) > 1 and not accept_loss:
             # Without these rows, this copy would hide writes that the other owners acknowledged.
@@ -115,4 +155,4 @@ def _abandon(engine: LSMEngine, *, accept_loss: bool) -> list[str]:
         engine.heal(lost)
         told = ", ".join(f"{a!r} to {b!r}" for a, b in lost)
         lines.append(f"partition {partition}: given up from {told}")
-    return lines or ["nothing of this member's partitions is quarantined"]
+    return lines

@@ -159,8 +159,9 @@ class StillReading(NamedTuple):
 @message(178)
 class DamagedCopy(NamedTuple):
     """Answers the ``CompareRoot`` of a damaged copy, if the answering side's is damaged too, or in
-    doubt. All branches differ, and its listings may leave out the keys from each of ``starts`` up
-    to its end (exclusive)."""
+    doubt. A side that has lost unknown writes answers every ``CompareRoot`` so. All branches
+    differ, and its listings may leave out the keys from each of ``starts`` up to its end
+    (exclusive)."""
 
     id: int
     starts: list[Position]

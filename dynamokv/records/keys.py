@@ -90,6 +90,8 @@ HAS_OWNED_ROW: Final = b"\xff\xff\x00has owned"
 """Present once it has lost all its partitions, so that it does not start as a newcomer."""
 ABANDONED_ROW: Final = b"\xff\xff\x00abandoned"
 """Present from the command ``abandon`` until all stored indexes are marked as outdated."""
+ABANDONED_WRITES: Final = "writes"
+"""The word in that row if the command has also given up the writes of a damaged log."""
 RELEASES_ROW: Final = b"\xff\xff\x00releases"
 """The feature level that each other member has last named."""
 

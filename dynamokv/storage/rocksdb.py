@@ -9,7 +9,8 @@ Invariants:
   before the batch (``BeforeBatch``).
 - After a failed write or sync, every later write is refused, and reads do not show that batch.
 - The file ``FORGOT`` is durable before a damaged log is cut, and stays until the node has handled
-  the loss. Otherwise a start that fails would destroy the only evidence.
+  the loss. Otherwise a start that fails would destroy the only evidence. The same holds for the
+  flag in the *synced mark* (``lsm/wal/synced_mark.py``), which tells damage from a torn tail.
 - No RocksDB object outlives ``close``: each would keep the directory locked.
 - A scan that damage cuts short raises an error. It never passes for a complete result.
 
@@ -49,6 +50,7 @@ from dynamokv.limits import KiB, MiB
 from dynamokv.ports import Row
 from dynamokv.storage.files import FULL, RealFiles
 from dynamokv.storage.lsm.atomic_files import write_file
+from dynamokv.storage.lsm.wal.synced_mark import SyncedMark
 from dynamokv.storage.pinned_path import pin, unpin
 from dynamokv.storage.walks import newest_rows
 from dynamokv.util.backoff import Backoff
@@ -95,6 +97,9 @@ HELD_BACK: Final = ("rocksdb.is-write-stopped", "rocksdb.actual-delayed-write-ra
 
 FORGOT: Final = "FORGOT"
 
+MARK_SECONDS: Final = 1.0
+"""The shortest time between two writes of the synced mark."""
+
 _logger = get_logger("dynamokv.storage")
 
 
@@ -111,15 +116,12 @@ class RocksDBEngine:
             new store would replay the old one's log.
 
     Attributes:
-        forgot: RocksDB's write-ahead log is damaged or ends within a record. Everything from there
-            on is lost, and nothing shows whether it was synced. After a power cut it is an unsynced
-            tail; after damage on the disk, synced writes may be missing. So both cases count,
-            at every opening until ``taken_in``.
-
-            A log that ends between two records does not count. It holds every synced write, and a
-            killed process loses nothing that it wrote. Two losses leave no trace here: unsynced
-            rows after a power cut, and a deleted log file. A node detects such a stop by itself:
-            its identity row, which is synced, says that the node is running.
+        forgot: RocksDB's write-ahead log is ``damaged``, or ends within a record, as after a power
+            cut. Both are reported at every opening until ``taken_in``. The loss of whole unsynced
+            records leaves no trace here. A node detects such a stop by itself: its identity row,
+            which is synced, says that the node is running.
+        damaged: a record of the log fails its checksum, or the log ends below the synced mark.
+            Everything from there on is lost, which may include synced writes.
 
     Raises:
         ConfigError: rocksdict is not installed.
@@ -147,8 +149,12 @@ class RocksDBEngine:
         self._scans_lock = threading.Lock()
         self._syncs = 0
         self._stalls = 0
+        self._corrupt_reads = 0
+        self._mark_at = 0.0
         options = tuned(cache_bytes, memtable_bytes, bloom_bits, tune)
-        self._db, self._options, self.forgot = open_store(directory, options)
+        self._db, self._options, self._mark = open_store(directory, options)
+        self.damaged = self._mark.damaged
+        self.forgot = self.damaged or (directory / FORGOT).exists()
         self._path = Path(self._db.path())
 
     @property
@@ -173,7 +179,7 @@ class RocksDBEngine:
                 if self._held is held:
                     return value
         except Exception as error:
-            raise _read_error(self._directory, error) from error
+            raise self._read_error(error) from error
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Iterate over a snapshot of the rows with start <= key < end, in key order. Raises as
@@ -204,24 +210,38 @@ class RocksDBEngine:
                     reader.close()
                 self._scans.add(reader)
         except Exception as error:
-            raise _read_error(self._directory, error) from error
+            raise self._read_error(error) from error
         if not before:
-            return _all_rows(reader)
+            return self._all_rows(reader)
         rows = newest_rows(
-            [before[::-1] if reverse else before, _all_rows(reader)], reverse=reverse
+            [before[::-1] if reverse else before, self._all_rows(reader)], reverse=reverse
         )
         return ((key, value) for key, value in rows if value is not None)
 
+    def _all_rows(self, reader: RangeReader) -> Iterator[tuple[bytes, bytes]]:
+        """All rows of the scan, as they are now."""
+        try:
+            while piece := reader.take():
+                yield from piece
+        except Exception as error:
+            raise self._read_error(error) from error
+
+    def _read_error(self, error: Exception) -> StorageError:
+        ours = our_error(f"cannot read from the data directory {self._directory}", error)
+        self._corrupt_reads += isinstance(ours, CorruptionError)
+        return ours
+
     def stats(self) -> Mapping[str, int | float]:
         """Return RocksDB's statistics. ``rows`` is an estimate. ``failed`` is 1 when writes are
-        refused. ``storage_bytes`` is the size of the SSTables and the write-ahead log."""
+        refused. ``storage_bytes`` is the size of the SSTables and the write-ahead log.
+        ``corrupt_reads`` have met damage since the opening, and RocksDB repairs none."""
         try:
             found = {
                 name: self._db.property_int_value(f"rocksdb.{theirs}") or 0
                 for name, theirs in PROPERTIES.items()
             }
         except Exception as error:
-            raise _read_error(self._directory, error) from error
+            raise self._read_error(error) from error
         counts = dict(_COUNT.findall(self._options.get_statistics() or ""))
         return {
             **found,
@@ -229,6 +249,7 @@ class RocksDBEngine:
             "storage_bytes": found["table_bytes"] + _log_bytes(self._directory),
             "syncs": self._syncs,
             "stalls": self._stalls,
+            "corrupt_reads": self._corrupt_reads,
             "failed": int(self._failure is not None),
         }
 
@@ -264,8 +285,9 @@ class RocksDBEngine:
             self._sync()
 
     def taken_in(self) -> None:
-        """As for ``ports.ReportsLoss``. No sync is needed: a repeated report loses nothing."""
+        """As for ``ports.ReportsLoss``."""
         with self._refusing_after("acknowledging a loss"):
+            self._mark.set_damaged(False)
             (self._directory / FORGOT).unlink(missing_ok=True)
 
     def checkpoint(self, directory: Path) -> None:
@@ -301,6 +323,7 @@ class RocksDBEngine:
         try:
             try:
                 if failure is None:
+                    self._mark_at = 0.0
                     self._sync()
             finally:
                 self._db.close()
@@ -331,6 +354,9 @@ class RocksDBEngine:
     def _sync(self) -> None:
         self._db.flush_wal(True)
         self._syncs += 1
+        if (now := time.monotonic()) >= self._mark_at:
+            self._mark_at = now + MARK_SECONDS
+            self._mark.advance(_next_sequence(self._db))
 
     @contextlib.contextmanager
     def _refusing_after(self, doing: str) -> Iterator[None]:
@@ -387,47 +413,74 @@ _ROWS_FILE = re.compile(r"\d+\.(sst|log|blob)")
 _OTHER_ENGINE = re.compile(r"(log|snapshot|wal|table|manifest)-\d+")
 
 
-def open_store(directory: Path, tune: Tune) -> tuple[rocksdict.Rdict, rocksdict.Options, bool]:
-    """Open the store. Returns it, its options, and whether the write-ahead log lost records.
-
-    RocksDB reports a damaged log only by refusing to open. So the first attempt demands a whole
-    log, and only the second one accepts a truncated log.
-    """
+def open_store(
+    directory: Path, tune: Tune
+) -> tuple[rocksdict.Rdict, rocksdict.Options, SyncedMark]:
+    """Open the store. Returns it, its options, and its synced mark, which says whether the
+    write-ahead log was ``damaged``."""
     if _missing is not None:
         raise ConfigError(
             "RocksDBEngine needs the package rocksdict: pip install dynamokv[rocksdb]"
         ) from _missing
-    fresh = _is_fresh(directory)
-    refused = ""
+    options = rocksdict.Options(raw_mode=True)
+    tune(options)
+    options.create_if_missing(_is_fresh(directory))
     path = directory
-    for forgot, mode in (
-        (False, rocksdict.DBRecoveryMode.absolute_consistency()),
-        (True, rocksdict.DBRecoveryMode.point_in_time()),
-    ):
-        options = rocksdict.Options(raw_mode=True)
-        tune(options)
-        options.create_if_missing(fresh)
+    try:
+        mark = SyncedMark(RealFiles(), path := pin(directory))
+        mark.read()
+        store = _recover(path, options, mark)
+        with contextlib.ExitStack() as on_failure:
+            on_failure.callback(store.close)
+            if (sequence := _next_sequence(store)) < mark.sequence:
+                mark.set_damaged(True)
+                mark.sequence = sequence  # RocksDB gives the lost numbers to the next writes.
+            on_failure.pop_all()
+    except Exception as error:
+        if _error_type(error) is not DataDirLocked:  # or else another store uses the path
+            unpin(path)
+        raise our_error(f"cannot open {directory}", error) from error
+    return store, options, mark
+
+
+def _recover(path: Path, options: rocksdict.Options, mark: SyncedMark) -> rocksdict.Rdict:
+    """RocksDB reports a fault of its log only by refusing to open. So the first attempt demands a
+    whole log, the second accepts a torn tail, and only the third cuts the log at any damage."""
+    modes = rocksdict.DBRecoveryMode
+
+    def attempt(mode: rocksdict.DBRecoveryMode) -> rocksdict.Rdict:
         options.set_wal_recovery_mode(mode)
-        try:
-            if forgot:
-                with contextlib.closing(RealFiles()) as files:
-                    write_file(files, directory / FORGOT, [])
-            store = rocksdict.Rdict(str(path := pin(directory)), options)
-        except Exception as error:
-            if _error_type(error) is not DataDirLocked:  # or else another store uses the path
-                unpin(path)
-            if forgot or _error_type(error) is not CorruptionError:
-                raise our_error(f"cannot open {directory}", error) from error
-            refused = str(error)
-        else:
-            if forgot:
-                _logger.warning(
-                    "%s: the write-ahead log is truncated at the first damaged record: %s",
-                    directory,
-                    refused,
-                )
-            return store, options, (directory / FORGOT).exists()
-    raise AssertionError("the second attempt opens the store or raises")
+        return rocksdict.Rdict(str(path), options)
+
+    with _unless_corrupt():
+        return attempt(modes.absolute_consistency())
+    with contextlib.closing(RealFiles()) as files:
+        write_file(files, path / FORGOT, [])
+    with _unless_corrupt():
+        return attempt(modes.tolerate_corrupted_tail_records())
+    was_damaged = mark.damaged
+    mark.set_damaged(True)
+    try:
+        return attempt(modes.point_in_time())
+    except Exception as error:
+        if _error_type(error) is CorruptionError:
+            mark.set_damaged(was_damaged)  # Another file is at fault, and the log was not cut.
+        raise
+
+
+@contextlib.contextmanager
+def _unless_corrupt() -> Iterator[None]:
+    """Log and suppress RocksDB's error for a corrupt file."""
+    try:
+        yield
+    except Exception as error:
+        if _error_type(error) is not CorruptionError:
+            raise
+        _logger.warning("RocksDB cannot recover all its files, and tries with less: %s", error)
+
+
+def _next_sequence(store: rocksdict.Rdict) -> int:
+    return store.latest_sequence_number() + 1
 
 
 def _is_fresh(directory: Path) -> bool:
@@ -522,10 +575,6 @@ def checkpoint(store: rocksdict.Rdict, directory: Path) -> None:
     store.flush(True)
     rocksdict.Checkpoint(store).create_checkpoint(str(directory))
     files.sync_dir(directory.parent)
-
-
-def _read_error(directory: Path, error: Exception) -> StorageError:
-    return our_error(f"cannot read from the data directory {directory}", error)
 
 
 def our_error(doing: str, error: Exception) -> StorageError:
@@ -631,7 +680,7 @@ class RangeReader:
         self._directory = directory
 
     def take(self) -> list[tuple[bytes, bytes]]:
-        """The next rows. Empty only at the end."""
+        """The next rows. Empty only at the end. Damage raises an error of rocksdict."""
         rows = self._rows
         if rows is None:
             raise StorageError(f"cannot continue a scan of {self._directory}: {CLOSED}")
@@ -649,19 +698,10 @@ class RangeReader:
             self._last = key
             size_bytes += len(key) + len(value)
         if not taken:
-            try:
-                rows.status()
-            except Exception as error:
-                raise _read_error(self._directory, error) from error
+            rows.status()
             self.close()
         return taken
 
     def close(self) -> None:
         """Release the iterator. Later reads raise ``StorageError``."""
         self._rows = None
-
-
-def _all_rows(reader: RangeReader) -> Iterator[tuple[bytes, bytes]]:
-    """All rows of the scan, as they are now."""
-    while piece := reader.take():
-        yield from piece

@@ -282,6 +282,7 @@ def test_stored_indexes_are_building_after_the_only_log_was_damaged(tmp_path: Pa
         shutil.copytree(original, copy)  # as after a crash
     log = max(copy.glob(f"{FileType.WAL.value}-*"))
     flip(log, 8 * len(log.read_bytes().rstrip(b"\0")) // 2)
+    assert main(["abandon", str(copy), "--accept-loss"]) == 0
     with dynamokv.join(address, data_dir=copy, partitions=4) as member:
         users = member.atomic("users")
         assert [it.state for it in users.indexes()] == ["building"]

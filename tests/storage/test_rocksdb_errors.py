@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 import sys
 from contextlib import closing
@@ -72,11 +73,26 @@ def test_a_log_that_is_not_whole_is_told(
         flip(log, offset)
     for forgot, is_handled in [(True, False), (True, True), (False, False)]:
         engine = RocksDBEngine(killed)
-        assert engine.forgot is forgot
+        assert (engine.forgot, engine.damaged) == (forgot, forgot and not torn)
         assert sorted(all_rows(engine)) == left
         if is_handled:
             engine.taken_in()
         engine.close()
+
+
+@pytest.mark.parametrize("kept_bytes", [0, 150])
+def test_a_log_that_has_lost_synced_records_is_damaged(tmp_path: Path, kept_bytes: int) -> None:
+    with closing(RocksDBEngine(tmp_path / "open")) as engine:
+        engine.apply([(b"a", b"." * 100)], sync=False)
+        engine.apply([(b"b", b"." * 100)], sync=True)
+        killed = shutil.copytree(tmp_path / "open", tmp_path / "killed")
+    log = only(killed, "*.log")
+    log.write_bytes(log.read_bytes()[:kept_bytes])
+    for damaged, is_handled in [(True, False), (True, True), (False, False)]:
+        with closing(RocksDBEngine(killed)) as engine:
+            assert engine.forgot is engine.damaged is damaged
+            if is_handled:
+                engine.taken_in()
 
 
 # --- errors, by their causes ----------------------------------------------------------------------
@@ -132,6 +148,7 @@ def test_a_damaged_table(with_a_table: Path) -> None:
     with pytest.raises(CorruptionError, match="checksum mismatch"):
         engine.get(b"%05d" % len(read))
     assert engine.get(b"00000") is not None
+    assert engine.stats()["corrupt_reads"] == 2
     engine.close()
 
 
@@ -142,9 +159,13 @@ def test_a_damaged_manifest(with_a_table: Path) -> None:
 
 
 def test_a_table_that_is_gone(with_a_table: Path) -> None:
-    only(with_a_table, "*.sst").unlink()
+    table = only(with_a_table, "*.sst")
+    away = table.rename(with_a_table.parent / "away")
     with pytest.raises(CorruptionError, match=r"\.sst"):
         RocksDBEngine(with_a_table)
+    away.rename(table)
+    with closing(RocksDBEngine(with_a_table)) as engine:
+        assert not engine.damaged
 
 
 def test_without_its_current_file_no_empty_store_takes_its_place(with_a_table: Path) -> None:

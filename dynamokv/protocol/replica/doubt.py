@@ -2,7 +2,8 @@
 acknowledged. Its copy of them counts in no quorum until it has fetched those of all other owners.
 
 Anti-entropy fetches them, and reports each finished comparison to ``on_equal``. ``CatchingUp``
-(in ``repair/recovery/``) watches that progress, and ends the doubt.
+(in ``repair/recovery/``) watches that progress, and ends the doubt. After ``DAMAGE``, enough of
+those copies must be undamaged, or an operator must accept the loss.
 
 The list of partitions is stored in one row. The progress is not, so it begins again at a restart::
 
@@ -11,7 +12,7 @@ The list of partitions is stored in one row. The progress is not, so it begins a
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from enum import IntEnum
 from struct import iter_unpack
 from typing import Final
@@ -28,17 +29,19 @@ class DoubtCause(IntEnum):
     """Why a member is in doubt. Append only."""
 
     DAMAGE = 1
+    """The store has lost writes of unknown keys, as with a damaged log."""
     OLDER_COPY = 2
     LOST_OWNERS = 3
-    OVERWRITE = 4
-    """Only records that were known to be damaged are in question. Writes have replaced them."""
+    GIVEN_UP = 4
+    """What was damaged is given up: writes have replaced those records, or an operator has accepted
+    the loss."""
 
 
 CAUSES: Final[dict[int, str]] = {
     DoubtCause.DAMAGE: "its store was damaged",
     DoubtCause.OLDER_COPY: "its data directory is older than another member remembers it",
     DoubtCause.LOST_OWNERS: "other owners of its partitions are gone",
-    DoubtCause.OVERWRITE: "its store was damaged",
+    DoubtCause.GIVEN_UP: "its store was damaged",
 }
 
 
@@ -46,21 +49,24 @@ class PartitionsInDoubt:
     """The doubt of one member.
 
     Attributes:
-        partitions: those in doubt, each with the owners whose copies were fetched since it began.
-        cause: why the latest doubt began. ``OVERWRITE`` replaces no other cause.
+        partitions: those in doubt, each with the owners whose copies were fetched since it began,
+            and whether each of these was undamaged.
+        cause: why the latest doubt began. But ``DAMAGE`` stays as long as any doubt does, and
+            ``GIVEN_UP`` replaces no other cause.
         has_news: a doubt has begun or a comparison has ended, and ``CatchingUp`` has not seen it.
     """
 
     def __init__(self, reader: Reader) -> None:
-        self.partitions: dict[int, set[NodeId]] = {}
+        self.partitions: dict[int, dict[NodeId, bool]] = {}
         self.cause = DoubtCause.DAMAGE
         self.has_news = False
         self._reader = reader
+        self._is_loss_accepted = False
 
     def load(self, partitions: int, *, damaged: bool) -> None:
         """Resume the doubt of an earlier run, in a ring with this many partitions. ``damaged``: the
         store has lost unknown writes."""
-        row = self._stored()
+        row = _stored(self._reader.newest)
         if damaged or (row is not None and not _is_valid(row)):
             # Any key may be affected, and a damaged row may have said anything. Partitions of other
             # owners are included, because the stored topology may be as old as the data.
@@ -70,14 +76,28 @@ class PartitionsInDoubt:
 
     def begin(self, partitions: Iterable[int], cause: DoubtCause) -> None:
         """Put partitions in doubt. Earlier comparisons do not count for them."""
-        self.partitions.update({partition: set() for partition in partitions})
-        self.cause = cause
+        if cause is DoubtCause.DAMAGE and self._is_loss_accepted:
+            cause = DoubtCause.GIVEN_UP  # A witness has only now shown the same loss.
+        keeps_cause = self.cause is DoubtCause.DAMAGE or cause is DoubtCause.GIVEN_UP
+        if not (self.partitions and keeps_cause):
+            self.cause = cause
+        self.partitions.update({partition: {} for partition in partitions})
         self.has_news = True
 
-    def on_equal(self, peer: NodeId, partition: int) -> None:
+    def is_damaged(self, partition: int) -> bool:
+        """Whether the store has lost unknown writes, which may be of this partition."""
+        return self.cause is DoubtCause.DAMAGE and partition in self.partitions
+
+    def accept_loss(self) -> None:
+        """An operator has given up the writes that the store had lost when this run began."""
+        self._is_loss_accepted = self.has_news = True
+        if self.cause is DoubtCause.DAMAGE:
+            self.cause = DoubtCause.GIVEN_UP
+
+    def on_equal(self, peer: NodeId, partition: int, *, is_undamaged: bool) -> None:
         """This member has all that the owner ``peer`` holds of a partition."""
-        if partition in self.partitions:
-            self.partitions[partition].add(peer)
+        if (fetched := self.partitions.get(partition)) is not None:
+            fetched[peer] = fetched.get(peer) or is_undamaged
             self.has_news = True
 
     def rows(self) -> list[Row]:
@@ -88,14 +108,21 @@ class PartitionsInDoubt:
         """
         numbers = b"".join(partition.to_bytes(2) for partition in sorted(self.partitions))
         row = bytes((DOUBT_VERSION, self.cause)) + numbers if numbers else None
-        return [] if row == self._stored() else [(DOUBT_ROW, row)]
+        return [] if row == _stored(self._reader.newest) else [(DOUBT_ROW, row)]
 
-    def _stored(self) -> bytes | None:
-        """The row; ``b""`` if it cannot be read."""
-        try:
-            return self._reader.newest(DOUBT_ROW)
-        except StorageError:
-            return b""
+
+def is_damage_stored(read: Callable[[bytes], bytes | None]) -> bool:
+    """Whether the store with these rows has a doubt whose cause is ``DAMAGE``, or may be."""
+    row = _stored(read)
+    return row is not None and (not _is_valid(row) or row[1] == DoubtCause.DAMAGE)
+
+
+def _stored(read: Callable[[bytes], bytes | None]) -> bytes | None:
+    """The row; ``b""`` if it cannot be read."""
+    try:
+        return read(DOUBT_ROW)
+    except StorageError:
+        return b""
 
 
 def _is_valid(row: bytes) -> bool:

@@ -212,9 +212,7 @@ class ReplicaHealth:
         """A write replaces a damaged record. Its key is readable again, but may be out of date."""
         self.on_failed_read([partition])
         if self._ring.other_owners(partition):
-            self.on_lost_writes(
-                [partition], self.doubt.cause if self.doubt.partitions else DoubtCause.OVERWRITE
-            )
+            self.on_lost_writes([partition], DoubtCause.GIVEN_UP)
 
     def on_lost_writes(self, partitions: Iterable[int], cause: DoubtCause) -> None:
         """Put these partitions in doubt."""

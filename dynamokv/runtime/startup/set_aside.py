@@ -51,7 +51,7 @@ _OF_FOLDER: Final = re.compile(r"(ADDRESSES|HANDED_OVER|HOME|ENGINE|LOCK)(\.tmp)
 """What a folder that was handed over has beside its store."""
 
 _OF_ROCKSDB: Final = re.compile(
-    r"CURRENT|IDENTITY|FORGOT(\.tmp)?|LOG(\.old\.\d+)?|rocksdict-config\.json"
+    r"CURRENT|IDENTITY|(FORGOT|SYNCED)(\.tmp)?|LOG(\.old\.\d+)?|rocksdict-config\.json"
     r"|(MANIFEST|OPTIONS)-\d{6,}(\.dbtmp)?|\d{6,}\.(sst|log|blob|dbtmp)"
 )
 

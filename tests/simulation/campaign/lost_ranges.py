@@ -1,4 +1,4 @@
-"""The operator of a ring in which no owner can repair a range, because all may have lost it."""
+"""The operator of a ring in which no owner can repair a range, or too many logs are damaged."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from dynamokv.cli.data_files import _abandon
+from dynamokv.protocol.repair.recovery.catching_up import why_in_doubt
 from dynamokv.testing.simulation.process import Process
 
 if TYPE_CHECKING:
@@ -26,9 +27,10 @@ def give_up_lost_ranges(world: World) -> bool:
 
 
 def _waits_in_vain(member: Process) -> bool:
-    """Whether all other owners have answered, and each may lack some key that it has lost."""
+    """Whether its status says that it is so, or all other owners have answered, and each may lack
+    some key that it has lost."""
     state = member.state
-    return any(
+    return "abandon" in why_in_doubt(state) or any(
         damage.given.keys() == {*state.ring.other_owners(partition)} and all(damage.given.values())
         for partition, damage in state.trees.unreadable.items()
     )

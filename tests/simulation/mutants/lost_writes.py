@@ -359,6 +359,16 @@ LOST_WRITES = (
         "protocol/repair/recovery/test_abstention.py::test_it_shows_and_coordinates_nothing",
     ),
     Mutant(
+        "damaged logs settle each other's doubt",
+        Edit(
+            "dynamokv.protocol.repair.anti_entropy.responder:ExchangeResponder.on_question",
+            " or state.health.doubt.is_damaged(partition)",
+            "",
+        ),
+        "protocol/repair/recovery/test_catching_up.py::"
+        "test_an_owner_that_was_away_does_not_settle_two_damaged_logs",
+    ),
+    Mutant(
         "a get trusts the horizon of a partition that has moved away",
         Edit(
             "dynamokv.protocol.coordinator.read_set:ReadSet._without_deleted",

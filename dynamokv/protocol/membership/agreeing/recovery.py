@@ -132,8 +132,8 @@ class VotedRecovery:
         if state.ring.topology is not None and _is_done(state.ring.topology, call.lost):
             # Until its comparisons end, this member is *in doubt*: it may lack acknowledged writes.
             doubt = doubt_status(state)  # None once they have ended
-            # Do not wait for comparisons with owners that cannot be reached.
-            is_comparing = doubt is not None and not doubt["unreachable"]
+            # Do not wait for owners that cannot be reached, or for an operator.
+            is_comparing = doubt and not (doubt["unreachable"] or doubt["unrecoverable"])
             return [] if is_comparing else self._end(origin, [done(origin, {})])
         if not call.was_asked:
             current = state.ring.topology

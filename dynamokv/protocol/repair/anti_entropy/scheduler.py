@@ -206,7 +206,9 @@ class AntiEntropyScheduler(Mechanism):
         for partition in sorted(state.health.doubt.partitions.keys() & state.trees.by_partition):
             for peer in state.ring.other_owners(partition):
                 # Each partition in doubt lists the owners with which an exchange has succeeded.
-                is_missing = peer not in state.health.doubt.partitions[partition]
+                # A damaged copy is fetched again once its owner's own doubt has ended.
+                undamaged = state.health.doubt.partitions[partition].get(peer)
+                is_missing = undamaged is None or not (undamaged or peer in state.peers.in_doubt)
                 if is_missing and (peer, partition) not in self.sessions:
                     self._schedule(peer, partition)
 
@@ -214,7 +216,8 @@ class AntiEntropyScheduler(Mechanism):
         """A stream has brought a partition from this owner, or was given up."""
         self.schedule(partition)
         if source is not None:
-            self._note_equal(source, partition)
+            # A stream does not say whether its source is damaged.
+            self._note_equal(source, partition, is_undamaged=False)
 
     def wake(self) -> None:
         """A scheduled comparison that had to wait may be able to start now."""
@@ -277,9 +280,9 @@ class AntiEntropyScheduler(Mechanism):
         pairs = chain(self._later, self.sessions)
         return bool(self._scheduled.get(peer)) or any(it == peer for it, _ in pairs)
 
-    def _note_equal(self, peer: NodeId, partition: int) -> None:
+    def _note_equal(self, peer: NodeId, partition: int, *, is_undamaged: bool) -> None:
         """This node has all that a peer holds. If that is proof enough, it asks no other one."""
-        self.state.health.doubt.on_equal(peer, partition)
+        self.state.health.doubt.on_equal(peer, partition, is_undamaged=is_undamaged)
         # In a ring with regions, ``unacknowledged`` tracks the writes that an owner has never
         # confirmed, until a comparison with that owner has succeeded.
         self.state.unacknowledged.on_compared(peer, partition)
@@ -586,11 +589,11 @@ class AntiEntropyScheduler(Mechanism):
             if mended is not None:
                 state.counters["partitions_mended"] += 1
                 effects = [*effects, LiftQuarantine(mended.lost)]
-            self._note_equal(peer, partition)
+            self._note_equal(peer, partition, is_undamaged=not session.left_out)
         elif not failed and session.skipped == session.unpushed:
             # The only keys left unrepaired are those that the peer refused to store, as with a full
             # disk. So this node has all that the peer holds.
-            state.health.doubt.on_equal(peer, partition)
+            state.health.doubt.on_equal(peer, partition, is_undamaged=not session.left_out)
         state.counters["exchanges_given_up" if failed else "exchanges"] += 1
         self._follow_up(session)
         self._drop(session)  # last, because it marks any session as failed
@@ -623,7 +626,8 @@ class AntiEntropyScheduler(Mechanism):
         self.state.counters["trees_compared"] += 1
         if partition in self._scheduled.get(peer, ()):
             del self._scheduled[peer][partition]
-            self._note_equal(peer, partition)
+            # A member in doubt confirms no equal roots.
+            self._note_equal(peer, partition, is_undamaged=True)
 
     def _drop(self, session: ExchangeSession) -> None:
         session.give_up()

@@ -4,6 +4,11 @@ A partition is *in doubt* while this member may lack writes of it that it has ac
 counts in no quorum. Anti-entropy fetches the copies of the other owners, and notes each finished
 comparison. On its ticks, this module ends the doubt of the partitions that have been compared with
 all owners.
+
+A member whose store has lost unknown writes also needs *undamaged* copies from at least half of the
+owners, because only then does every majority include one. Otherwise an acknowledged write may be
+gone, and its key would read as older or missing. That doubt lasts until an operator accepts the
+loss, with the command ``abandon``.
 """
 
 from __future__ import annotations
@@ -68,6 +73,8 @@ class CatchingUp(Mechanism):
         # ``holds`` is false at a future owner that has not begun its copy.
         if not state.ring.holds(partition) or _owners_to_compare(state, partition):
             return False
+        if _lacks_undamaged_copies(state, partition):
+            return False
         # An only owner has nobody who could restore its unreadable rows.
         awaits_repair = partition in state.trees.unreadable and state.ring.other_owners(partition)
         return not (awaits_repair or self._is_resyncing(partition))
@@ -103,16 +110,30 @@ def _own_partitions(state: NodeState) -> list[int]:
 
 def _owners_to_compare(state: NodeState, partition: int) -> set[NodeId]:
     """The owners that a partition in doubt has yet to be compared with."""
-    # A quorum of them is not enough: any one may be the only other holder of a write. Owners that
-    # are in doubt themselves are compared too, because no better copy is left. ``other_owners``
-    # leaves out those that the ring has given up as permanently gone.
+    # A quorum of them is not enough: any one may be the only other holder of a write. That includes
+    # owners that are in doubt themselves. ``other_owners`` leaves out those that the ring has given
+    # up as permanently gone.
     compared = state.health.doubt.partitions[partition]
-    return set(state.ring.other_owners(partition)) - compared
+    return set(state.ring.other_owners(partition)).difference(compared)
+
+
+def _lacks_undamaged_copies(state: NodeState, partition: int) -> bool:
+    """Whether this copy is damaged, and most owners' copies are too, or have not been fetched."""
+    doubt = state.health.doubt
+    owners = [*filter(state.ring.is_member, state.ring.owners[partition])]
+    undamaged = [*filter(doubt.partitions[partition].get, owners)]
+    return doubt.is_damaged(partition) and 2 * len(undamaged) < len(owners)
+
+
+def _is_unrecoverable(state: NodeState, partition: int) -> bool:
+    """Whether all copies of a partition are fetched, and they do not end its doubt."""
+    is_fetched = state.ring.holds(partition) and not _owners_to_compare(state, partition)
+    return is_fetched and _lacks_undamaged_copies(state, partition)
 
 
 def doubt_status(state: NodeState) -> dict[str, Any] | None:
-    """The cause of the doubt, the number of its partitions, and the addresses of the members that
-    it waits for; ``None`` without a doubt."""
+    """The cause of the doubt, the numbers of its partitions and of those that only an operator can
+    settle, and the addresses of the members that it waits for; ``None`` without a doubt."""
     own = _own_partitions(state)
     if not own:
         return None
@@ -120,6 +141,7 @@ def doubt_status(state: NodeState) -> dict[str, Any] | None:
     return {
         "because": CAUSES[state.health.doubt.cause],
         "partitions": len(own),
+        "unrecoverable": sum(_is_unrecoverable(state, partition) for partition in own),
         "waits_for": sorted(map(state.ring.address_of, missing)),
         "unreachable": sorted(map(state.ring.address_of, missing - state.peers.up)),
     }
@@ -130,6 +152,14 @@ def why_in_doubt(state: NodeState) -> str:
     status = doubt_status(state)
     if status is None:
         return ""
+    if status["unrecoverable"] and not status["waits_for"]:
+        return (
+            f"this member is in doubt: {status['because']}, and {status['unrecoverable']} "
+            "partitions have too few undamaged owners to bring back all acknowledged writes, so it "
+            "does not serve them. To go on without those writes, stop this member, run `python -m "
+            "dynamokv abandon DIRECTORY --accept-loss`, and restart it. Do that for each member "
+            "that reports this"
+        )
     text = (
         f"this member is in doubt: {status['because']}, so it may lack writes that were "
         f"acknowledged. It counts in no quorum for {status['partitions']} partitions until it has "

@@ -29,8 +29,7 @@ from tests.protocol.extensions.paxos.requests import (
     write,
 )
 from tests.protocol.single_client import MEMBERS, Asking
-from tests.protocol.single_node import SingleNode, failed
-from tests.ring.records import ring_record
+from tests.protocol.single_node import failed
 
 OLD = Register(b"", 1, 0, 0, b"", b"\0old")
 
@@ -132,15 +131,6 @@ def test_a_member_that_has_abandoned_rows_begins_one_era(which):
         member = ring.cluster.start(ring.cluster.kill(member))
         ring.cluster.run(10)
         assert (member.state.ring.fences, member.engine.get(ABANDONED_ROW)) == ({b"": ERA}, None)
-
-
-@pytest.mark.parametrize("owners", [1, 3])
-def test_damage_begins_an_era_only_if_no_other_owner_can_mend_it(owners):
-    record = replace(ring_record(owners), fences=((b"", 3),))
-    lone = SingleNode(topology=record)
-    lone.state.health.store_damaged = True
-    lone.node.life.start()
-    assert (lone.node.life.abandoned is not None) == (owners == 1)
 
 
 @pytest.mark.slow

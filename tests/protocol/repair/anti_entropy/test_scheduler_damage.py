@@ -261,7 +261,7 @@ def test_what_all_owners_have_lost_stays_in_quarantine_until_one_gives_it_up() -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("cause", [it for it in DoubtCause if it is not DoubtCause.OVERWRITE])
+@pytest.mark.parametrize("cause", [it for it in DoubtCause if it is not DoubtCause.GIVEN_UP])
 def test_a_copy_in_doubt_ends_no_quarantine(cause) -> None:
     """It had lost the same key with its log, and then the key read as missing."""
     pair = Pair(some(20), some(3) | some(16, first=4))

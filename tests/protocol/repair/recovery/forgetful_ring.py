@@ -1,7 +1,9 @@
 """A simulated ring in which n1 loses writes that only it and n2 have, while n3 is away."""
 
+from contextlib import closing
 from pathlib import Path
 
+from dynamokv.cli.data_files import _abandon
 from dynamokv.records import record as records
 from dynamokv.records.keys import name_of
 from dynamokv.testing.simulation.cluster import Cluster
@@ -43,6 +45,11 @@ class ForgetfulRing:
     def lose_log(self, name):
         disk = self.cluster.machines[name].disk
         disk.lose(DIRECTORY / max(path.name for path in disk.contents() if "wal-" in path.name))
+
+    def abandon(self, name, *, accept_loss=True):
+        """Run the command on the directory of a stopped member."""
+        with closing(self.cluster.machines[name]._open_engine()) as engine:
+            _abandon(engine, accept_loss=accept_loss)
 
     def write_without_n3(self):
         """Then all members are stopped."""

@@ -6,6 +6,7 @@ import pytest
 from dynamokv.protocol.base.effects import Manage
 from dynamokv.protocol.membership.health.judgement import judge
 from dynamokv.protocol.repair.recovery.catching_up import REMIND_SECONDS, doubt_status, why_in_doubt
+from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.testing.disk_loss import PowerCut
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -52,6 +53,7 @@ def test_it_says_what_it_waits_for(caplog):
     assert doubt_status(state) == {
         "because": "its store was damaged",
         "partitions": 8,
+        "unrecoverable": 0,
         "waits_for": ["n2:1"],
         "unreachable": ["n2:1"],
     }
@@ -66,20 +68,77 @@ def test_it_says_what_it_waits_for(caplog):
 
 
 @pytest.mark.slow
-def test_members_that_are_all_in_doubt_come_back():
+def test_members_that_have_all_lost_their_logs_serve_nothing_until_the_loss_is_accepted():
+    """They compared their copies with each other, and then gave a number twice."""
     ring = ForgetfulRing()
-    ring.restart("n2")
-    ring.restart("n3")
     assert ring.incr("n1") == 1
-    ring.restart("n2")
+    for name in ("n1", "n2", "n3"):
+        ring.restart(name)
+    assert ring.incr("n1") == 2
     ring.stop("n1", "n2", "n3")
     for name in ("n1", "n2", "n3"):
         ring.lose_log(name)
-    ring.start("n1", "n2", seconds=3.0)
-    assert ring.in_doubt() == ["n1", "n2"]
-    ring.start("n3", seconds=5.0)
-    assert ring.in_doubt() == []
+    ring.start("n1", "n2", "n3", seconds=12.0)
+    assert ring.in_doubt() == ["n1", "n2", "n3"]
+    assert [ring.incr("n1"), ring.get("n2", level=Consistency.ONE)] == [None, None]
+    assert doubt_status(ring["n3"].state)["unrecoverable"] == 8
+    for name, left in ("n1", ["n2", "n3"]), ("n2", []):
+        ring.stop(name)
+        ring.abandon(name)
+        ring.start(name, seconds=4.0)
+        assert ring.in_doubt() == left
     assert ring.incr("n3") == 2
+
+
+@pytest.mark.slow
+def test_an_owner_that_was_away_does_not_settle_two_damaged_logs():
+    """It had missed the writes of both, so all three agreed that the key was missing."""
+    ring = ForgetfulRing()
+    ring.restart("n2")
+    ring.write_without_n3()
+    ring.lose_log("n1")
+    ring.lose_log("n2")
+    ring.start("n1", "n2", "n3", seconds=12.0)
+    assert ring.in_doubt() == ["n1", "n2"]
+    assert [ring.get(name) for name in ("n1", "n2", "n3")] == [None] * 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("count", "damaged"), [(2, ["n1"]), (5, ["n1", "n2"])])
+def test_half_of_the_owners_settle_it_without_an_operator(count, damaged):
+    ring = ForgetfulRing(count, n=count)
+    ring.restart("n2")
+    assert type(ring.put("n1", b"kept")) is m.PutDone
+    ring.stop(*damaged)
+    for name in damaged:
+        ring.lose_log(name)
+    ring.start(*damaged, seconds=5.0)
+    assert (ring.in_doubt(), ring.get("n1")) == ([], [b"kept"])
+
+
+@pytest.mark.slow
+def test_an_accepted_loss_still_waits_for_the_copies_of_the_other_owners():
+    ring = ForgetfulRing()
+    ring.write_without_n3()
+    ring.lose_log("n1")
+    ring.abandon("n1")
+    ring.start("n1", "n3", seconds=3.0)
+    assert ring.get("n1") is None
+    ring.start("n2", seconds=5.0)
+    assert (ring.in_doubt(), ring.get("n1")) == ([], [b"acknowledged"])
+    assert ring["n1"].state.health.doubt.cause is DoubtCause.GIVEN_UP
+
+
+@pytest.mark.slow
+def test_a_recovery_does_not_wait_for_the_operator_of_a_damaged_survivor():
+    ring = after_a_lost_log()
+    ring.stop("n3")
+    ring.cluster.run(5.0)
+    request = m.ManageRequest(0, 0, 60_000, m.Management.RECOVER, ["n2:1", "n3:1"], 0, True)
+    ring["n1"].feed(Manage(10**6, request))
+    ring.cluster.run(5.0)
+    assert type(ring["n1"].replies[10**6]) is m.StatusReply
+    assert "--accept-loss" in why_in_doubt(ring["n1"].state)
 
 
 @pytest.mark.slow
@@ -95,12 +154,22 @@ def test_a_torn_tail_is_no_damage():
     assert (ring.in_doubt(), ring.incr("n1")) == ([], 2)
 
 
-def test_the_only_member_has_nobody_to_wait_for():
+@pytest.mark.slow
+def test_the_only_member_waits_for_its_operator_at_each_loss():
+    """It served the values from before the loss, and was healthy."""
     ring = ForgetfulRing(1)
-    ring.stop("n1")
-    ring.lose_log("n1")
-    ring.start("n1", seconds=0.01)
-    assert ring.incr("n1") == 1
+    for _ in range(2):
+        assert ring.incr("n1") == 1
+        ring.stop("n1")
+        ring.lose_log("n1")
+        for accept_loss in False, True:
+            ring.start("n1", seconds=3.0)
+            assert (ring.incr("n1"), ring.get("n1")) == (None, None)
+            assert "--accept-loss" in judge(ring["n1"].core.life).reason
+            ring.stop("n1")
+            ring.abandon("n1", accept_loss=accept_loss)
+        ring.start("n1")
+        ring.restart("n1")
 
 
 @pytest.mark.slow
