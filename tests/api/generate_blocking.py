@@ -26,7 +26,6 @@ class Twin(NamedTuple):
 
 RUN = "_run: Callable[[Call[T]], T]"
 PAGED = "_paged: Callable[..., Iterator[Any]]"
-PAGES = "_pages: Callable[..., Generator[list[Any], None, None]]"
 FILES = {
     ("asynchronous.py", "blocking.py", "store.py"): (
         Twin(
@@ -39,10 +38,10 @@ FILES = {
         Twin("AsyncOrderedAtomicBucket", "OrderedAtomicBucket", "AtomicBucketMethods[V]"),
     ),
     ("sets/asynchronous.py", "sets/blocking.py", "sets.py"): (
-        Twin("AsyncSetBucket", "SetBucket", "BaseStore", f"_run: Run; {PAGES}"),
+        Twin("AsyncSetBucket", "SetBucket", "BaseStore", f"_run: Run; {PAGED}"),
     ),
     ("counters/asynchronous.py", "counters/blocking.py", "counters.py"): (
-        Twin("AsyncCounterBucket", "CounterBucket", "BaseStore", f"_run: Run; {PAGES}"),
+        Twin("AsyncCounterBucket", "CounterBucket", "BaseStore", f"_run: Run; {PAGED}"),
     ),
     ("management.py", "management.py", "management.py"): (
         Twin(
@@ -69,7 +68,7 @@ BY_HAND = {
 """Methods whose bodies really differ, or that make a blocking class."""
 
 IMPORTS = """
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Iterator
 """
 """Beside those of the asyncio file. The unused ones are removed."""
 

@@ -99,12 +99,9 @@ def test_clear_is_seen_by_local_copies(ring: Ring) -> None:
 
 
 @pytest.mark.slow
-def test_channels_belong_to_a_bucket_and_locks_do_not(ring: Ring) -> None:
+def test_channels_belong_to_a_bucket(ring: Ring) -> None:
     x, y = ring[0].bucket("x"), ring[0].bucket("y")
-    with x.lock("L"), x.subscribe("news") as messages:
-        assert y.lock("L").locked()
+    with x.subscribe("news") as messages:
         y.publish("news", "of y")
         x.publish("news", "of x")
         assert messages.get().value == "of x"
-    x.bucket("a").put("k", 1)
-    assert ring[0].bucket("a").get("k") == 1

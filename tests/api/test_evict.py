@@ -80,16 +80,6 @@ def test_every_reader_reads_a_marked_value(ring, serializer):
     assert sorted(kv.bucket("b", resolver="union")["k"]) == [1, 2]
 
 
-def test_nothing_inherits_the_mark(ring):
-    pages = ring[0].bucket("b", evict=True)
-    pages.bucket("inner").put("k", 1)
-    pages.sets("sets").add("k", 1)
-    assert marks(ring, "inner", "k") == marks(ring, "sets", "k") == [False]
-    pages.atomic("a").put("k", "text")
-    with pages.lock("lock"):
-        assert marked_keys(ring[0], "a") == marked_keys(ring[0], "dynamokv.locks") == set()
-
-
 def test_the_header_counts_towards_the_limit(ring):
     pages, fits = ring[0].bucket("b", evict=True), bytes(limits.VALUE_BYTES_MAX - 21)
     pages.put("k", fits)

@@ -118,7 +118,7 @@ def test_the_other_objects_show_their_names(node: dynamokv.Node) -> None:
             assert repr(made("é")).endswith("Bucket 'é'>")
             assert "xff" in repr(made(b"\xff"))
         assert repr(store.elect("e")).endswith("Election 'e', not held>")
-    with bucket.lock("L") as lock, bucket.watch("k") as watch, bucket.subscribe("c") as messages:
+    with node.lock("L") as lock, bucket.watch("k") as watch, bucket.subscribe("c") as messages:
         assert repr(lock) == "<Lock 'L', held>"
         assert repr(watch) == "<Watch 'k' of <Bucket 'b'>>"
         assert repr(messages) == "<Subscription ['c'] of <Bucket 'b'>>"

@@ -47,7 +47,7 @@ class Set(Ordinary):
     """Its value is its greatest item, so a test writes rising numbers."""
 
     def open(self, **options: Any) -> Any:
-        return self.kv.bucket(self.name, **options).sets(self.name)
+        return self.kv.sets(self.name, **options)
 
     def write(self, key: str, number: int, ttl: float | None = None) -> None:
         self.bucket.add(key, number, ttl=ttl)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
+from functools import partial
 from typing import Any, overload
 
 from dynamokv.api.atomic.calls import Run
-from dynamokv.api.listings.iterators import PagedIterator
 from dynamokv.api.listings.listing import Pages
 from dynamokv.api.plumbing.calls import Key, Level
 from dynamokv.api.plumbing.handles import BaseStore
@@ -19,7 +19,7 @@ class SetBucketMethods(BaseStore):
     """The methods that ``SetBucket`` has from ``AsyncSetBucket``."""
 
     _run: Run
-    _pages: Callable[..., Generator[list[Any], None, None]]
+    _paged: Callable[..., Iterator[Any]]
 
     def get(
         self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None
@@ -118,7 +118,8 @@ class SetBucketMethods(BaseStore):
         """Iterate over the keys that start with ``prefix`` and have items, in a fixed but unsorted
         order. To resume an iteration, pass the last key that you received as ``after``. The errors
         are those of ``get``."""
-        return PagedIterator([key for key, _ in it] for it in self._pages(prefix, after))
+        pages = Pages(self._scope, prefix, after)
+        return self._paged(pages, partial(calls.page_of_keys, self._scope))
 
     @overload
     def items(
@@ -133,10 +134,8 @@ class SetBucketMethods(BaseStore):
     ) -> Iterator[tuple[Key, set[Any]]]:
         """Iterate over (key, set) pairs for the keys that ``keys`` yields. Sets are read page by
         page, so the result is not a snapshot."""
-        return PagedIterator(
-            [(key, calls.items_of(state, self._scope.serializer)) for key, state in page]
-            for page in self._pages(prefix, after)
-        )
+        pages = Pages(self._scope, prefix, after)
+        return self._paged(pages, partial(calls.page_of_items, self._scope))
 
     def clear(self, prefix: Key = "") -> int:
         """``delete`` each set whose key starts with ``prefix``, and return their number. Items

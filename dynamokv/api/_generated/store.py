@@ -14,7 +14,6 @@ from dynamokv.api.plumbing import calls, updates
 from dynamokv.api.plumbing.calls import Call, Contexts, Items, Key, Level, PutContexts
 from dynamokv.api.plumbing.guesses import PointsAtCalls, refuse_keywords
 from dynamokv.api.plumbing.handles import BaseStore
-from dynamokv.api.plumbing.nesting import warn_if_shared
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.siblings.resolvers import ResolverName
 from dynamokv.errors import UsageError
@@ -419,17 +418,14 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         In a bucket with indexes, each write is a transaction that also changes the index entries,
         and ``query`` finds items by them. Every write keeps those of ``create_index``. ``indexes``
         supplies their functions, if they have any, and declares further indexes, which only the
-        bucket objects that declare them keep.
-
-        Buckets do not nest: ``kv.bucket("users").atomic()`` has the keys of ``kv.atomic()``, and
-        logs a warning. Write ``kv.atomic("users")``."""
+        bucket objects that declare them keep."""
         # Imported at the first use, because every application waits for its imports.
         from dynamokv.api.atomic.blocking import AtomicBucket
 
         if max_stale is not None:
             raise UsageError(calls.NO_ATOMIC_COPIES)
         scope = self._scope.atomic(name, ttl, timeout)
-        warn_if_shared(self._scope, "atomic", name)
+        self._refuse_nesting("atomic", name)
         scope = scope.for_values(evict, type)
         if indexes:
             from dynamokv.api.indexes.index_upkeep import with_indexes
@@ -481,7 +477,7 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
 
         # With this resolver, a listing shows each key that has any live sibling.
         scope = self._scope.within(name, "keep_all", ttl, consistency, timeout)
-        warn_if_shared(self._scope, "sets", name)
+        self._refuse_nesting("sets", name)
         return SetBucket(self._run, scope, self._session)
 
     def counters(
@@ -498,14 +494,14 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         from dynamokv.api.counters.blocking import CounterBucket
 
         scope = self._scope.within(name, "latest", ttl, consistency, timeout).counters()
-        warn_if_shared(self._scope, "counters", name)
+        self._refuse_nesting("counters", name)
         return CounterBucket(self._run, scope, self._session)
 
     def lock(
         self, name: Key, *, ttl: Duration = 30.0, on_lost: Callable[[], object] | None = None
     ) -> Lock:
         """Return a distributed lock called ``name``. To acquire it, use ``with lock:``.
-        Names are the same for the whole ring: a bucket has no locks of its own.
+        Names are the same for the whole ring.
 
         Args:
             ttl: seconds after which the lock expires if its holder crashes or is cut off.
@@ -519,7 +515,7 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         from dynamokv.api.locks.blocking import Lock
 
         lock = Lock(self, name, ttl, on_lost)
-        warn_if_shared(self._scope, "lock", name)
+        self._refuse_nesting("lock", name)
         return lock
 
     def elect(
@@ -531,7 +527,7 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         from dynamokv.api.locks.blocking import Election
 
         election = Election(self, name, ttl, on_lost)
-        warn_if_shared(self._scope, "elect", name)
+        self._refuse_nesting("elect", name)
         return election
 
     def cached(

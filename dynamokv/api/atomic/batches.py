@@ -23,7 +23,7 @@ from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic.pacing import paced
 from dynamokv.api.batches import batches
 from dynamokv.api.batches.failed_batches import with_failure_warning
-from dynamokv.api.listings.listing import Pages, warn_of_other_partition_keys
+from dynamokv.api.listings.listing import Pages, pages_to_clear
 from dynamokv.api.plumbing.arguments import pairs_of
 from dynamokv.api.plumbing.atomic_request import TO_PREFIX_BYTES
 from dynamokv.api.plumbing.calls import Call, Items, Key, Scope, milliseconds
@@ -33,7 +33,7 @@ from dynamokv.api.plumbing.markers import unshared
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.receipts import BatchResult
 from dynamokv.util.durations import Duration
-from dynamokv.wire.messages.atomic import Action
+from dynamokv.wire.messages.atomic import Action, decode_outcome
 
 T = TypeVar("T")
 
@@ -47,8 +47,11 @@ def batch_get(
     default: Any,
     timeout: Duration | None,
     decode: Callable[[Scope, bytes], Any] = atomic_calls.decode,
+    expiries: dict[Key, int] | None = None,
 ) -> Call[BatchResult[Any]]:
-    """Read many keys: from the read table, and the others from the ring."""
+    """Read many keys: from the read table, and the others from the ring. ``expiries`` gets the
+    wall-clock time at which each value expires, or 0."""
+    expiries = {} if expiries is None else expiries
     scope.budget_of(timeout)  # Raises for an invalid timeout, even if no request is needed.
     result: BatchResult[Any] = BatchResult()
     names = batches.names_of(scope, keys, result)
@@ -59,18 +62,22 @@ def batch_get(
         if (step_bytes := step_bytes + batches.LOOKUP_BYTES) > batches.STEP_BYTES:
             step_bytes = 0
             yield NEXT_ROUND_SECONDS
-        # This is None if the ring has to be asked, and empty if the key has no value.
-        content = atomic_calls.content_here(session, scope, name)
-        if content is None:
+        if (copy := session.copy_of(name)) is None:
             missed.append(key)
             continue
+        # As in ``content_here``: the content is empty for no value, and the ring decides an expiry.
+        _, _, _, content, expires_ms = decode_outcome(0, copy)
+        if expires_ms and expires_ms <= scope.clock.wall_ms():
+            missed.append(key)
+            continue
+        expiries[key] = expires_ms
         step_bytes += len(content)
         try:
             result[key] = decode(scope, content) if content else unshared(default, scope.serializer)
         except errors.DynamoKVError as error:
             result.errors[key] = error
     if missed:
-        yield from _read(scope, deque(missed), default, timeout, decode, result)
+        yield from _read(scope, deque(missed), default, timeout, decode, result, expiries)
         batches.fail_unsent(missed, result)
         batches.put_in_order(names, result)
     return with_failure_warning("batch_get", result, scope.failed_batches)
@@ -83,6 +90,7 @@ def _read(
     timeout: Duration | None,
     decode: Callable[[Scope, bytes], Any],
     result: BatchResult[Any],
+    expiries: dict[Key, int],
 ) -> Call[None]:
     """Read keys from the ring into the result. The sizes of a part's values size the next part."""
     now = scope.clock.monotonic
@@ -96,6 +104,7 @@ def _read(
             scope, key, None if timeout is None else seconds, Action.READ
         )
         sizes.append(len(done.content))
+        expiries[key] = done.expires_ms
         return decode(scope, done.content) if done.applied else unshared(default, scope.serializer)
 
     while keys and (left := deadline - now()) > 0:
@@ -157,19 +166,15 @@ def batch_delete(
 def page_of_items(scope: Scope, pages: Pages, session: Access) -> Call[list[tuple[Key, Any]]]:
     """The next page of keys, with their values."""
     keys = yield from pages.keys(session)
-    found = yield from batch_get(session, scope, keys, _GONE, None)
+    found = yield from batch_get(session, scope, keys, _GONE, None, expiries=pages.expiries)
     raise_for_page(scope.prefix, keys, found.errors)
     return [(key, value) for key in keys if (value := found[key]) is not _GONE]
 
 
 def clear(session: Access, scope: Scope, prefix: Key = "") -> Call[int]:
-    """Delete the keys with this prefix, and the items of such partition keys, page by page. Returns
-    how many had a value."""
-    yield from warn_of_other_partition_keys(session, scope, prefix)
+    """Delete the keys with this prefix, page by page. Returns how many had a value."""
     count = 0
-    for of_items in (False, True):
-        # ``with_hidden`` also lists the keys that only an expiry or a clear mark hides.
-        pages = Pages(scope, prefix, with_hidden=True, of_items=of_items)
+    for pages in (yield from pages_to_clear(session, scope, prefix)):
         while not pages.over:
             count += yield from delete_all(scope.of_any_kind(), (yield from pages.keys(session)))
     return count

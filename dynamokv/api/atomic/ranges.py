@@ -27,13 +27,17 @@ class AtomicRangePages(RangePages):
     def keys(self, session: Access) -> Call[list[Key]]:
         """The next page of sort keys. It may be empty."""
         keys = yield from self._listed(session)
-        return self._take([*(yield from contents_of(session, self._scope, keys))])
+        self.expiries = {}
+        return self._take([*(yield from contents_of(session, self._scope, keys, self.expiries))])
 
     def items(self, session: Access) -> Call[list[tuple[Key, Any]]]:
         """The next page of sort keys, with their values."""
         keys = yield from self._listed(session)
+        self.expiries = {}
         # A listed key without a value gets the default ``GONE``, and ``_take_items`` drops it.
-        found = yield from batches.batch_get(session, self._scope, keys, GONE, None)
+        found = yield from batches.batch_get(
+            session, self._scope, keys, GONE, None, expiries=self.expiries
+        )
         return self._take_items(keys, found)
 
     def clear(self, session: Access) -> Call[int]:
@@ -50,10 +54,13 @@ class AtomicRangePages(RangePages):
         return self._shown((yield from self._list(wall_ms=0)).sort_keys)
 
 
-def contents_of(session: Access, scope: Scope, keys: Sequence[Key]) -> Call[dict[Key, bytes]]:
-    """Those of the keys that exist, in their order, with their undecoded values."""
+def contents_of(
+    session: Access, scope: Scope, keys: Sequence[Key], expiries: dict[Key, int] | None = None
+) -> Call[dict[Key, bytes]]:
+    """Those of the keys that exist, in their order, with their undecoded values. ``expiries``
+    is as for ``batch_get``."""
     found = yield from batches.batch_get(
-        session, scope, keys, default=b"", timeout=None, decode=lambda _, it: it
+        session, scope, keys, default=b"", timeout=None, decode=lambda _, it: it, expiries=expiries
     )
     raise_for_page(scope.prefix, keys, found.errors)
     return {key: content for key, content in found.items() if content}

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
 from dynamokv.api._generated.counters import CounterBucketMethods
 from dynamokv.api.atomic.calls import Run
 from dynamokv.api.counters import calls
+from dynamokv.api.listings.iterators import paged
 from dynamokv.api.plumbing import drivers
 from dynamokv.api.plumbing.calls import Key, Scope
 from dynamokv.api.plumbing.sessions.access import Access
@@ -52,10 +53,4 @@ class CounterBucket(CounterBucketMethods):
             is not None
         )
 
-    def _pages(
-        self, prefix: Key, after: Key | None
-    ) -> Generator[list[tuple[Key, int]], None, None]:
-        """Pages of keys with their counts, for the base class's ``keys`` and ``items``."""
-        pages = calls.pages(self._scope, prefix, after)
-        while not pages.over:
-            yield self._run(calls.page(self._session, self._scope, pages))
+    _paged = paged

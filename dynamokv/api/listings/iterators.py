@@ -6,20 +6,18 @@ iterators behave like generators in all but that test.
 Rules:
     - A blocking listing is true if it has, or had, a result. The test reads ahead, and takes
       nothing away.
-    - An asyncio listing cannot wait in a test. It warns, and stays true, because programs such as
-      ``if found := bucket.keys(): async for ...`` are right.
+    - An asyncio listing cannot wait in a test. So the test raises ``TypeError``.
     - Both pass for generators with ``isinstance``. FastAPI, for one, encodes only those as lists.
 """
 
 from __future__ import annotations
 
-import warnings
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Iterable, Iterator
 from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 if TYPE_CHECKING:
-    from dynamokv.api.listings.listing import Paged
+    from dynamokv.api.listings.paged import Paged
     from dynamokv.api.plumbing.calls import Call
     from dynamokv.api.plumbing.handles import BaseStore
     from dynamokv.api.plumbing.sessions.access import Access
@@ -32,9 +30,9 @@ def paged(store: BaseStore, found: P, page: Callable[[P, Access], Call[list[T]]]
     """An iterator over a listing of a blocking store. ``found`` keeps the position of the listing,
     and ``page`` makes the call that fetches its next page."""
 
-    def pages() -> Generator[list[T], None, None]:
+    def pages() -> Generator[Iterable[T], None, None]:
         while not found.over:
-            yield store._run(page(found, store._session))
+            yield found.unexpired(store._run(page(found, store._session)))
 
     return PagedIterator(pages())
 
@@ -44,19 +42,19 @@ def paged_async(
 ) -> AsyncIterator[T]:
     """``paged`` for a store of the asyncio API."""
 
-    async def pages() -> AsyncGenerator[list[T], None]:
+    async def pages() -> AsyncGenerator[Iterable[T], None]:
         while not found.over:
-            yield await store._run(page(found, store._session))
+            yield found.unexpired(await store._run(page(found, store._session)))
 
     return AsyncPagedIterator(pages())
 
 
 class PagedIterator(Generator[T, None, None]):
-    """The results in ``pages``, one by one. A page may be empty."""
+    """The results in ``pages``, one by one. A page without any is an empty list."""
 
-    def __init__(self, pages: Generator[list[T], None, None]) -> None:
+    def __init__(self, pages: Generator[Iterable[T], None, None]) -> None:
         self.pages = pages
-        self._left: list[T] = []  # of the present page, in reverse
+        self._left: Iterator[T] = iter(())  # of the present page
         self._has_results = False
 
     @property  # type: ignore[misc]
@@ -73,9 +71,11 @@ class PagedIterator(Generator[T, None, None]):
         return self._has_results or self._turn_page()
 
     def __next__(self) -> T:
-        if self._left or self._turn_page():
-            return self._left.pop()
-        raise StopIteration
+        while True:
+            for result in self._left:
+                return result
+            if not self._turn_page():
+                raise StopIteration
 
     def send(self, value: None, /) -> T:
         """As for a generator."""
@@ -83,42 +83,41 @@ class PagedIterator(Generator[T, None, None]):
 
     def throw(self, *error: Any) -> T:
         """As for a generator. ``close`` comes here too."""
-        self._left = []
+        self._left = iter(())
         self.pages.throw(*error)
         raise AssertionError("pages catch no exception")
 
     def _turn_page(self) -> bool:
         for page in self.pages:
             if page:
-                self._left = page[::-1]
+                self._left = iter(page)
                 self._has_results = True
                 return True
         return False
 
 
 class AsyncPagedIterator(AsyncGenerator[T, None]):
-    """The results in ``pages``, one by one. A page may be empty."""
+    """The results in ``pages``, one by one. A page without any is an empty list."""
 
-    def __init__(self, pages: AsyncGenerator[list[T], None]) -> None:
+    def __init__(self, pages: AsyncGenerator[Iterable[T], None]) -> None:
         self.pages = pages
-        self._left: list[T] = []
+        self._left: Iterator[T] = iter(())
 
     @property  # type: ignore[misc]
     def __class__(self) -> Any:
         return AsyncGeneratorType
 
     def __bool__(self) -> bool:
-        warnings.warn(
-            "with asyncio, the result of query(), keys() or items() is true even if it is empty: "
-            "test `await anext(results, None)`, or a list of the results",
-            stacklevel=2,
+        raise TypeError(
+            "with asyncio, the result of query(), keys() or items() cannot tell whether it is "
+            "empty: test `await anext(results, None) is not None`, or a list of the results"
         )
-        return True
 
     async def __anext__(self) -> T:
-        while not self._left:
-            self._left = (await anext(self.pages))[::-1]
-        return self._left.pop()
+        while True:
+            for result in self._left:
+                return result
+            self._left = iter(await anext(self.pages))
 
     async def asend(self, value: None, /) -> T:
         """As for a generator."""
@@ -126,11 +125,11 @@ class AsyncPagedIterator(AsyncGenerator[T, None]):
 
     async def athrow(self, *error: Any) -> T:
         """As for a generator."""
-        self._left = []
+        self._left = iter(())
         await self.pages.athrow(*error)
         raise StopAsyncIteration  # pages catch no exception, so they had ended before
 
     async def aclose(self) -> None:
         """As for a generator."""
-        self._left = []
+        self._left = iter(())
         await self.pages.aclose()

@@ -21,10 +21,11 @@ import warnings
 from collections.abc import Callable
 from functools import partial
 from itertools import compress
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.api.batches import batches
+from dynamokv.api.listings.paged import Paged, next_expiry_ms
 from dynamokv.api.listings.read_ahead import ReadAhead
 from dynamokv.api.plumbing.atomic_request import ask
 from dynamokv.api.plumbing.calls import ITEM, ORDINARY, Call, Key, Scope, is_shown, writing
@@ -56,13 +57,7 @@ _ATOMIC: Final = row_keys.atomic_name(b"", b"")[0]
 """Added to the length of the bucket's name in the storage name of an atomic key."""
 
 
-class Paged(Protocol):
-    """Any listing. It has no more pages when it is ``over``."""
-
-    over: bool
-
-
-class Pages:
+class Pages(Paged):
     """One listing, and how far it is.
 
     Args:
@@ -73,7 +68,6 @@ class Pages:
         of_items: list the items whose partition keys have the prefix, by their stored keys.
 
     Attributes:
-        over: there are no more pages.
         start: where the next page begins; empty for the first one.
         partitions: the number of partitions of the ring.
         shown: how many keys have been listed that are not hidden.
@@ -92,10 +86,9 @@ class Pages:
         with_hidden: bool = False,
         of_items: bool = False,
     ) -> None:
-        self.over = False
+        super().__init__(scope)
         self.start = b""
         self.partitions = self.rows = self.shown = 0
-        self._scope = scope
         self._is_shown = partial(is_shown, scope)
         self._with_hidden = with_hidden
         self._text = isinstance(prefix, str)
@@ -105,7 +98,9 @@ class Pages:
         self._stem = self._prefix[len(scope.prefix) :]  # the prefix without the bucket
         if of_items:
             self._prefix = scope.prefix + key_kinds.ITEMS + self._stem[: key_kinds.KEY_BYTES_MAX]
-        self._after = None if after is None else scope.name(after)
+        # The name at which it begins, and the least that a listed name has beyond that.
+        self._first = None if after is None else (scope.name(after), b"\0")
+        self._heads: dict[bytes, bytes] = {}  # by row, if some of the last page's may expire
         self._ahead: ReadAhead | None = None
         self._taken: m.Scanned | m.Page | None = None  # while its undecided keys are read
         self._pattern = prefix if isinstance(prefix, str) and WILDCARD in prefix else None
@@ -119,8 +114,9 @@ class Pages:
         self.partitions = len(state.ring.owners)
         if self._ahead is None:
             self.start = row_keys.partition_range(0)[0]
-            if self._after is not None:
-                self.start = state.ring.locate(self._after)[0] + b"\0"
+            if self._first is not None:
+                name, beyond = self._first
+                self.start = state.ring.locate(name)[0] + beyond
             self._ahead = ReadAhead([(self.start, self.partitions)], self._request)
         if (page := self._taken) is None:
             _, page = yield from self._ahead.next_page()
@@ -134,10 +130,12 @@ class Pages:
                 page = self._of_own_kind(page)
         keys = page.keys
         first = row_keys.ROW_PREFIX_BYTES + skipped
+        self._heads = {}
         # Some rows may be deleted, expired or undecided.
         if not records.are_lasting(page.records):
             self._taken = page
             keys = yield from self._existing(page)
+            self._heads = dict(zip(page.keys, page.records, strict=True))
         self._taken = None
         self.over = self._ahead.over
         self.shown += len(keys)
@@ -194,7 +192,16 @@ class Pages:
         self._ahead.skip_to(position)
 
     def keys(self, session: Access) -> Call[list[Key]]:
+        """The next page of keys."""
+        wall_ms = self._scope.clock.wall_ms()
         keys: list[Any] = yield from self.names(session, len(self._scope.prefix))
+        first = row_keys.ROW_PREFIX_BYTES + len(self._scope.prefix)
+        as_listed = shown if self._text else bytes
+        self.expiries = {
+            as_listed(row[first:]): expires_ms
+            for row, head in self._heads.items()
+            if (expires_ms := next_expiry_ms(head, wall_ms))
+        }
         if keys:
             self._pattern = None
         elif self.over and self._pattern:
@@ -209,10 +216,14 @@ class Pages:
         """The next page of keys, with their values."""
         keys = yield from self.keys(session)
         found = yield from batches.batch_get(
-            session, self._scope, keys, _GONE, consistency=None, timeout=None
+            session, self._scope, keys, _GONE, None, None, self.noting_expiries()
         )
         raise_for_page(self._scope.prefix, keys, found.errors)
         return [(key, value) for key in keys if (value := found[key]) is not _GONE]
+
+    def _go_back(self, key: Key, count: int) -> None:
+        self._first = (self._scope.name(key), b"")
+        self._ahead = None
 
     def _request(self, start: bytes, until: int) -> m.Scan:
         """The request for the page that begins at the row ``start``, in the partitions below
@@ -228,13 +239,13 @@ class Pages:
         )
 
 
-class PartitionKeys:
+class PartitionKeys(Paged):
     """A listing of the partition keys that have items. It reads little of a wide one."""
 
     def __init__(self, scope: Scope, prefix: Key) -> None:
         if scope.kind is ITEM:
             raise UsageError("an ordered bucket has one partition key: list those of its parent")
-        self.over = False
+        super().__init__(scope)
         self._last = b""
         self._pages = Pages(scope, prefix, of_items=True)
         self._text = isinstance(prefix, str)
@@ -339,33 +350,32 @@ def _extrapolated_count(session: Access, scope: Scope) -> Call[int]:
 
 
 def clear_bucket(session: Access, scope: Scope, prefix: Key = "") -> Call[int]:
-    """Delete the keys of an ordinary bucket that have this prefix, and the items of such partition
-    keys. Returns their number."""
-    yield from warn_of_other_partition_keys(session, scope, prefix)
-    items = Pages(scope, prefix, with_hidden=True, of_items=True)
-    count = yield from _delete_all(session, scope, Pages(scope, prefix, with_hidden=True))
-    return count + (yield from _delete_all(session, scope, items))
+    """Delete the keys of an ordinary bucket that have this prefix. Returns their number."""
+    count = 0
+    for pages in (yield from pages_to_clear(session, scope, prefix)):
+        count += yield from _delete_all(session, scope, pages)
+    return count
 
 
-def warn_of_other_partition_keys(session: Access, scope: Scope, prefix: Key) -> Call[None]:
-    """Give a ``UserWarning`` if the prefix of a clear is a whole partition key, and selects others
-    too. It comes before the first delete, so a filter that makes it an error saves the data."""
+def pages_to_clear(session: Access, scope: Scope, prefix: Key) -> Call[list[Pages]]:
+    """What a clear deletes: the keys with this prefix, and without a prefix also all items.
+
+    A prefix never selects partition keys, because "1" would select "10" and "17" too. If one begins
+    with it, this raises ``UsageError``: the caller may expect its items to be deleted.
+    """
+    keys = Pages(scope, prefix, with_hidden=True)
     if not prefix:
-        return
+        return [keys, Pages(scope, with_hidden=True, of_items=True)]
     listed = PartitionKeys(scope, prefix)
-    is_whole = False
-    others = list[Key]()
-    while not (listed.over or (is_whole and others)):
-        keys = yield from listed.keys(session)
-        is_whole = is_whole or prefix in keys
-        others = others or [key for key in keys if key != prefix]
-    if is_whole and others:
-        warnings.warn(
-            f"clear({prefix!r}) takes a prefix, so it also deletes the items of other partition "
-            f"keys, such as {others[0]!r}: to delete only those of {prefix!r}, use "
-            f"ordered({prefix!r}).clear()",
-            stacklevel=_depth_in_library(),
-        )
+    while not listed.over:
+        if found := (yield from listed.keys(session)):
+            raise UsageError(
+                f"nothing was deleted, because the partition key {found[0]!r} begins with "
+                f"{prefix!r}, and a prefix selects only plain keys: delete the items of one "
+                "partition key with ordered(partition_key).clear(), and these plain keys with "
+                f"batch_delete(keys({prefix!r}))"
+            )
+    return [keys]
 
 
 def _delete_all(session: Access, scope: Scope, pages: Pages) -> Call[int]:

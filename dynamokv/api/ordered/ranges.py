@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.api.batches import batches
+from dynamokv.api.listings.paged import Paged
 from dynamokv.api.ordered.plain_bounds import warn_of_plain_bounds
 from dynamokv.api.ordered.sort_keys import is_sort_key
 from dynamokv.api.plumbing.calls import Call, Key, Level, Scope, is_shown, writing
@@ -37,12 +38,8 @@ GONE: Final = object()
 """The default in the read of a page, for a key that was listed but has no value."""
 
 
-class RangePages:
-    """One range, and what is left of it. The arguments are those of ``OrderedBucket.keys``.
-
-    Attributes:
-        over: there are no more pages.
-    """
+class RangePages(Paged):
+    """One range, and what is left of it. The arguments are those of ``OrderedBucket.keys``."""
 
     def __init__(
         self,
@@ -67,7 +64,7 @@ class RangePages:
             level = scope.level_of(consistency)
             budget_ms = scope.budget_of(timeout)
             scope = scope._replace(level=level, budget_ms=budget_ms)
-        self._scope = scope
+        super().__init__(scope)
         self._reverse = reverse
         self._is_text = isinstance(prefix, str)
         self._left = sys.maxsize if limit is None else int(limit)
@@ -114,7 +111,7 @@ class RangePages:
         """The next page of sort keys, with their values."""
         keys = self._shown((yield from self._list(self._scope.clock.wall_ms())).sort_keys)
         found = yield from batches.batch_get(
-            session, self._scope, keys, GONE, consistency=None, timeout=None
+            session, self._scope, keys, GONE, None, None, self.noting_expiries()
         )
         return self._take_items(keys, found)
 
@@ -192,6 +189,14 @@ class RangePages:
     def _shown(self, keys: list[bytes]) -> list[Key]:
         """The keys as the caller gets them: as ``str`` if its prefix is one and they are UTF-8."""
         return [*map(shown, keys)] if self._is_text else [*keys]
+
+    def _go_back(self, key: Key, count: int) -> None:
+        first = key.encode() if isinstance(key, str) else key
+        if self._reverse:
+            self._stop = first + b"\0"
+        else:
+            self._start = first
+        self._left += count
 
     def _pass(self, cursor: bytes) -> None:
         """Go on after this sort key."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Any, NoReturn, Self, SupportsIndex
+from typing import Any, Final, NoReturn, Self, SupportsIndex
 
 from dynamokv.api.plumbing.calls import ITEM, Call, Scope
 from dynamokv.api.plumbing.sessions.access import Access
@@ -14,6 +14,8 @@ from dynamokv.api.serializers.key_names import shown
 from dynamokv.errors import UsageError
 from dynamokv.records.key_kinds import split_item
 from dynamokv.runtime.threads.thread import LoopThread
+
+_NO_BUCKET: Final = Scope().prefix
 
 
 class Handle:
@@ -54,6 +56,20 @@ class BaseStore(Handle):
         if scope.kind is ITEM:
             return f"{shown(split_item(scope.prefix)[0])!r} in {scope.bucket!r}"
         return repr(scope.bucket)
+
+    def _refuse_nesting(self, method: str, name: object) -> None:
+        """Raise ``UsageError`` if this is a named bucket. All buckets would share the result of
+        ``method(name)``, so ``kv.bucket(tenant).bucket("users")`` would mix the tenants."""
+        if self._scope.prefix == _NO_BUCKET:
+            return
+        bucket = self._scope.bucket
+        own = f"{bucket}.{name}" if name and isinstance(name, str) else bucket
+        raise UsageError(
+            f"buckets do not nest, so the bucket {bucket!r} has no {method}(): use the member or "
+            f"client itself, also for an adapter, with a name of its own, as in "
+            f"kv.{method}({own!r}). What all buckets have shared under this name is "
+            f"kv.{method}({name!r}); pass it the options of {bucket!r}"
+        )
 
     async def _open(self) -> None:
         """Called by the first awaited call of a store that is not open."""

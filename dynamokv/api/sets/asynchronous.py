@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Hashable
+from collections.abc import AsyncIterator, Hashable
 from functools import partial
 from typing import Any, overload
 
 from dynamokv.api.atomic.calls import AsyncRun
-from dynamokv.api.listings.iterators import AsyncPagedIterator
+from dynamokv.api.listings.iterators import paged_async
 from dynamokv.api.listings.listing import Pages
 from dynamokv.api.plumbing import drivers
 from dynamokv.api.plumbing.calls import Key, Level, Scope
@@ -18,7 +18,6 @@ from dynamokv.api.plumbing.tracing import traced
 from dynamokv.api.receipts import Entry
 from dynamokv.api.sets import calls
 from dynamokv.api.sets.blocking import SetBucket
-from dynamokv.causality.add_wins_set import SetState
 from dynamokv.util.durations import Duration
 
 
@@ -138,7 +137,8 @@ class AsyncSetBucket(BaseStore):
         """Iterate over the keys that start with ``prefix`` and have items, in a fixed but unsorted
         order. To resume an iteration, pass the last key that you received as ``after``. The errors
         are those of ``get``."""
-        return AsyncPagedIterator([key for key, _ in it] async for it in self._pages(prefix, after))
+        pages = Pages(self._scope, prefix, after)
+        return self._paged(pages, partial(calls.page_of_keys, self._scope))
 
     @overload
     def items(
@@ -154,10 +154,8 @@ class AsyncSetBucket(BaseStore):
     ) -> AsyncIterator[tuple[Key, set[Any]]]:
         """Iterate over (key, set) pairs for the keys that ``keys`` yields. Sets are read page by
         page, so the result is not a snapshot."""
-        return AsyncPagedIterator(
-            [(key, calls.items_of(state, self._scope.serializer)) for key, state in page]
-            async for page in self._pages(prefix, after)
-        )
+        pages = Pages(self._scope, prefix, after)
+        return self._paged(pages, partial(calls.page_of_items, self._scope))
 
     async def clear(self, prefix: Key = "") -> int:
         """``delete`` each set whose key starts with ``prefix``, and return their number. Items
@@ -174,9 +172,4 @@ class AsyncSetBucket(BaseStore):
     def __aiter__(self) -> AsyncIterator[str]:
         return self.keys()
 
-    async def _pages(
-        self, prefix: Key, after: Key | None
-    ) -> AsyncGenerator[list[tuple[Key, SetState]], None]:
-        pages = Pages(self._scope, prefix, after)
-        while not pages.over:
-            yield await self._run(calls.page(self._session, self._scope, pages))
+    _paged = paged_async

@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
 from dynamokv.api._generated.sets import SetBucketMethods
 from dynamokv.api.atomic.calls import Run
-from dynamokv.api.listings.listing import Pages
+from dynamokv.api.listings.iterators import paged
 from dynamokv.api.plumbing import drivers
 from dynamokv.api.plumbing.calls import Key, Scope
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.plumbing.tracing import traced
-from dynamokv.causality.add_wins_set import SetState
 
 if TYPE_CHECKING:
     from dynamokv.api.sets.asynchronous import AsyncSetBucket
-from dynamokv.api.sets import calls
 
 
 @traced(reads="get read __contains__", others="add discard delete clear", listings="keys items")
@@ -47,10 +45,4 @@ class SetBucket(SetBucketMethods):
     def __contains__(self, key: Key) -> bool:
         return bool(self.get(key))
 
-    def _pages(
-        self, prefix: Key, after: Key | None
-    ) -> Generator[list[tuple[Key, SetState]], None, None]:
-        """The keys with their sets, a page at a time, for the inherited ``keys`` and ``items``."""
-        pages = Pages(self._scope, prefix, after)
-        while not pages.over:
-            yield self._run(calls.page(self._session, self._scope, pages))
+    _paged = paged

@@ -45,6 +45,7 @@ from typing import Any, Final, Self
 
 from dynamokv import errors, limits
 from dynamokv.api.listings.listing import Pages
+from dynamokv.api.listings.paged import next_expiry_ms
 from dynamokv.api.plumbing import calls
 from dynamokv.api.plumbing.calls import Call, Key, Level, Scope
 from dynamokv.api.plumbing.record_reads import read_records
@@ -146,15 +147,28 @@ def read(
     )
 
 
-def page(session: Access, scope: Scope, pages: Pages) -> Call[list[tuple[Key, SetState]]]:
+def page_of_keys(scope: Scope, pages: Pages, session: Access) -> Call[list[Key]]:
+    """The next keys of a listing that have items."""
+    return [key for key, _ in (yield from _page(session, scope, pages))]
+
+
+def page_of_items(scope: Scope, pages: Pages, session: Access) -> Call[list[tuple[Key, set[Any]]]]:
+    """``page_of_keys``, with their sets."""
+    found = yield from _page(session, scope, pages)
+    return [(key, items_of(state, scope.serializer)) for key, state in found]
+
+
+def _page(session: Access, scope: Scope, pages: Pages) -> Call[list[tuple[Key, SetState]]]:
     """The next keys of a listing whose sets are not empty. Only the merge shows that."""
     found = yield from _page_of_records(session, scope, pages)
+    wall_ms = scope.clock.wall_ms()
+    pages.expiries = {key: next_expiry_ms(record, wall_ms) for key, record in found}
     states = [(key, _set_of(scope, record).state) for key, record in found]
     return [(key, state) for key, state in states if state.adds]
 
 
 def page_to_clear(session: Access, scope: Scope, pages: Pages) -> Call[list[tuple[Key, SetState]]]:
-    """``page``, with the sets that are empty only because they have expired by this clock."""
+    """``_page``, with the sets that are empty only because they have expired by this clock."""
     found = yield from _page_of_records(session, scope, pages)
     states = [(key, record, _set_of(scope, record).state) for key, record in found]
     return [

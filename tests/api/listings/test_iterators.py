@@ -44,11 +44,11 @@ def test_a_listing_is_true_only_with_results(member, kind):
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("kind", LISTINGS)
-async def test_the_truth_of_an_asyncio_listing_warns(member, kind):
+async def test_the_truth_of_an_asyncio_listing_is_refused(member, kind):
+    """``if tokens.query(...)`` admitted any secret, once it was ported to asyncio."""
     found = LISTINGS[kind](member.asyncio, "1")
-    with pytest.warns(UserWarning, match="anext") as caught:
-        assert found
-    assert caught[0].filename == __file__
+    with pytest.raises(TypeError, match="anext"):
+        bool(found)
     assert len([it async for it in found]) == 1
 
 

@@ -1,10 +1,10 @@
-"""The warning of a clear whose prefix is a whole partition key, and selects others too."""
+"""The prefix of a clear never selects partition keys."""
 
 import asyncio
-import warnings
 
 import pytest
 
+from dynamokv import UsageError
 from dynamokv.testing import Ring
 
 CUSTOMERS = ["ann", "anna", "bo"]
@@ -20,7 +20,7 @@ def kv():
 def orders(request, kv, key):
     orders = getattr(kv, request.param)(key)
     for customer in CUSTOMERS:
-        orders.ordered(customer).batch_put({"1": "tea", "2": "jam"}).raise_for_errors()
+        orders.ordered(customer).batch_put({"1": "tea", "2": "jam"})
     orders.put("annex", "a plain key")
     return orders
 
@@ -33,28 +33,25 @@ def clear(request, orders):
     return orders.clear if request.param == "blocking" else lambda it: asyncio.run(clear(it))
 
 
-@pytest.mark.parametrize("prefix", ["ann", b"ann"])
-def test_it_warns_at_the_line_of_the_caller_and_deletes_all(orders, clear, prefix):
-    with pytest.warns(UserWarning, match=r"'anna'.*ordered\(b?'ann'\)\.clear\(\)") as caught:
-        assert clear(prefix) == 5
-    assert [it.filename for it in caught] == [__file__]
-    assert [*orders.partition_keys()] == ["bo"]
-
-
-def test_a_warning_that_is_an_error_saves_all_keys(orders, clear):
-    with warnings.catch_warnings(action="error"), pytest.raises(UserWarning):
-        clear("ann")
+@pytest.mark.parametrize("prefix", ["an", "ann", b"ann", "anna"])
+def test_a_prefix_of_a_partition_key_is_refused_before_any_delete(orders, clear, prefix):
+    """Clearing customer 1 deleted the orders of the customers 10 and 17."""
+    with pytest.raises(UsageError, match=r"ordered\(partition_key\)\.clear\(\)"):
+        clear(prefix)
     assert orders.estimated_count() == 7
 
 
-@pytest.mark.parametrize(("prefix", "count"), [("an", 5), ("anna", 2), ("anne", 1), ("", 7)])
-def test_other_prefixes_do_not_warn(orders, prefix, count):
-    with warnings.catch_warnings(action="error"):
-        assert orders.clear(prefix) == count
+def test_the_advised_calls_delete_only_what_they_name(orders):
+    assert orders.ordered("ann").clear() == 2
+    assert [*orders.batch_delete(orders.keys("ann"))] == ["annex"]
+    assert sorted(orders.partition_keys()) == ["anna", "bo"]
 
 
-@pytest.mark.parametrize("gone", ["ann", "anna"])
-def test_a_partition_key_without_items_does_not_count(orders, gone):
-    orders.ordered(gone).clear()
-    with warnings.catch_warnings(action="error"):
-        assert orders.clear("ann") == 3
+@pytest.mark.parametrize(("prefix", "count"), [("anne", 1), ("", 7)])
+def test_other_clears_go_ahead(orders, clear, prefix, count):
+    assert (clear(prefix), orders.estimated_count()) == (count, 7 - count)
+
+
+def test_a_partition_key_without_items_does_not_count(orders):
+    orders.ordered("ann").clear(), orders.ordered("anna").clear()
+    assert orders.clear("ann") == 1

@@ -102,12 +102,6 @@ def test_buckets_are_apart(kv: Store) -> None:
     assert kv.get("ab") == 0
 
 
-def test_a_bucket_of_a_bucket_is_no_deeper(kv: Store) -> None:
-    kv.bucket("outer", ttl=60).bucket("inner").put("k", "v")
-    assert kv.bucket("inner").get("k") == "v"
-    assert kv.bucket("outer").get("k") is None
-
-
 @pytest.mark.parametrize("name", ["b", "b" * 64, "ü" * 32, b"\xff" * 64, "\0"])
 def test_bucket_names(kv: Store, name: str | bytes) -> None:
     kv.bucket(name).put("k", "v")

@@ -268,16 +268,6 @@ def test_local_copies_are_shared_with_untyped_readers_but_objects_are_not(simula
         simulated.advance(0.5)
 
 
-def test_the_type_is_not_inherited(node, key):
-    users = node.bucket("b", type=User)
-    for other in (users.bucket("c"), users.atomic("c"), users.bucket("c", type=int)):
-        other[key] = 1
-        assert other[key] == 1
-    users.sets("s").add(key, 1)
-    with users.lock(key) as lock:
-        assert lock.held
-
-
 @pytest.mark.asyncio
 async def test_asyncio(node, key):
     async with dynamokv.DistributedKVStore([node.address]) as kv:
