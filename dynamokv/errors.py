@@ -9,6 +9,7 @@ applied. Exceptions of the libraries underneath (``zmq.ZMQError``, ``cbor2.CBORD
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cache
 from typing import Any
 
 RECOVER_ADVICE = "if the missing members will not return, run `python -m dynamokv recover"
@@ -298,6 +299,41 @@ class SiblingsError(DynamoKVError):
             f"{key_phrase(self.key, self.bucket, self.partition_key)} has {len(self.values)} "
             "siblings: merge .values, and put() with .context"
         )
+
+
+class BatchError(DynamoKVError):
+    """Some or all keys of a batch have failed. The others have succeeded, and stay written.
+
+    It is also an instance of the nearest class of dynamokv that the errors of all failed keys
+    share, with the attributes of the first one. So ``except Unavailable`` catches a batch in which
+    nothing else went wrong. What such a class says about the outcome holds for the failed keys.
+
+    Attributes:
+        result: the ``BatchResult``. Its ``errors`` has the exception of each failed key.
+    """
+
+    result: Any = None
+
+    def __init__(self, message: str) -> None:
+        self.args = (message,)
+
+    def __str__(self) -> str:
+        return one_line(self.args[0])
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return batch_error, (type(self).__bases__[-1], self.args[0]), vars(self)
+
+
+def batch_error(kind: type[DynamoKVError], message: str) -> BatchError:
+    """A ``BatchError`` that is also of this kind."""
+    return _batch_error_class(kind)(message)
+
+
+@cache
+def _batch_error_class(kind: type[DynamoKVError]) -> type[BatchError]:
+    if issubclass(BatchError, kind):
+        return BatchError
+    return type(BatchError.__name__, (BatchError, kind), {"__module__": __name__})
 
 
 class StorageError(DynamoKVError):

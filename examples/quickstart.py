@@ -32,7 +32,7 @@ del c["greeting"]
 print(a.get("greeting", "gone"))  # gone
 assert "greeting" not in a
 
-a.batch_put({"city:1": "Paris", "city:2": "Lima"}).raise_for_errors()
+a.batch_put({"city:1": "Paris", "city:2": "Lima"})
 print(b.batch_get(["city:1", "city:2"]))  # {'city:1': 'Paris', 'city:2': 'Lima'}
 assert b.batch_get(["city:1", "city:2"]) == {"city:1": "Paris", "city:2": "Lima"}
 

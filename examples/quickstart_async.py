@@ -23,7 +23,6 @@ async def main(folder: Path) -> None:
 
         await asyncio.gather(*(c.put(f"number:{n}", n) for n in range(100)))
         numbers = await a.batch_get(f"number:{n}" for n in range(100))
-        numbers.raise_for_errors()
         print(sum(numbers.values()))  # 4950
         assert sum(numbers.values()) == 4950
 
@@ -32,7 +31,6 @@ async def main(folder: Path) -> None:
         print(await kv_store.get("user:123", consistency="QUORUM"))  # b'...'
         assert await c.get("user:123") == b"..."
         written = await kv_store.batch_put([("key1", "value1"), ("key2", "value2")])
-        written.raise_for_errors()
         print(await c.get("key2"))  # value2
         assert await c.get("key2") == "value2"
         await kv_store.aclose()

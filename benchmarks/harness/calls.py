@@ -64,7 +64,7 @@ async def put_all(
     remaining = iter(items)
     while part := dict(itertools.islice(remaining, batch)):
         for _ in range(PUT_ATTEMPTS):
-            receipt = await store.batch_put(part, ttl=ttl, timeout=60)
+            receipt = await store.batch_put(part, ttl=ttl, timeout=60, partial=True)
             if not any(isinstance(error, Overloaded) for error in receipt.errors.values()):
                 break
             part = {key: value for key, value in part.items() if key in receipt.errors}

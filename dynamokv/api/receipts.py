@@ -8,11 +8,12 @@ from itertools import islice
 from typing import Any, Final, Generic
 
 from dynamokv.api.generics import V
+from dynamokv.errors import DynamoKVError, batch_error
 from dynamokv.util.field_docs import with_field_docs
 from dynamokv.util.interrupts import ignoring
 
 ERRORS_SHOWN: Final = 3
-"""The failed keys that a batch's ``repr`` and warning name. Thousands may fail for one reason."""
+"""The failed keys that a batch's ``repr`` and error name. Thousands may fail for one reason."""
 
 # The token ``NOTHING_SEEN`` is sent in its place. The two differ so that ``delete`` can refuse this
 # one. It has to accept that token, which a put returns if a later put has replaced it unsent.
@@ -106,9 +107,8 @@ class Entry(Generic[V]):
 
 
 class BatchResult(dict[str | bytes, V], Generic[V]):
-    """The result of a batch call: a dict with an entry for each key that succeeded. If a key has
-    failed, and the program uses none of ``errors``, ``ok`` and ``raise_for_errors``, the logger
-    ``dynamokv.batches`` warns.
+    """The result of a batch call: a dict with an entry for each key that succeeded. A batch with
+    failed keys raises ``BatchError``, which carries its result, unless you pass ``partial=True``.
 
     Attributes:
         errors: a dict from each key that failed to its exception.
@@ -135,6 +135,29 @@ class BatchResult(dict[str | bytes, V], Generic[V]):
         return (
             f"<BatchResult {values}, {len(self.errors):,} failed: {describe_errors(self.errors)}>"
         )
+
+
+def complete(result: BatchResult[V], partial: bool) -> BatchResult[V]:
+    """What a public batch call returns. Raises ``BatchError`` if a key has failed, unless the
+    caller has asked for a ``partial`` result."""
+    if partial or not result.errors:
+        return result
+    failures = [*result.errors.values()]
+    first = failures[0]
+    classes = {*map(type, failures)}
+    shared = (it for it in type(first).__mro__ if all(issubclass(one, it) for one in classes))
+    kind = next((it for it in shared if issubclass(it, DynamoKVError)), DynamoKVError)
+    error = batch_error(
+        kind,
+        f"{len(failures):,} of the batch's {len(failures) + len(result):,} keys failed: "
+        f"{describe_errors(result.errors)}. This error's .result has the outcome of each key; "
+        "partial=True returns it instead",
+    )
+    if kind is not DynamoKVError:
+        vars(error).update(it for it in vars(first).items() if it[0] != "__notes__")
+    error.no_room = all(isinstance(it, DynamoKVError) and it.no_room for it in failures)
+    error.result = result
+    raise error from first
 
 
 def describe_errors(errors: dict[str | bytes, Exception]) -> str:

@@ -104,7 +104,7 @@ class RingBinding:
     async def post(self, conversation: str, records: Mapping[str, bytes]) -> None:
         """Put the records into the conversation's ordered bucket."""
         bucket = self._store.ordered(conversation)
-        (await bucket.batch_put(records, ttl=self._ttl)).raise_for_errors()
+        await bucket.batch_put(records, ttl=self._ttl)
 
     async def scan(self, conversation: str, start: str, limit: int) -> list[Any]:
         """Read one page of that bucket."""

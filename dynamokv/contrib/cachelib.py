@@ -217,7 +217,7 @@ class DynamoKVCache(BaseCache):
         items = {name: self._dump(value) for name, (_, value) in entries.items()}
         kept = {name: items.pop(name) for name in set(map(_key, sessions))}
         result = set_all(items, lambda name: self._bucket_for(*entries[name]), seconds or None)
-        self._bucket.batch_put(kept, ttl=seconds or None).raise_for_errors()
+        self._bucket.batch_put(kept, ttl=seconds or None, partial=True).raise_for_errors()
         result.raise_for_errors()
         return [key for key in mapping if _key(key) in result or _key(key) in kept]
 
@@ -227,7 +227,7 @@ class DynamoKVCache(BaseCache):
 
     def delete_many(self, *keys: str) -> list[Any]:
         """Delete many keys, and return them all. After an error, some may be deleted."""
-        self._bucket.batch_delete([_key(key) for key in keys]).raise_for_errors()
+        self._bucket.batch_delete([_key(key) for key in keys], partial=True).raise_for_errors()
         return list(keys)
 
     unlink = delete_many

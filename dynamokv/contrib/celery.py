@@ -207,7 +207,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         return values
 
     def _get_all(self, keys: list[str]) -> list[Any]:
-        found = self._bucket.batch_get(keys)
+        found = self._bucket.batch_get(keys, partial=True)
         found.raise_for_errors()
         return [found[key] for key in keys]
 

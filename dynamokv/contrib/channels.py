@@ -225,7 +225,7 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
             self._changes().update(self._key(channel), stamped, default={})
 
     def _read_changes(self, channels: list[str]) -> dict[str, Changes]:
-        found = self._changes().batch_get(map(self._key, channels), {})
+        found = self._changes().batch_get(map(self._key, channels), {}, partial=True)
         found.raise_for_errors()
         return {channel: found[self._key(channel)] for channel in channels}
 

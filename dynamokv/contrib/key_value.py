@@ -132,7 +132,7 @@ class DynamoKVStore(
         self, *, collection: str, keys: Sequence[str]
     ) -> list[ManagedEntry | None]:
         names = [_name(collection, key) for key in keys]
-        found = await self._bucket.batch_get(names)
+        found = await self._bucket.batch_get(names, partial=True)
         found.raise_for_errors()
         return [self._load(found[name]) for name in names]
 
@@ -156,13 +156,17 @@ class DynamoKVStore(
             _name(collection, key): self._dump(collection, key, entry)
             for key, entry in zip(keys, managed_entries, strict=True)
         }
-        (await self._bucket.batch_put(documents, ttl=_positive(ttl))).raise_for_errors()
+        (
+            await self._bucket.batch_put(documents, ttl=_positive(ttl), partial=True)
+        ).raise_for_errors()
 
     async def _delete_managed_entry(self, *, key: str, collection: str) -> bool:
         return await self._bucket.delete(_name(collection, key))
 
     async def _delete_managed_entries(self, *, keys: Sequence[str], collection: str) -> int:
-        deleted = await self._bucket.batch_delete([_name(collection, key) for key in keys])
+        deleted = await self._bucket.batch_delete(
+            [_name(collection, key) for key in keys], partial=True
+        )
         deleted.raise_for_errors()
         return sum(deleted.values())
 

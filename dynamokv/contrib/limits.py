@@ -155,7 +155,9 @@ class DynamoKVStorage(
 
     def clear(self, key: str) -> None:
         """Forget the hits of a fixed or moving window."""
-        self._bucket.batch_delete([_name(FIXED, key), _name(MOVING, key)]).raise_for_errors()
+        self._bucket.batch_delete(
+            [_name(FIXED, key), _name(MOVING, key)], partial=True
+        ).raise_for_errors()
 
     def clear_sliding_window(self, key: str, expiry: int) -> None:
         """Forget the hits of a sliding window."""
@@ -242,7 +244,9 @@ class AsyncDynamoKVStorage(
 
     async def clear(self, key: str) -> None:
         """Forget the hits of a fixed or moving window."""
-        deleted = await self._bucket.batch_delete([_name(FIXED, key), _name(MOVING, key)])
+        deleted = await self._bucket.batch_delete(
+            [_name(FIXED, key), _name(MOVING, key)], partial=True
+        )
         deleted.raise_for_errors()
 
     async def clear_sliding_window(self, key: str, expiry: int) -> None:

@@ -25,11 +25,10 @@ from typing import Any, Final
 from opentelemetry import context, trace
 from opentelemetry.instrumentation.utils import is_instrumentation_enabled
 
-from dynamokv.api.batches.failed_batches import FailedBatch, unwatched
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.listings.iterators import AsyncPagedIterator, PagedIterator
 from dynamokv.api.plumbing.tracing import Function, TracedClass, is_background, traced_call
-from dynamokv.api.receipts import Entry, Receipt
+from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.contrib.opentelemetry_calls import (
     CALLBACKS,
     MISSES,
@@ -37,6 +36,7 @@ from dynamokv.contrib.opentelemetry_calls import (
     operation_of,
     store_of,
 )
+from dynamokv.errors import BatchError
 
 _END: Final = object()
 
@@ -72,7 +72,7 @@ class CallSpan:
         if self.is_over:
             return  # from a task that has outlived the call
         self.may_be_local = False
-        kind = type(error)
+        kind = type(error.__cause__ if isinstance(error, BatchError) else error)
         if isinstance(error, Exception) and kind is not self._miss and not self._callback_failed:
             name = f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.")
             self.span.set_attribute("error.type", name)
@@ -80,10 +80,8 @@ class CallSpan:
 
     def checked(self, result: Any) -> Any:
         """Returns the result. A batch has failed if one of its keys has."""
-        # Reading ``result.errors`` would cancel the warning for an application that ignores them.
-        # ``unwatched`` returns a copy without that effect.
-        if type(result) is FailedBatch and (errors := unwatched(result).errors):
-            self.note_error(next(iter(errors.values())))
+        if type(result) is BatchResult and result.errors:
+            self.note_error(next(iter(result.errors.values())))
         receipt = result.receipt if type(result) is Entry else result
         if type(receipt) is Receipt and receipt.sloppy:
             self.span.set_attribute("dynamokv.sloppy", True)

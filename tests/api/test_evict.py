@@ -86,7 +86,7 @@ def test_the_header_counts_towards_the_limit(ring):
     assert (pages["k"] == fits, marks(ring, "b", "k")) == (True, [True])
     with pytest.raises(dynamokv.ValueTooLarge, match="evict=True"):
         pages.put("k", fits + b"0")
-    assert list(pages.batch_put({"k": fits + b"0", "small": 1}).errors) == ["k"]
+    assert list(pages.batch_put({"k": fits + b"0", "small": 1}, partial=True).errors) == ["k"]
 
 
 @pytest.mark.parametrize("wrong", [None, 0, 1, "lru"])

@@ -193,7 +193,7 @@ def test_a_changed_rate_limit_survives_a_takeover(tmp_path: Path) -> None:
         first.close()
         with second:
             carts = second.bucket("carts")
-            until(lambda: carts.batch_get(["ada", "bob"]).errors, "the limit holds")
+            until(lambda: carts.batch_get(["ada", "bob"], partial=True).errors, "the limit holds")
 
 
 async def asynchronous(folder: Path) -> tuple[Any, ...]:

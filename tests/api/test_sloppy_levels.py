@@ -116,10 +116,10 @@ def test_each_key_of_a_batch_has_its_own_outcome(split, level):
     contexts = {known: bucket.put(known, 0).context, blind: None}
     split.cut()
     assert bucket.batch_put({known: 1, blind: 2}, contexts=contexts).ok
-    found = bucket.batch_get(keys)
+    found = bucket.batch_get(keys, partial=True)
     assert (found, type(found.errors[unknown])) == ({known: 1, blind: 2}, dynamokv.Unavailable)
     contexts = {known: bucket.read(known).context, blind: None}
-    assert [*bucket.batch_delete(contexts, contexts=contexts).errors] == [blind]
+    assert [*bucket.batch_delete(contexts, contexts=contexts, partial=True).errors] == [blind]
     assert bucket.batch_get(contexts) == {known: None, blind: 2}
 
 
@@ -221,7 +221,7 @@ def test_a_delete_is_refused_if_a_missed_sibling_would_show(split):
     for delete in (merging.delete, merging.__delitem__):
         with pytest.raises(dynamokv.Unavailable):
             delete(key)
-    assert type(merging.batch_delete([key]).errors[key]) is dynamokv.Unavailable
+    assert type(merging.batch_delete([key], partial=True).errors[key]) is dynamokv.Unavailable
     assert plain.delete(key).sloppy
     split.heal()
     assert plain.get(key, consistency="ALL") is None

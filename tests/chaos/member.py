@@ -126,12 +126,12 @@ class Worker:
         return self.kv.get(key, **options)
 
     def get_many(self, keys: list[str], **options: Any) -> dict[str, Any]:
-        found = self.kv.batch_get(keys, **options)
+        found = self.kv.batch_get(keys, **options, partial=True)
         found.raise_for_errors()
         return {str(key): value for key, value in found.items()}
 
     def put_many(self, items: dict[str, Any], **options: Any) -> int:
-        done = self.kv.batch_put(items, **options)
+        done = self.kv.batch_put(items, **options, partial=True)
         done.raise_for_errors()
         return len(done)
 

@@ -228,10 +228,13 @@ def test_keys_that_all_owners_have_lost_fail_until_they_are_given_up_and_restore
         flip(max(tables, key=lambda path: path.stat().st_size), 50_000 * 8)
     with running() as members:
         for member in members:
-            until(lambda it=member: it.batch_get(values, timeout=0.3).errors, "the damage")
+            until(
+                lambda it=member: it.batch_get(values, timeout=0.3, partial=True).errors,
+                "the damage",
+            )
             until(lambda it=member: "--accept-loss" in it.status()["cannot_give"], "the advice")
             until(lambda it=member: has_all_copies(it), "the exchanges with the other owners")
-        found = members[0].batch_get(values, timeout=0.3)
+        found = members[0].batch_get(values, timeout=0.3, partial=True)
         assert found.errors
         assert None not in found.values()
     assert main(["abandon", str(tmp_path / "0"), "--accept-loss"]) == 0

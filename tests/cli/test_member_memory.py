@@ -26,7 +26,7 @@ def test_a_process_stays_near_its_bound_however_much_is_offered(tmp_path):
             before, errors = resident_bytes(member.process.pid), []
             for _ in range(60):
                 batch = {f"key-{next(numbers)}": value for _ in range(500)}
-                errors += client.batch_put(batch, timeout=60).errors.values()
+                errors += client.batch_put(batch, timeout=60, partial=True).errors.values()
             grown = resident_bytes(member.process.pid) - before
             assert client["key-0"] == value
     finally:

@@ -404,7 +404,7 @@ def test_the_threads_of_websocket_adapters_make_no_spans(kv, spans, monkeypatch)
 def test_of_an_error_a_span_has_only_the_class(kv, spans):
     with pytest.raises(dynamokv.InvalidKey):
         kv.get(f"{KEY}\ud800")
-    assert not kv.batch_get([KEY, KEY.encode()]).ok
+    assert not kv.batch_get([KEY, KEY.encode()], partial=True).ok
     raised, of_batch = spans.take()
     for span in (raised, of_batch):
         assert span.attributes["error.type"] == "dynamokv.errors.InvalidKey"

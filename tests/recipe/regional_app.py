@@ -59,7 +59,9 @@ class Application:
 
         def has_read_all():
             unread = [key for key in keys if key not in values]
-            values.update(read := self._buckets[kind].batch_get(unread, timeout=SECONDS))
+            values.update(
+                read := self._buckets[kind].batch_get(unread, timeout=SECONDS, partial=True)
+            )
             for error in read.errors.values():
                 self._note("failed read", repr(error))
             return not read.errors

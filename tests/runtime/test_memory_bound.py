@@ -98,7 +98,7 @@ def test_a_shared_member_keeps_its_files_within_the_bound():
         assert 0.9 < kv.metrics()["storage_used_fraction"] < 1.2
         keys = list(kv.keys())
         assert len(keys) * 50 * KiB > MiB
-        until(lambda: not kv.batch_delete(keys).errors, "it takes deletions")
+        until(lambda: not kv.batch_delete(keys, partial=True).errors, "it takes deletions")
         until(lambda: accepts(kv), "there is room again")
 
 

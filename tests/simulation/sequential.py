@@ -72,7 +72,7 @@ class Model:
 
     def batch_put(self, bucket, key):
         values = {it: self._value() for it in (key, self.random.choice(KEYS))}
-        bucket.batch_put(values, ttl=self.run.ttl).raise_for_errors()
+        bucket.batch_put(values, ttl=self.run.ttl, partial=True).raise_for_errors()
         for item in values.items():
             self._store(*item)
 

@@ -175,5 +175,5 @@ def test_a_shared_member_in_memory_names_the_cure_when_it_is_full(monkeypatch):
         refusals = (dynamokv.Overloaded, dynamokv.Indeterminate)
         with pytest.raises(refusals, match=r"shared memory .* has 4 MiB\).*--shm-size"):
             [kv.put(f"page {number}", random.randbytes(50_000)) for number in range(100)]
-        until(lambda: not kv.batch_delete(["page"]).errors, "it takes deletions")
+        until(lambda: not kv.batch_delete(["page"], partial=True).errors, "it takes deletions")
         assert kv.get("page") is None

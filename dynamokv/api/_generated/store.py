@@ -14,7 +14,7 @@ from dynamokv.api.plumbing import calls, updates
 from dynamokv.api.plumbing.calls import Call, Contexts, Items, Key, Level, PutContexts
 from dynamokv.api.plumbing.guesses import PointsAtCalls, refuse_keywords
 from dynamokv.api.plumbing.handles import BaseStore
-from dynamokv.api.receipts import BatchResult, Entry, Receipt
+from dynamokv.api.receipts import BatchResult, Entry, Receipt, complete
 from dynamokv.api.siblings.resolvers import ResolverName
 from dynamokv.errors import UsageError
 from dynamokv.util.durations import Duration
@@ -237,6 +237,7 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         *,
         consistency: Level | None = None,
         timeout: Duration | None = None,
+        partial: bool = False,
     ) -> BatchResult[Any]: ...
     @overload
     def batch_get(
@@ -246,6 +247,7 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         *,
         consistency: Level | None = None,
         timeout: Duration | None = None,
+        partial: bool = False,
     ) -> BatchResult[V | None]: ...
     @overload
     def batch_get(
@@ -255,6 +257,7 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         *,
         consistency: Level | None = None,
         timeout: Duration | None = None,
+        partial: bool = False,
     ) -> BatchResult[V | T]: ...
     def batch_get(
         self,
@@ -263,13 +266,20 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         *,
         consistency: Level | None = None,
         timeout: Duration | None = None,
+        partial: bool = False,
     ) -> BatchResult[Any]:
-        """Read many keys, and return a dict of their values, with ``default`` for missing keys. If
-        a key fails, its exception is put in the result's ``errors`` instead of being raised. The
-        options are those of ``get``; ``timeout`` covers the whole batch."""
-        return self._run(
-            batches.batch_get(self._session, self._scope, keys, default, consistency, timeout)
-        )
+        """Read many keys, and return a dict of their values, with ``default`` for missing keys.
+
+        Args:
+            partial: True returns the result even if keys have failed. Those are only in its
+                ``errors``. The other options are those of ``get``; ``timeout`` covers the whole
+                batch.
+
+        Raises:
+            BatchError: a key has failed. The error's ``result`` has the others.
+        """
+        call = batches.batch_get(self._session, self._scope, keys, default, consistency, timeout)
+        return complete(self._run(call), partial)
 
     def batch_read(
         self,
@@ -278,12 +288,12 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         *,
         consistency: Level | None = None,
         timeout: Duration | None = None,
+        partial: bool = False,
     ) -> BatchResult[Entry[V]]:
         """Read many keys like ``batch_get``, but return an ``Entry`` for each, as ``read`` does.
         Pass their contexts to ``batch_put`` or ``batch_delete`` to keep concurrent writes."""
-        return self._run(
-            batches.batch_read(self._session, self._scope, keys, default, consistency, timeout)
-        )
+        call = batches.batch_read(self._session, self._scope, keys, default, consistency, timeout)
+        return complete(self._run(call), partial)
 
     def batch_put(
         self,
@@ -294,18 +304,23 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         consistency: Level | None = None,
         sloppy: bool | None = None,
         timeout: Duration | None = None,
+        partial: bool = False,
     ) -> BatchResult[Receipt]:
         """Write a mapping or (key, value) pairs, and return a dict with a ``Receipt`` for each key.
-        This is not a transaction: if a key fails, its exception is put in the result's ``errors``,
-        and the other keys are still written.
+        This is not a transaction: if a key fails, the others are still written.
 
         Args:
             contexts: the ``context`` for each key, or None for a key that is written without one.
                 A key that is left out fails with ``InvalidContext``. ``dynamokv.REPLACE_NOTHING``
-                in place of the mapping applies to all keys. The other options are those of ``put``.
+                in place of the mapping applies to all keys.
+            partial: as for ``batch_get``. The other options are those of ``put``.
+
+        Raises:
+            BatchError: a key has failed. The error's ``result`` says which keys were written.
         """
         options = calls.writing(self._scope, ttl, consistency, sloppy, timeout)
-        return self._run(batches.batch_put(self._session, options, items, timeout, contexts))
+        call = batches.batch_put(self._session, options, items, timeout, contexts)
+        return complete(self._run(call), partial)
 
     def batch_delete(
         self,
@@ -315,12 +330,14 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         consistency: Level | None = None,
         sloppy: bool | None = None,
         timeout: Duration | None = None,
+        partial: bool = False,
     ) -> BatchResult[Receipt]:
         """Delete many keys, and return a dict with a ``Receipt`` for each key. This is not a
-        transaction: if a key fails, its exception is put in the result's ``errors``, and the other
-        keys are still deleted. The options are those of ``batch_put``."""
+        transaction: if a key fails, the others are still deleted. Options and errors are those of
+        ``batch_put``."""
         options = calls.writing(self._scope, None, consistency, sloppy, timeout)
-        return self._run(batches.batch_delete(self._session, options, keys, timeout, contexts))
+        call = batches.batch_delete(self._session, options, keys, timeout, contexts)
+        return complete(self._run(call), partial)
 
     @overload
     def keys(self, prefix: str = "", *, after: Key | None = None) -> Iterator[str]: ...
@@ -446,8 +463,7 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
 
         Args:
             fn: is called again after a conflict, so it should have no other effects. If it raises
-                an exception, nothing is written. A failed key of a batch counts as one, unless
-                ``fn`` looks at the result's ``errors`` or ``ok``.
+                an exception, nothing is written.
             timeout: seconds for all attempts.
 
         Raises:

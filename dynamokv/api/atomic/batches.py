@@ -22,7 +22,6 @@ from dynamokv import errors, limits
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic.pacing import paced
 from dynamokv.api.batches import batches
-from dynamokv.api.batches.failed_batches import with_failure_warning
 from dynamokv.api.listings.listing import Pages, pages_to_clear
 from dynamokv.api.plumbing.arguments import pairs_of
 from dynamokv.api.plumbing.atomic_request import TO_PREFIX_BYTES
@@ -80,7 +79,7 @@ def batch_get(
         yield from _read(scope, deque(missed), default, timeout, decode, result, expiries)
         batches.fail_unsent(missed, result)
         batches.put_in_order(names, result)
-    return with_failure_warning("batch_get", result, scope.failed_batches)
+    return result
 
 
 def _read(
@@ -142,14 +141,7 @@ def batch_put(
         )
         return done.version
 
-    return _batch(
-        "batch_put",
-        scope,
-        values,
-        put,
-        timeout,
-        lambda key: atomic_calls.encode(scope, values[key]),
-    )
+    return _batch(scope, values, put, timeout, lambda key: atomic_calls.encode(scope, values[key]))
 
 
 def batch_delete(
@@ -160,7 +152,7 @@ def batch_delete(
     def delete(key: Key, _: bytes, seconds: float | None) -> Call[bool]:
         return atomic_calls.delete(scope, key, timeout=seconds)
 
-    return _batch("batch_delete", scope, keys, delete, timeout)
+    return _batch(scope, keys, delete, timeout)
 
 
 def page_of_items(scope: Scope, pages: Pages, session: Access) -> Call[list[tuple[Key, Any]]]:
@@ -188,7 +180,6 @@ def delete_all(scope: Scope, keys: Iterable[Key]) -> Call[int]:
 
 
 def _batch(
-    method: str,
     scope: Scope,
     keys: Iterable[Key],
     call_of: Callable[[Key, bytes, float | None], Call[T]],
@@ -232,7 +223,7 @@ def _batch(
                 yield from _run_into(key, call, result)
     batches.fail_unsent(names, result)
     batches.put_in_order(names, result)
-    return with_failure_warning(method, result, scope.failed_batches)
+    return result
 
 
 def _parts(

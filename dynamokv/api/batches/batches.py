@@ -1,7 +1,7 @@
 """Batch calls: many keys in one call, in messages of a bounded size, with a result for each key.
 
 Every key fails or succeeds alone. An invalid key, an invalid value and unreachable owners each put
-an error into ``BatchResult.errors``.
+an error into ``BatchResult.errors``. The public methods raise for those, with ``complete``.
 
 A large batch is sent in parts, one after the other. Without a ``timeout``, each part has the
 default timeout, so that a batch may have any size. A ``timeout`` applies to the whole batch, and
@@ -21,7 +21,6 @@ from math import ceil
 from typing import Any, Final, TypeAlias
 
 from dynamokv import errors, limits
-from dynamokv.api.batches.failed_batches import with_failure_warning
 from dynamokv.api.plumbing import calls
 from dynamokv.api.plumbing.arguments import pairs_of
 from dynamokv.api.plumbing.calls import (
@@ -95,7 +94,7 @@ def batch_get(
         yield from _read(
             session, scope, names, missed, level, timeout, value, result, sealed=sealed
         )
-    return with_failure_warning("batch_get", result)
+    return result
 
 
 def _with_own_default(
@@ -124,7 +123,7 @@ def batch_read(
     result: BatchResult[Entry] = BatchResult()
     names = names_of(scope, keys, result)
     yield from _read(session, scope, names, [*names], level, timeout, entry, result, sealed=True)
-    return with_failure_warning("batch_read", result)
+    return result
 
 
 def _read(
@@ -403,7 +402,7 @@ def _batch_write(
                 else:
                     result[keys[at]] = receipt_of(reply, position, duration)
     fail_unsent(names, result)
-    return with_failure_warning("batch_delete" if options.delete else "batch_put", result)
+    return result
 
 
 def _request(

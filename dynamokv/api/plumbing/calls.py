@@ -162,7 +162,6 @@ class Scope(NamedTuple):
         lookups: shared by all handles of the process, because adapters open handles of their own.
         cluster: the name of the ring in the settings, which is known before the handle is open.
         intercept: within a transaction, returns the call that answers an atomic request.
-        failed_batches: within a transaction, collects the results of batches with failed keys.
         indexes: the ``DeclaredIndexes`` of the bucket object, if it has any.
         catalogs: what the handle knows of stored indexes.
         pending: the handle's atomic writes that are under way.
@@ -185,7 +184,6 @@ class Scope(NamedTuple):
     lookups: Lookups = PROCESS_LOOKUPS
     cluster: str = ""
     intercept: Callable[[m.AtomicRequest], Call[m.AtomicDone]] | None = None
-    failed_batches: list[Any] | None = None
     indexes: Any = ()
     catalogs: Catalogs = _DEFAULT_CATALOGS
     pending: PendingWrites = PendingWrites()

@@ -17,7 +17,6 @@ from typing import Any, Final, NoReturn, cast
 from dynamokv import errors
 from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket, AsyncOrderedAtomicBucket
 from dynamokv.api.atomic.blocking import AtomicBucket, OrderedAtomicBucket
-from dynamokv.api.batches.failed_batches import FailedBatch, unchecked_error
 from dynamokv.api.generics import V
 from dynamokv.api.indexes.index_upkeep import REFUSALS, IndexUpkeep
 from dynamokv.api.plumbing import drivers
@@ -52,7 +51,6 @@ class PrivateSession(Access):
     def __init__(self, store: BaseStore, space: Workspace) -> None:
         self._store = store
         self._space = space
-        self._failed_batches: list[FailedBatch[Any]] = []
         self.writes: list[Any] = []
         self.changes: list[tuple[Scope, bytes, KeyCopy]] = []
 
@@ -77,14 +75,12 @@ class PrivateSession(Access):
                     "name"
                 )
             answer = partial(self._answer, scope)
-            scope = scope._replace(intercept=answer, failed_batches=self._failed_batches)
+            scope = scope._replace(intercept=answer)
         plain, ordered = kinds
         return (ordered if scope.kind is ITEM else plain)(store._run, scope, self, store._session)
 
     def unseen_failure(self, *, has_raised: bool) -> Exception | None:
         """What has to stop the commit, once the function has ended."""
-        if failures := [*filter(None, map(unchecked_error, self._failed_batches))]:
-            return failures[0]
         # A coroutine has a frame until it has ended.
         if has_raised or not [it for it in self.writes[:] if it is None or it.cr_frame]:
             return None

@@ -64,7 +64,7 @@ class Instance:
 
     async def fill(self, numbers: range, size: int) -> None:
         records = dict(initial_records(numbers, size))
-        (await self._bucket.batch_put(records, ttl=self._ttl)).raise_for_errors()
+        await self._bucket.batch_put(records, ttl=self._ttl)
 
     async def fill_ordered(self, numbers: range, size: int) -> None:
         await load_posts(self._binding, numbers, size)

@@ -77,7 +77,6 @@ class DemoWorker:
     def read_many(self, keys: list[str], level: Level) -> Result:
         """Many keys at once."""
         found = self.node.batch_get(keys, consistency=level)
-        found.raise_for_errors()
         return {"values": [found[key] for key in keys]}
 
     def append(self, key: str, item: str, level: Level, bucket: str) -> Result:

@@ -80,7 +80,9 @@ def test_large_values_are_sent_in_parts(node, key, monkeypatch):
 
 
 def test_a_wrong_key_or_value_fails_alone(bucket):
-    written = bucket.batch_put([("first", 1), ("", 2), ("odd", object()), ("last", 3)])
+    written = bucket.batch_put(
+        [("first", 1), ("", 2), ("odd", object()), ("last", 3)], partial=True
+    )
     assert {key: type(error) for key, error in written.errors.items()} == {
         "": dynamokv.InvalidKey,
         "odd": dynamokv.SerializationError,
@@ -109,7 +111,10 @@ def test_without_a_majority_each_key_has_its_error():
         bucket = ring[0].atomic()
         ring.crash("n2")
         ring.crash("n3")
-        for result in (bucket.batch_put({"a": 1, "b": 2}), bucket.batch_get(["a", "b"])):
+        for result in (
+            bucket.batch_put({"a": 1, "b": 2}, partial=True),
+            bucket.batch_get(["a", "b"], partial=True),
+        ):
             assert (result, [*result.errors]) == ({}, ["a", "b"])
             assert all(isinstance(it, dynamokv.QuorumError) for it in result.errors.values())
         with pytest.raises(dynamokv.QuorumError):
@@ -120,7 +125,9 @@ def test_keys_that_were_not_sent_within_the_timeout_are_not_written(monkeypatch)
     monkeypatch.setattr(limits, "BATCH_ITEMS_MAX", 1)
     with Ring(3) as ring:
         bucket = ring[0].atomic()
-        errors = bucket.batch_put({f"{n}": n for n in range(200)}, timeout=0.01).errors
+        errors = bucket.batch_put(
+            {f"{n}": n for n in range(200)}, timeout=0.01, partial=True
+        ).errors
         assert isinstance(errors["199"], dynamokv.Overloaded)
         assert ("0" in bucket, "199" in bucket) == (True, False)
 

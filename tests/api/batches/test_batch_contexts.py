@@ -36,7 +36,7 @@ def siblings(kv: Any) -> list[list[str]]:
 
 
 def test_entries_are_those_of_read(kv: Any) -> None:
-    found = kv.batch_read([*KEYS, "", "missing"], "default")
+    found = kv.batch_read([*KEYS, "", "missing"], "default", partial=True)
     assert (list(found), list(found.errors)) == ([*KEYS, "missing"], [""])
     assert contexts_in(found) == {key: kv.read(key).context for key in found}
     assert (found["k1"].value, found["missing"].value) == ("old", "default")
@@ -58,9 +58,9 @@ def test_a_bad_or_absent_context_fails_alone(kv: Any, method: str, left: list[st
     write, items = getattr(kv, method), dict.fromkeys(KEYS, "new")
     contexts = contexts_in(kv.batch_read(KEYS[4:]))
     contexts |= {"k1": b"", "k2": "text", "k3": contexts["k4"]}
-    errors = write(items, contexts=contexts).errors
+    errors = write(items, contexts=contexts, partial=True).errors
     assert {key: type(it) for key, it in errors.items()} == dict.fromkeys(KEYS[:4], InvalidContext)
-    assert list(write(items, contexts={}).errors) == KEYS
+    assert list(write(items, contexts={}, partial=True).errors) == KEYS
     with pytest.raises(UsageError, match="contexts"):
         write(items, contexts=contexts["k4"])
     assert siblings(kv) == [["old"]] * 4 + [left] * 4

@@ -230,7 +230,7 @@ def test_the_other_keys_of_the_batch_are_read() -> None:
             context = bucket.read(key).context
             bucket.put(key, 1, context=context)
             bucket.put(key, second, context=context)
-        found = bucket.batch_get(["good", "bad"])
+        found = bucket.batch_get(["good", "bad"], partial=True)
         assert found == {"good": 3}
         assert type(found.errors["bad"]) is TypeError
         with pytest.raises(TypeError):

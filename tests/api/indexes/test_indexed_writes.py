@@ -280,7 +280,9 @@ def test_a_batch_goes_in_groups_and_is_not_overtaken(users, operator, monkeypatc
     items = {str(n): {"email": n % 6} for n in range(8)}
 
     async def write(bucket):
-        return await asyncio.gather(bucket.batch_put(items), bucket.put("5", {"email": "last"}))
+        return await asyncio.gather(
+            bucket.batch_put(items, partial=True), bucket.put("5", {"email": "last"})
+        )
 
     result, _ = asyncio.run(write(users.asyncio))
     assert ([*result], [*result.errors]) == ([*"012345"], [*"67"])

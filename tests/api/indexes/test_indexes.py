@@ -67,7 +67,7 @@ def test_a_prefix_is_text_or_parts(node, key):
 
 
 def test_a_unique_index_admits_one_item(store, users):
-    result = users.batch_put({name: user("a@x") for name in "abcd"})
+    result = users.batch_put({name: user("a@x") for name in "abcd"}, partial=True)
     [winner] = result
     assert {(type(it), it.key) for it in result.errors.values()} == {(UniqueViolation, winner)}
 

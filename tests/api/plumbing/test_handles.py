@@ -75,7 +75,11 @@ def sent(result: Any) -> Any:
 @pytest.mark.parametrize("copied", [sent, copy.copy, copy.deepcopy])
 def test_results_can_be_copied(copied: Callable[[Any], Any], node: dynamokv.Node, key: str) -> None:
     node._scope.catalogs[b"remembered"] = lambda: "cannot be pickled"
-    receipt, entry, batch = node.put(key, [1]), node.read(key), node.batch_get([key, ""])
+    receipt, entry, batch = (
+        node.put(key, [1]),
+        node.read(key),
+        node.batch_get([key, ""], partial=True),
+    )
     assert copied(receipt) == receipt
     assert copied(entry).value == entry.value == [1]
     assert copied(batch) == batch == {key: [1]}

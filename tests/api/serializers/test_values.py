@@ -286,7 +286,7 @@ def test_a_serializer_of_your_own() -> None:
             kv.put("k", {1, 2})
         with pytest.raises(SerializationError, match="another serializer"):
             stranger.get("k")
-        found = stranger.batch_get(["k", "nothing"])
+        found = stranger.batch_get(["k", "nothing"], partial=True)
         assert found == {"nothing": None}
         assert isinstance(found.errors["k"], SerializationError)
 

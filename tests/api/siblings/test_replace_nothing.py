@@ -89,7 +89,7 @@ def test_a_delete_refuses_it(node, key):
         node.delete(key, context=REPLACE_NOTHING)
     with pytest.raises(dynamokv.InvalidContext, match="REPLACE_NOTHING"):
         node.batch_delete([key], contexts=REPLACE_NOTHING)
-    result = node.batch_delete([key], contexts={key: REPLACE_NOTHING})
+    result = node.batch_delete([key], contexts={key: REPLACE_NOTHING}, partial=True)
     assert type(result.errors[key]) is dynamokv.InvalidContext
     assert node.get(key) == "kept"
 

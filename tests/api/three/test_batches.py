@@ -23,9 +23,9 @@ def test_empty(kv: Store) -> None:
 def test_a_bad_key_fails_alone(kv: Store) -> None:
     bad: list[Any] = ["", "k" * 1025, 7, None, "\ud800"]
     for result in (
-        kv.batch_put([("good", 1), *((key, 1) for key in bad)]),
-        kv.batch_get(["good", *bad]),
-        kv.batch_delete(["good", *bad]),
+        kv.batch_put([("good", 1), *((key, 1) for key in bad)], partial=True),
+        kv.batch_get(["good", *bad], partial=True),
+        kv.batch_delete(["good", *bad], partial=True),
     ):
         assert list(result) == ["good"]
         assert set(result.errors) == set(bad)
@@ -56,12 +56,12 @@ def test_duplicates(kv: Store) -> None:
 
 def test_text_and_its_bytes(kv: Store) -> None:
     kv.put("tb", "old")
-    result = kv.batch_put([("tb", "text"), (b"tb", "bytes")])
+    result = kv.batch_put([("tb", "text"), (b"tb", "bytes")], partial=True)
     assert list(result) == ["tb"]
     assert isinstance(result.errors[b"tb"], InvalidKey)
     assert "twice" in str(result.errors[b"tb"])
     assert kv.read("tb").values == ["text"]
-    found = kv.batch_get([b"tb", "tb"])
+    found = kv.batch_get([b"tb", "tb"], partial=True)
     assert found == {b"tb": "text"}
     assert list(found.errors) == ["tb"]
 
@@ -102,7 +102,7 @@ def test_an_iterator_that_fails(kv: Store) -> None:
 def test_any_number_of_keys(kv: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "BATCH_ITEMS_MAX", 100)
     values = {f"many{n}": n for n in range(1001)}
-    result = kv.batch_put({**values, "": 0})
+    result = kv.batch_put({**values, "": 0}, partial=True)
     assert result.keys() == values.keys()
     assert list(result.errors) == [""]
     assert kv.batch_get([*values, "none"]) == {**values, "none": None}
@@ -134,7 +134,7 @@ def test_large_values(kv: Store) -> None:
 
 
 def test_a_bad_value_fails_alone(kv: Store) -> None:
-    result = kv.batch_put({"good": 1, "large": bytes(1 << 20), "odd": object()})
+    result = kv.batch_put({"good": 1, "large": bytes(1 << 20), "odd": object()}, partial=True)
     assert list(result) == ["good"]
     assert {key: type(error) for key, error in result.errors.items()} == {
         "large": dynamokv.ValueTooLarge,

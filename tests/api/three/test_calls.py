@@ -196,9 +196,9 @@ def test_above_n(kv: Store, key: str) -> None:
         with pytest.raises(dynamokv.DynamoKVError, match="4"):
             call()
     for result in (
-        kv.batch_get([key], consistency=4),
-        kv.batch_put({key: 1}, consistency=4),
-        kv.batch_delete([key], consistency=4),
+        kv.batch_get([key], consistency=4, partial=True),
+        kv.batch_put({key: 1}, consistency=4, partial=True),
+        kv.batch_delete([key], consistency=4, partial=True),
     ):
         assert not result
         assert list(result.errors) == [key]
@@ -308,7 +308,7 @@ def test_keep_all(kv: Store, members: Members, key: str) -> None:
         with pytest.raises(dynamokv.SiblingsError) as caught:
             bucket.get(key, consistency=level)
         assert caught.value.values == [2, 1]
-    assert isinstance(bucket.batch_get([key]).errors[key], dynamokv.SiblingsError)
+    assert isinstance(bucket.batch_get([key], partial=True).errors[key], dynamokv.SiblingsError)
     with pytest.raises(dynamokv.SiblingsError):
         bucket.update(key, str)
     assert bucket.read(key).values == [2, 1]

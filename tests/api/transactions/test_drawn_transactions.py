@@ -129,8 +129,7 @@ async def done(result):
 async def outcome_of(bucket, is_careful, method, key, *more):
     """By key, in the terms of the model. Only a careful function looks at errors."""
     if method.startswith("batch_"):
-        result = await done(getattr(bucket, method)(key))
-        assert not is_careful or result.ok or result.errors
+        result = await done(getattr(bucket, method)(key, partial=is_careful))
         return dict.fromkeys(result) if method == "batch_put" else {**result}
     try:
         if method == "update":

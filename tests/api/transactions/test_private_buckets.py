@@ -23,17 +23,14 @@ def users(store, key):
     return users
 
 
-@pytest.mark.parametrize("use", [len, repr, dict, lambda it: it.get("eve"), lambda it: it["eve"]])
-def test_a_failed_key_of_a_batch_stops_the_commit(store, users, use):
-    with pytest.raises(UniqueViolation) as raised:
-        store.transact(lambda tx: use(tx[users].batch_put({"bob": "free", "eve": "taken"})))
-    assert "not checked .errors" in raised.value.__notes__[-1]
+def test_a_failed_key_of_a_batch_stops_the_commit(store, users):
+    with pytest.raises(UniqueViolation):
+        store.transact(lambda tx: tx[users].batch_put({"bob": "free", "eve": "taken"}))
     assert [*users] == ["ada"]
 
 
-@pytest.mark.parametrize("check", [lambda it: it.ok, lambda it: it.errors])
-def test_a_function_that_has_checked_its_batch_commits(store, users, check):
-    store.transact(lambda tx: check(tx[users].batch_put({"bob": "free", "eve": "taken"})))
+def test_a_function_that_asks_for_a_partial_batch_commits(store, users):
+    store.transact(lambda tx: tx[users].batch_put({"bob": "free", "eve": "taken"}, partial=True))
     assert sorted(users) == ["ada", "bob"]
 
 
@@ -46,7 +43,7 @@ def test_no_sum_of_a_batch_is_stored_while_some_owners_are_down():
         for owner in tills.explain("0")["owners"][:2]:
             ring.crash(next(it for it in ring if it.address == owner["address"]))
         ring.advance(3)
-        readable = [*(found := tills.batch_get(names))]
+        readable = [*(found := tills.batch_get(names, partial=True))]
         assert found.errors
         with pytest.raises(QuorumError):
             kv.transact(lambda tx: tx[tills].put(readable[0], len(tx[tills].batch_get(names))))

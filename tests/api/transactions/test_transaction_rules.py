@@ -417,7 +417,7 @@ def test_batches_and_checks_of_an_index_keep_to_a_rate_limit(kv, key, count, rat
 def test_a_rate_limited_batch_ends_at_its_timeout(ring, kv, key):
     kv.limit_rate(10)
     began, indexed = ring.seconds, kv.atomic(key, indexes=BY_VALUE)
-    result = indexed.batch_put(dict.fromkeys("abcdefghij", 1), timeout=1)
+    result = indexed.batch_put(dict.fromkeys("abcdefghij", 1), timeout=1, partial=True)
     assert result
     assert {*map(type, result.errors.values())} == {RateLimited}
     assert ring.seconds - began < 1.3

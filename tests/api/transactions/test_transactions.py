@@ -109,7 +109,7 @@ def test_the_limits_leave_index_entries_out(node, key, count):
         node.transact(lambda tx, it: tx[jobs].batch_put(it), values, timeout=60)
     assert [it.key for it in jobs.query("0", "done job-7")] == ["job-7"]
     with pytest.raises(UsageError, match="100 keys"):
-        node.transact(lambda tx: tx[jobs].batch_delete([*names, "one more"]).errors)
+        node.transact(lambda tx: tx[jobs].batch_delete([*names, "one more"], partial=True).errors)
     assert jobs.estimated_count() == 100
 
 

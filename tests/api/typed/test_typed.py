@@ -187,7 +187,7 @@ def test_a_stored_value_that_does_not_fit_raises_and_can_be_deleted(bucket, key,
     with pytest.raises(InvalidValue, match=problem) as caught:
         users.get(key)
     assert "secret" not in str(caught.value)
-    assert type(users.batch_get([key]).errors[key]) is InvalidValue
+    assert type(users.batch_get([key], partial=True).errors[key]) is InvalidValue
     assert key in users
     del users[key]
     assert users.get(key, "gone") == "gone"
@@ -205,7 +205,7 @@ def test_an_old_value_gets_the_defaults_of_new_fields(node, key):
 
 def test_batches_and_listings(bucket, key):
     users = bucket(key, type=User)
-    result = users.batch_put({"ann": ANN, "bad": User(5)})
+    result = users.batch_put({"ann": ANN, "bad": User(5)}, partial=True)
     assert (list(result), type(result.errors["bad"])) == (["ann"], InvalidValue)
     assert users.batch_get(["ann", "bad"]) == {"ann": ANN, "bad": None}
     assert list(users.items()) == [("ann", ANN)]

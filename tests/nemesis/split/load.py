@@ -71,7 +71,9 @@ def write_in_threads(client, writes, cut_at):
 
 def stored_values(client, writes):
     """The values that the owners have for the keys of these writes. Hints do not count."""
-    found = client.batch_get([it.key for it in writes if it.kind == "put"], consistency="ALL")
+    found = client.batch_get(
+        [it.key for it in writes if it.kind == "put"], consistency="ALL", partial=True
+    )
     stored = {key: [value] for key, value in found.items()}
     for key in {it.key for it in writes if it.kind == "add"}:
         with suppress(QuorumError):

@@ -140,7 +140,7 @@ def test_a_batch_asks_only_for_what_the_table_lacks(kv, member, kind):
     warm(kv, bucket, "b")
     leases = running(member).core.read_leases.local
     before = leases.own_reads + sum(leases.misses.values())
-    found = bucket.batch_get(["a", "b", "", "c"])
+    found = bucket.batch_get(["a", "b", "", "c"], partial=True)
     assert [*found.items()] == [("a", 1), ("b", 2), ("c", 3)]
     assert isinstance(found.errors[""], dynamokv.InvalidKey)
     assert leases.own_reads + sum(leases.misses.values()) == before + 2

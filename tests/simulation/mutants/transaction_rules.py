@@ -142,11 +142,7 @@ TRANSACTION_RULES = (
     ),
     Mutant(
         "a batch with a failed key commits",
-        Edit(
-            "dynamokv.api.batches.failed_batches:unchecked_error",
-            "result._lifetime.is_checked",
-            "True",
-        ),
+        Edit("dynamokv.api.receipts:complete", "partial or not result.errors", "True"),
         _DRAWN,
     ),
     Mutant(

@@ -158,7 +158,7 @@ class LargeRing(Processes):
             items[key_of(number)] = self.values.of(number, self.versions[number])
         call: Any = self.client.batch_delete if delete else self.client.batch_put
         deadline = time.monotonic() + RETRY_SECONDS_MAX
-        while not (result := await call(items)).ok:
+        while not (result := await call(items, partial=True)).ok:
             if time.monotonic() > deadline:
                 result.raise_for_errors()
             self.failures.update(map(cause_of, result.errors.values()))

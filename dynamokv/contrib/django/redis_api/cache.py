@@ -230,7 +230,7 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         """Delete many keys. Returns how many of them existed."""
         names = dict.fromkeys(self._key(key, version) for key in keys)
         with self._ignoring():
-            deleted = self._bucket.batch_delete(names)
+            deleted = self._bucket.batch_delete(names, partial=True)
             deleted.raise_for_errors()
             return sum(deleted.values())
         return None

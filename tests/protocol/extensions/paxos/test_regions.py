@@ -38,7 +38,7 @@ def refuses_at_once(ring, caller):
             counts.incr(key)
         with pytest.raises(Unavailable):
             counts.get(key)
-    errors = counts.batch_put(dict.fromkeys(KEYS, 0)).errors
+    errors = counts.batch_put(dict.fromkeys(KEYS, 0), partial=True).errors
     assert [type(errors.get(key)) for key in KEYS] == [Unavailable] * len(KEYS)
     with pytest.raises(dynamokv.QuorumError):
         caller.lock("free").acquire(blocking=False)

@@ -100,7 +100,7 @@ class CounterUsers(KeyKindUsers):
     async def read_all(self, session, level):
         counters, counts = session.kv.counters(BUCKET, consistency=level), {}
         with self.ending(session, read := self.new_read(session, level), "counts"):
-            counts = await counters.batch_get([*self._logs])
+            counts = await counters.batch_get([*self._logs], partial=True)
             counts.raise_for_errors()
         self._judge(read, counts)
         return read.ending is Ending.ACKNOWLEDGED

@@ -96,13 +96,16 @@ class OrderedUsers(KeyKindUsers):
             if len(keys) == 1:
                 await bucket.put(keys[0], [value], ttl=ttl)
             else:
-                _check_batch(await bucket.batch_put({it: [value] for it in keys}, ttl=ttl), keys)
+                _check_batch(
+                    await bucket.batch_put({it: [value] for it in keys}, ttl=ttl, partial=True),
+                    keys,
+                )
 
     async def _delete(self, session, level, under=None):
         (bucket, model), keys = self._bucket(session, level, under), self._neighbours()
         model.add(keys, write := self.new_write(session, level))
         with self.ending(session, write, "deletes of items"):
-            _check_batch(await bucket.batch_delete(keys), keys)
+            _check_batch(await bucket.batch_delete(keys, partial=True), keys)
 
     async def _clear(self, session, level):
         """It may delete any key with its prefix, and must delete those that a range must show."""

@@ -306,7 +306,7 @@ class StoredIndexUsers(TransactionUsers):
     async def _batch_put(self, kv, keys=()):
         keys = keys or self.random.sample(PLAIN_KEYS, 2)
         events = [self._begin(key, self._item(key)) for key in keys]
-        result = await self._bucket(kv).batch_put({it.key: it.item for it in events})
+        result = await self._bucket(kv).batch_put({it.key: it.item for it in events}, partial=True)
         for event in events:
             event.is_refused = isinstance(result.errors.get(event.key), REFUSED)
             event.ended = inf if event.key in result.errors else self.world.now_ns
