@@ -7,11 +7,10 @@ from tests.upgrade.cases import case, releases
 from tests.upgrade.load import PATIENT, Load
 from tests.upgrade.programs import contents
 from tests.upgrade.programs.contents import KINDS
-from tests.upgrade.releases import PREVIOUS, RemoteError, since
+from tests.upgrade.releases import COMMITS, PREVIOUS, RemoteError, since
 from tests.upgrade.rings import SMALL, Ring
 
-OLDER = since("0.1.0b")[:-1]
-"""Those before the previous release. The very first build speaks another protocol."""
+OLDER = [name for name in COMMITS if name != PREVIOUS]
 
 
 def files_in(folder):
@@ -80,7 +79,7 @@ def new_ring(new, tmp_path):
     ring.members[0].put("still", "serving")
 
 
-@releases([*OLDER, PREVIOUS], always=["0.1.0b", "0.8.0", PREVIOUS])
+@releases(COMMITS, always=["0.1.0b", "0.8.0", PREVIOUS])
 def test_a_new_ring_refuses_earlier_members(old, new_ring):
     text = refusal(new_ring.start, old, 1)
     assert "upgrade" in text.lower()
@@ -100,7 +99,7 @@ def test_a_new_ring_refuses_older_clients(old, new_ring):
     assert_names_release_and_cure(text, old)
 
 
-@releases(OLDER, always=["0.8.0"])
+@releases(OLDER[1:], always=["0.8.0"])  # the first build has no workers
 def test_a_new_member_refuses_older_workers(old, new, tmp_path, capfd):
     """Such a worker ignores a refusal, so the member logs it."""
     ring = Ring(tmp_path, shared=True).found(new, 1)
