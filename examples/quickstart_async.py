@@ -30,7 +30,7 @@ async def main(folder: Path) -> None:
         await kv_store.put("user:123", b"...", consistency="QUORUM")
         print(await kv_store.get("user:123", consistency="QUORUM"))  # b'...'
         assert await c.get("user:123") == b"..."
-        written = await kv_store.batch_put([("key1", "value1"), ("key2", "value2")])
+        await kv_store.batch_put([("key1", "value1"), ("key2", "value2")])
         print(await c.get("key2"))  # value2
         assert await c.get("key2") == "value2"
         await kv_store.aclose()

@@ -18,7 +18,6 @@ tries that once, and ``keep_open`` until it succeeds.
 
 from __future__ import annotations
 
-from math import inf
 from typing import Any, Final
 
 import dynamokv
@@ -49,11 +48,6 @@ def store_of(url: str, **settings: Any) -> dynamokv.Client | dynamokv.Node:
     store = member_of_host(config, timeout or JOIN_SECONDS, last_resort=True)
     start(store)
     return store
-
-
-def no_expiry(store: Any) -> float | None:
-    """The ``ttl`` that means "never" for a bucket of a lent handle. None would inherit its own."""
-    return inf if Internals(store).scope.ttl_ms else None
 
 
 def start(store: Any) -> None:

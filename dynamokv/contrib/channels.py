@@ -256,7 +256,6 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
                 local.apply_now(marker)
 
     def _groups(self) -> Any:
-        # Even an infinite ttl is passed, because None would mean that of a lent handle.
         return self._store().sets(GROUPS_BUCKET, ttl=self.group_expiry)
 
     def _changes(self) -> Any:

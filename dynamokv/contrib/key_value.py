@@ -23,7 +23,7 @@ from urllib.parse import quote
 import dynamokv
 from dynamokv.api.large.bucket import check_json, clear_prefix
 from dynamokv.api.plumbing.tracing import traced
-from dynamokv.contrib.boot import no_expiry, start, store_of
+from dynamokv.contrib.boot import start, store_of
 from dynamokv.contrib.extras import extra
 from dynamokv.contrib.sharing import Adapters
 
@@ -122,7 +122,7 @@ class DynamoKVStore(
 
     def _use(self, kv: dynamokv.BlockingStore | dynamokv.AsyncStore) -> None:
         awaitable = kv if isinstance(kv, dynamokv.AsyncStore) else kv.asyncio
-        self._bucket = awaitable.atomic(self._bucket_name, ttl=no_expiry(kv))
+        self._bucket = awaitable.atomic(self._bucket_name)
         _OPENED.add(self, kv, self._bucket_name)
 
     async def _get_managed_entry(self, *, collection: str, key: str) -> ManagedEntry | None:

@@ -91,11 +91,10 @@ def test_timeouts_become_the_expiry_of_keys(node):
         assert (entry.value, entry.ttl) == (1, None)
 
 
-def test_an_entry_without_a_timeout_ignores_the_ttl_of_a_lent_bucket(node):
-    cache = DynamoKVCache(node.bucket("brief", ttl=60), key_prefix="lent")
-    cache.set("lasting", "value", timeout=0)
-    entry = node.atomic("cachelib:lent").read("lasting")
-    assert (entry.exists, entry.ttl) == (True, None)
+def test_a_bucket_is_refused_as_the_store(node):
+    """The caches of two buckets had the same keys."""
+    with pytest.raises(dynamokv.UsageError, match="member or client"):
+        DynamoKVCache(node.bucket("acme")).get("key")
 
 
 def test_a_negative_timeout_leaves_no_entry(cache):

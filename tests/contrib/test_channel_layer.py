@@ -642,11 +642,3 @@ def test_a_gap_warns_of_missed_changes_of_groups(make, caplog):
     """The warning named only messages, though changes of Socket.IO's rooms are lost too."""
     make()._local.get().listener._report_gap()
     assert "changes of groups" in caplog.text
-
-
-@pytest.mark.asyncio
-async def test_the_ttl_of_a_lent_handle_does_not_count(make, node):
-    """Stored groups that should never expire did so with the ttl of the handle."""
-    layer = make(node.bucket("app", ttl=60), group_expiry=float("inf"))
-    await layer.group_add("room", "named")
-    assert node.sets("channels:groups").read(layer._key("named")).ttl > 1e9

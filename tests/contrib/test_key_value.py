@@ -207,11 +207,7 @@ def test_it_needs_exactly_one_ring(node):
 
 
 @pytest.mark.asyncio
-async def test_the_ttl_of_a_lent_handle_does_not_count(simulated):
-    """An entry without a ttl expired with that of the handle."""
-    store = DynamoKVStore(client=simulated.client().bucket("app", ttl=1))
-    await store.put("one", {})
-    await store.put_many(["many"], [{}])
-    await store.put("brief", {}, ttl=2)
-    simulated.advance(3)
-    assert sorted(await store.keys()) == ["many", "one"]
+async def test_a_bucket_is_refused_as_the_client(simulated):
+    """The stores of two buckets had the same keys."""
+    with pytest.raises(dynamokv.UsageError, match="member or client"):
+        DynamoKVStore(client=simulated.client().bucket("app"))

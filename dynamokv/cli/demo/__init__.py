@@ -170,7 +170,7 @@ async def _client(story: Story, ring: DemoRing) -> None:
         story.check(
             value == {"name": "Ada", "level": "QUORUM"}, f"it reads what a put: {value}", value
         )
-        batch = await store.batch_put([("city:1", "Paris"), ("city:2", "Lima")])
+        await store.batch_put([("city:1", "Paris"), ("city:2", "Lima")])
     values = ring.a.call("read_many", keys=["city:1", "city:2"], level="QUORUM")["values"]
     story.check(values == ["Paris", "Lima"], f"a reads what it put in a batch: {values}", values)
 

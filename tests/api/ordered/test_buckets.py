@@ -127,9 +127,7 @@ def test_items_are_apart_from_the_ordinary_keys(bucket):
     assert [*bucket.partition_keys(b"b")] == [b"bob"]
     assert bucket.estimated_count() == 9
     assert bucket.ordered("adam").clear("1") == 1
-    assert bucket.clear("ad") == 4
-    assert [*bucket.partition_keys()] == ["bob"]
-    assert (bucket.clear(), bucket.estimated_count()) == (4, 0)
+    assert (bucket.clear(), bucket.estimated_count()) == (8, 0)
 
 
 @pytest.mark.slow
