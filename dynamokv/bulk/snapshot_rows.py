@@ -31,7 +31,7 @@ from dynamokv.bulk.ring_rows import UNSETTLED_HEAD, RingRows, single_version
 from dynamokv.bulk.snapshot import RingSnapshot
 from dynamokv.records import record as records
 from dynamokv.records.intents import HELD_MS, INTENT, WriteIntent, intent_in
-from dynamokv.records.keys import ROW_PREFIX_BYTES, is_atomic_row, is_lock_row, partition_of
+from dynamokv.records.keys import ROW_PREFIX_BYTES, is_atomic_row, is_transient_row, partition_of
 from dynamokv.records.registers import Register
 from dynamokv.wire.messages.pages import UNKNOWN
 
@@ -125,7 +125,7 @@ class SnapshotRows(RingRows):
     def _heads(self, without: Container[int]) -> Iterator[tuple[bytes, bytes]]:
         """The atomic rows that may have a value, in order."""
         for key, heads in self._snapshot.heads(self.scope.prefix, without):
-            if is_lock_row(key) or not any(is_shown(self.scope, it) for it in heads):
+            if is_transient_row(key) or not any(is_shown(self.scope, it) for it in heads):
                 continue
             # ``heads`` is a set, so it has several only if the sources differ. Then, or if the key
             # is held, no head tells the value. ``UNSETTLED_HEAD`` equals no real head, so no backup

@@ -117,6 +117,11 @@ CATALOG_BUCKET: Final = b"dynamokv.catalog"
 BUILD_BUCKET: Final = b"dynamokv.builds"
 """The atomic bucket of the checkpoints of indexes that are being built."""
 
+RECEIPT_BUCKET: Final = b"dynamokv.requests"
+"""The atomic bucket of the receipts of writes with a ``request`` id."""
+
+_TRANSIENT: Final = (_LEASES, bytes((_ATOMIC + len(RECEIPT_BUCKET),)) + RECEIPT_BUCKET)
+
 BARRIER_BUCKET: Final = b"dynamokv.barriers"
 """The bucket of the keys that barriers delete (``protocol/coordinator/lost_write.py``). It holds no
 value."""
@@ -253,6 +258,17 @@ def is_lease_name(name: bytes) -> bool:
 def is_lock_row(key: bytes) -> bool:
     """Whether this is the key of the row of a lock or an election."""
     return key.startswith(_LEASES, ROW_PREFIX_BYTES)
+
+
+def is_transient_name(name: bytes) -> bool:
+    """Whether this is the name of a lock, an election or a receipt. They are no data of the
+    application, so lists of buckets, backups and exports leave them out."""
+    return name.startswith(_TRANSIENT)
+
+
+def is_transient_row(key: bytes) -> bool:
+    """``is_transient_name`` for the key of a row."""
+    return key.startswith(_TRANSIENT, ROW_PREFIX_BYTES)
 
 
 def is_barrier_row(key: bytes) -> bool:

@@ -167,6 +167,13 @@ def test_only_names_in_the_atomic_bucket_of_locks_are_leases():
     assert not keys.is_lease_name(bytes((len(bucket),)) + bucket + b"job")
 
 
+@pytest.mark.parametrize("bucket", [b"dynamokv.locks", b"dynamokv.requests", b"dynamokv.indexes"])
+def test_locks_and_receipts_are_transient(bucket):
+    name, is_transient = keys.atomic_name(bucket, b"key"), bucket != keys.INDEX_BUCKET
+    assert keys.is_transient_name(name) == keys.is_transient_row(row_key(3, name)) == is_transient
+    assert not keys.is_transient_name(name_of(bucket, b"key"))
+
+
 def test_a_name_splits_into_its_bucket_and_key():
     assert keys.split_name(keys.name_of(b"", b"ada")) == (b"", b"ada")
     assert keys.split_name(keys.atomic_name(b"carts", b"ada")) == (b"carts", b"ada")

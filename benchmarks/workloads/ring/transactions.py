@@ -5,7 +5,8 @@ One asyncio client calls members with the default settings, which include fsync.
   cpu      The CPU time of the client and all members. Each kind of call takes a turn between two
            turns of atomic puts, and is divided by their mean. Values have 100 bytes, and no two
            callers share a key. A transfer reads and writes two keys. An indexed put either keeps
-           its index entry, or moves it, which changes three keys.
+           its index entry, or moves it, which changes three keys. A put with a `request` id also
+           stores its receipt.
   commits  Transfers a second between random accounts, in three members and in three etcd servers.
            etcd reads both accounts in one request, and writes them in a second one if their
            revisions are unchanged. Both stores repeat a transfer until it commits.
@@ -38,6 +39,7 @@ SIZES: Final = ("3", "6")
 LOADS: Final = {"concurrent": "concurrent callers", "lone": "one caller"}
 KINDS: Final = {
     "item": ("an item's put", Target("an item is an atomic key", at_most=1.1)),
+    "named": ("a put with request=", Target("it changes two keys", at_most=9)),
     "transfer": ("a transfer", Target("batching should hide its two reads", at_most=5)),
     "keeping": ("a put that keeps its entry", Target("it changes one key", at_most=7)),
     "moving": ("a put that moves its entry", Target("batching should hide its read", at_most=7)),
@@ -149,6 +151,7 @@ def calls_of(kv: DistributedKVStore) -> dict[str, Call]:
     return {
         "put": lambda key: plain.put(key, _value(next(numbers))),
         "item": lambda key: items(key).put("item", _value(next(numbers))),
+        "named": lambda key: plain.put(key, _value(it := next(numbers)), request=f"put {it}"),
         "transfer": lambda key: kv.transact(_transfer, accounts, key, f"{key}-savings"),
         "keeping": lambda key: kept.put(key, _value(next(numbers))),
         "moving": lambda key: moved.put(key, _value(next(numbers))),

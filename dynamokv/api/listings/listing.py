@@ -20,7 +20,7 @@ import sys
 import warnings
 from collections.abc import Callable
 from functools import partial
-from itertools import compress
+from itertools import compress, filterfalse
 from typing import Any, Final
 
 from dynamokv import limits
@@ -297,7 +297,8 @@ def buckets(session: Access, scope: Scope, atomic: bool) -> Call[list[Key]]:
     # The resolvers of other buckets are unknown, and most show a value beside a newer delete.
     scope = scope._replace(resolver=latest if atomic else keep_all)
     found = yield from bucket_prefixes(session, scope)
-    wanted = [it for it in found if (it[0] >= _ATOMIC) == atomic and not row_keys.is_lease_name(it)]
+    lasting = filterfalse(row_keys.is_transient_name, found)
+    wanted = [it for it in lasting if (it[0] >= _ATOMIC) == atomic]
     return [shown(bucket) for bucket in sorted(it[1:] for it in wanted) if bucket]
 
 

@@ -4,6 +4,7 @@ What ``ask`` does depends on the key, and on why the ring refuses:
 
     within a transaction            ``scope.intercept`` answers, and nothing is sent
     a write, if indexes are known   ``scope.indexed_write`` makes it a transaction
+    a write with a ``request`` id   the same: the transaction also stores a receipt
     refused as ``INDEXED``          the same: the bucket has indexes that were not known
     refused as ``HELD``             waits for the transaction that holds the key, and goes on
     ``REGROUP`` or ``REPEAT``       sends it again, with the same token
@@ -17,7 +18,7 @@ with the deadline that its wait in the queue may have moved. The steps of a tran
 
 Most arguments of ``ask`` are fields of the request, except:
 
-    ``request``     the application's id for a write, from which the token is made
+    ``request``     the application's id for a write, or a ``RetryToken``; its hash is the token
     ``again``       an earlier attempt may have been applied. A read then skips local memory
     ``waits``       if a transaction holds the key, wait for it, and do not fail
 
@@ -97,8 +98,9 @@ def ask(
             earlier = pending.earlier = latest[name] if name in latest else None  # noqa: SIM401
             latest[name] = pending
             is_known = scope.catalogs and name[: name[0] - TO_PREFIX_BYTES] in scope.catalogs
-            if scope.indexes or is_known or (earlier and earlier.is_indexed):
-                indexed = scope.indexed_write(scope, name, pending, timeout, until)
+            has_id = request is not None and type(request) is not RetryToken
+            if has_id or scope.indexes or is_known or (earlier and earlier.is_indexed):
+                indexed = scope.indexed_write(scope, name, pending, timeout, until, has_id)
         while True:
             fields = 0, 0, budget_ms, names, action, content, expected, ttl_ms, keeps_expiry
             message = tuple.__new__(m.AtomicRequest, fields + (token, again))  # noqa: RUF005

@@ -30,6 +30,7 @@ from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.ports import Clock
 from dynamokv.records.intents import Release, WriteIntent, intent_in
+from dynamokv.util import gil
 from dynamokv.util.backoff import Backoff
 from dynamokv.wire.messages.atomic import Action, AtomicDone
 from dynamokv.wire.messages.causes import Cause
@@ -113,6 +114,17 @@ class HeldKeys:
         """Apply all intents of a committed transaction."""
         yield from together([self.release(it, primary.id, Release.APPLY) for it in primary.others])
         yield from self.release(primary.primary, primary.id, Release.APPLY)
+
+    def read_first_in_line(self, name: bytes) -> Call[AtomicDone]:
+        """Read a busy key, so that a hold which follows at once finds it unchanged. Between a plain
+        read and its hold, some other write would always arrive. So the key is held during the read,
+        which makes the other writers back off."""
+        intent = WriteIntent(gil.urandom(16), name, [], patience_ms=0)
+        yield from self.send(name, Action.HOLD, intent.encode(), waits=True)
+        found = yield from self.release(name, b"", Release.UNDO_IF_LATE)
+        yield from self.release(name, intent.id, Release.UNDO_AFTER_CONFLICT)
+        held = intent_in(found.content)
+        return found if held is None else _state_before(held, found.version)
 
     def wait_for(self, name: bytes, *, until_free: bool) -> Call[AtomicDone]:
         """A state without an intent that the key has had during this call; with ``until_free``, its

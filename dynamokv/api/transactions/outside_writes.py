@@ -44,6 +44,7 @@ class OutsideWrites:
     def __call__(self, session: Access, call: Call[T]) -> Call[T]:
         """The same call. A refusal is raised within it, so that a write with indexes releases
         the keys that it holds."""
+        has_id = False
         try:
             step = next(call)
             while True:
@@ -51,7 +52,10 @@ class OutsideWrites:
                     for request in step if type(step) is list else (step,):
                         # Any action but ``READ``, which is 0.
                         if type(request) is AtomicRequest and request.action:
-                            self._check(session, request)
+                            # The first request of a write with an id has the token of that id.
+                            has_id = has_id or _is_named(request.token)
+                            if not has_id:
+                                self._check(session, request)
                     reply: Any = yield step
                 except errors.UsageError as refusal:
                     step = call.throw(refusal)
@@ -66,11 +70,9 @@ class OutsideWrites:
     def _check(self, session: Access, request: AtomicRequest) -> None:
         space = self.space
         name = request.names[0]
-        # A token without a date was made from the application's ``request`` id.
-        is_named = request.token != NO_TOKEN and date_of(request.token) is None
         # ``again`` marks the retry of a request. ``is_outdated_by`` says that the request would
         # change a key that the attempt has read.
-        if space is None or request.again or is_named or not space.is_outdated_by(request):
+        if space is None or request.again or not space.is_outdated_by(request):
             return
         # A write through another handle passes if it goes to another ring, or if no earlier attempt
         # has made it.
@@ -86,6 +88,11 @@ class OutsideWrites:
             "transaction would lose to that write, so it was not made: use tx[bucket], and pass tx "
             "to the function's helpers"
         )
+
+
+def _is_named(token: bytes) -> bool:
+    """Whether a token was made from a ``request`` id. Others have a date."""
+    return token != NO_TOKEN and date_of(token) is None
 
 
 def _ring_of(session: Access) -> bytes | None:

@@ -63,6 +63,7 @@ class Workspace:
             keep. Their holds name it, and fail with ``Cause.INDEXED`` unless the fence allows it.
         primary, commit_token: in a write with a ``request`` id, the key whose commit has to decide
             the transaction, and the token of that commit. Otherwise both are empty.
+        on_primary_held: gets the real version of ``primary``, before any other key is held.
     """
 
     def __init__(self, keys: HeldKeys) -> None:
@@ -75,6 +76,7 @@ class Workspace:
         self.versions: dict[bytes, int] = {}
         self.catalog_versions: dict[bytes, int] = {}
         self.primary = self.commit_token = b""
+        self.on_primary_held: Callable[[int], None] | None = None
 
     def __getitem__(self, name: bytes) -> KeyCopy:
         """What this attempt sees of a key. Only a step of ``run`` may ask."""

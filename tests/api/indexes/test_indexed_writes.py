@@ -16,9 +16,10 @@ from dynamokv.api.indexes.index_upkeep import REFRESH_SECONDS
 from dynamokv.api.indexes.indexed_writes import IndexedWrite
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.api.listings.listing import Pages
-from dynamokv.api.plumbing.atomic_request import ask
+from dynamokv.api.plumbing.atomic_request import RetryToken, ask
 from dynamokv.api.plumbing.drivers import run
 from dynamokv.api.plumbing.held_keys import HeldKeys
+from dynamokv.api.transactions.request_receipts import RequestReceipt
 from tests.support.handles import scope_of, session_of
 
 EMAIL = Index("email", field="email", unique=True)
@@ -340,15 +341,15 @@ def test_twins_with_one_request_id_are_applied_once(simulated, operator, key):
 
 def test_a_twin_that_comes_and_goes_before_the_hold_is_noticed(simulated, key, monkeypatch):
     """The item is missing before and after, so only the token of the commit shows the twin."""
-    first_answer, plain = IndexedWrite._first_answer, simulated[2].atomic(key)
+    first_answer, plain = RequestReceipt.first_answer, simulated[2].atomic(key)
 
-    def then_the_twin(write, request):
-        answer = yield from first_answer(write, request)
-        assert plain.add("n", 1, request="once")
+    def then_the_twin(receipt, keys):
+        answer = yield from first_answer(receipt, keys)
+        assert plain.add("n", 1, request=RetryToken(b"once"))
         plain.delete("n")
         return answer
 
-    monkeypatch.setattr(IndexedWrite, "_first_answer", then_the_twin)
+    monkeypatch.setattr(RequestReceipt, "first_answer", then_the_twin)
     assert simulated[0].atomic(key, indexes=[NUMBER]).add("n", 1, request="once")
     assert ([*plain], Operator(simulated, key).entries("number")) == ([], 0)
 

@@ -15,10 +15,8 @@ from tests.nemesis.caller import FAILED, MAYBE_APPLIED, NOT_APPLIED
 from tests.nemesis.history import grouped, with_earlier
 from tests.nemesis.workloads.workload import Finding, Workload
 
-REMEMBERED_WRITES = 64
-"""Of a key, by their names."""
 REPEAT_SECONDS = 10.0
-"""With the longest pause and the widest clock offset, less than the minute that a name is kept."""
+"""With the longest pause and the widest clock offset, far less than a name is kept."""
 
 
 class Counters(Workload):
@@ -79,12 +77,6 @@ class NamedCounters(Counters):
             raise dynamokv.Indeterminate(0, 0, detail="no repetition was answered")
         assert len(set(answers)) == 1, f"the request {request} returned {answers}"
         return answers[0]
-
-    def check(self, calls, counts):
-        if sum(call.action == "incr" for call in calls) > REMEMBERED_WRITES:
-            counts["keys with too many writes to remember"] += 1
-        else:
-            yield from super().check(calls, counts)
 
 
 def _given_twice(increments):

@@ -9,6 +9,7 @@ _NEEDED = "dynamokv.types:replicas_needed"
 
 _DURABILITY = "promises/test_durability.py::test_"
 _FRESHNESS = "promises/test_freshness.py::test_"
+_RECEIPT = "dynamokv.api.transactions.request_receipts:RequestReceipt."
 _ATOMICITY = "promises/test_atomicity.py::test_"
 _EXPIRY = "promises/test_expiry.py::test_"
 _FULL = "promises/test_eviction.py::test_"
@@ -50,14 +51,14 @@ PROMISES = (
         _FRESHNESS + "an_owner_reads_its_own_writes_at_one",
     ),
     Mutant(
-        "a request is forgotten two seconds early",
-        Edit(_PAXOS + "decision:decide", "wall_ms - KEPT_MS", "wall_ms - KEPT_MS + 2000"),
-        _ATOMICITY + "a_request_is_remembered_for_a_minute_and_64_writes",
+        "a request is forgotten early",
+        Edit(_RECEIPT + "_stored", "ttl_ms=_TTL_MS", "ttl_ms=REMEMBERED_MS - 2000"),
+        _ATOMICITY + "a_request_is_remembered_for_ten_minutes",
     ),
     Mutant(
-        "transactions crowd a request out early",
-        Edit(_PAXOS + "decision:_remembering", "REQUESTS_KEPT", "REQUESTS_KEPT - 2"),
-        _ATOMICITY + "a_transaction_counts_as_two_writes_at_most",
+        "another call counts as the repeat of a request",
+        Edit(_RECEIPT + "first_answer", "digest != self._digest", "False"),
+        _ATOMICITY + "a_request_is_remembered_for_ten_minutes",
     ),
     Mutant(
         "nobody waits for another caller's result",

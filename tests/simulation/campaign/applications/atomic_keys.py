@@ -20,6 +20,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.plumbing.atomic_request import RetryToken
 from dynamokv.api.plumbing.calls import Call as ApiCall
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
@@ -200,7 +201,7 @@ class AtomicUsers(Application):
         self._count += 1
         value, budget = self._count * STEP, self.world.plan.budget_ms / 1_000
         scope = Scope(prefix=atomic_name(b"", b""), clock=user.clock)
-        options: Any = {"request": f"call {self._count}", "timeout": budget}
+        options: Any = {"request": RetryToken(b"call %d" % self._count), "timeout": budget}
         match self.random.randrange(8):
             case 0 | 1 | 2:
                 call = atomic_calls.increment(scope, key, 1, 0, **options)

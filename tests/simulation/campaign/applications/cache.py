@@ -17,6 +17,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.plumbing.atomic_request import RetryToken
 from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
 from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.extensions.eviction.candidates import candidate_of
@@ -170,7 +171,8 @@ class CacheUsers(Application):
             then(result)
 
         scope = host.scope.atomic("", None, None).evicting(is_marked)
-        host.run(atomic_calls.write(scope, key, value, ttl=ttl, request=f"page {number}"), done)
+        request = RetryToken(b"page %d" % number)
+        host.run(atomic_calls.write(scope, key, value, ttl=ttl, request=request), done)
 
     def _read(self, host: Host, key: bytes, *, is_atomic: bool) -> None:
         world, begin_ns = self.world, self.world.now_ns

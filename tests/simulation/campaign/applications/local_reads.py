@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.plumbing.atomic_request import RetryToken
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.errors import DynamoKVError
 from dynamokv.protocol.base.effects import Event, Received, Tick
@@ -142,7 +143,8 @@ class LeaseReaders(Application):
         for key in keys:
             if writes:
                 self._increments += 1
-                options: Any = {"request": f"visit {self._increments}", "timeout": self._timeout}
+                request = RetryToken(b"visit %d" % self._increments)
+                options: Any = {"request": request, "timeout": self._timeout}
                 call = atomic_calls.increment(_scope(user), key, 1, 0, **options)
             else:
                 call = atomic_calls.get(_scope(user), key, 0, self._timeout)

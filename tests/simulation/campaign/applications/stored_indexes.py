@@ -33,7 +33,6 @@ from tests.simulation.campaign.applications.transactions import (
     TransactionUsers,
 )
 from tests.simulation.campaign.checkers.stored_indexes import Event, IndexHistory, Lifetime, Query
-from tests.simulation.campaign.plan import NO_GRACE_SECONDS
 from tests.simulation.campaign.tasks import pause
 from tests.support.handles import scope_of
 
@@ -256,12 +255,12 @@ class StoredIndexUsers(TransactionUsers):
             await _holder(self._bucket(kv), key).put(key, event.item, ttl=ttl, request=request)
 
     async def _put_twice(self, kv):
-        """The second call has another value, by which it would show if it were applied."""
+        """The second call has another value, so it has to be refused."""
         key, request = self._key(), f"request {next(self._numbers)}"
         await self._put(kv, key, request)
         await pause(self.random.choice((0.0, 0.3)))
         event = self._begin(key, self._item(key))
-        event.is_refused = self.world.plan.tombstone_grace == NO_GRACE_SECONDS
+        event.is_refused = True
         await _holder(self._bucket(kv), key).put(key, event.item, request=request)
 
     async def _delete(self, kv):

@@ -5,14 +5,17 @@ Transfers also append to statements in two caches, whose values are evicted, exp
 Rules:
     - Accounts begin at zero, and may be overdrawn. So every audit finds the sum of the deposits: at
       least those acknowledged before it, and at most those begun and not refused.
+    - A deposit with a ``request`` id counts once, and each of its repeats gets the same answer.
     - After a clear, no statement has a transfer that was acknowledged before that clear began.
     - After healing, all clear marks go, although nobody visits the keys that dead callers hold.
 """
 
+from contextlib import suppress
 from itertools import count
 from typing import Final
 
 from dynamokv.api.large.clearing import mark_cleared
+from dynamokv.errors import Indeterminate
 from tests.simulation.campaign.applications.clears import await_sweep
 from tests.simulation.campaign.applications.transactions import (
     COMMIT_STEPS,
@@ -49,7 +52,8 @@ class Transfers(TransactionUsers):
 
     def mix(self):
         clears = {self._clear: 0.5, self._clear_after_a_death: 1.5}
-        return {self._transfer: 6, self.judge: 2, self._deposit: 2, self._rewrite: 1} | clears
+        plain = {self._deposit: 2, self._deposit_with_id: 1.5, self._rewrite: 1}
+        return {self._transfer: 6, self.judge: 2} | plain | clears
 
     def all_keys(self, kv):
         return ((kv.atomic(name), it) for name in ("accounts", *CACHES) for it in ACCOUNTS)
@@ -115,6 +119,18 @@ class Transfers(TransactionUsers):
             self._possible_deposits -= 1
             raise
         self._certain_deposits += 1
+
+    async def _deposit_with_id(self, kv):
+        """It is repeated after any outcome, also after its caller has died."""
+        key, request = self.random.choice(ACCOUNTS), f"deposit {next(self._numbers)}"
+        answers = []
+        self._possible_deposits += 1
+        for _ in range(3):
+            with suppress(CallerDied, Indeterminate, *NOT_APPLIED):
+                answers.append(await kv.atomic("accounts").incr(key, request=request))
+                self._certain_deposits += len(answers) == 1
+        if len(set(answers)) > 1:
+            self.report(f"{request} has returned {answers}")
 
     async def _rewrite(self, kv):
         """This would undo a transfer that had kept the account's version."""

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic.watcher import AtomicWatcher
+from dynamokv.api.plumbing.atomic_request import RetryToken
 from dynamokv.api.watches.watcher import KeyWatcher, StateMark, WatchedState
 from dynamokv.errors import DynamoKVError, Overloaded, QuorumError
 from dynamokv.protocol.base.effects import Effect, Event, Received
@@ -173,7 +174,7 @@ class Atomic:
     ) -> None:
         """As ``Ordinary.replace``."""
         write = AtomicWrite(value, self._world.now_ns, may_expire=ttl is not None)
-        scope, request = self.scope(host), f"write {len(self.judge.writes)}"
+        scope, request = self.scope(host), RetryToken(b"write %d" % len(self.judge.writes))
         self.judge.writes.append(write)
 
         def done(result: Any) -> None:

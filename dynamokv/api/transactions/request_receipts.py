@@ -1,0 +1,136 @@
+"""Idempotency keys: a write with a ``request`` id is applied once, and leaves a *receipt*.
+
+A key remembers only its last few writes, so on a busy key a retry would be applied again. The
+receipt is therefore an expiring key of its own, which is written in one transaction with the write.
+It has the answer that a repeat gets, and a digest of the call (``docs/formats/atomic.md``).
+
+Rules:
+    - A call with another digest is refused. As a "repeat", it would silently do nothing.
+    - A write whose condition does not hold leaves a receipt too, or its repeat might be applied. A
+      write that raises leaves none.
+    - The write's key also remembers the id's *token*, which the commit carries. That is all that a
+      client of 0.9.0 stores and looks for, and all that a delete stores in a full ring.
+    - The token is asked for before the receipt is read. So a token without a receipt never belongs
+      to a write that has one, whose digest would go unchecked.
+"""
+
+from __future__ import annotations
+
+from hashlib import sha256
+from typing import Any, Final
+
+import cbor2
+
+from dynamokv import errors, limits
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.held_keys import HeldKeys
+from dynamokv.api.plumbing.key_errors import describe_key
+from dynamokv.api.serializers.values import CBOR, TypedSerializer
+from dynamokv.api.transactions.workspace import KeyCopy, Workspace
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.protocol.extensions.paxos.decision import REFUSED
+from dynamokv.records import evictable
+from dynamokv.records.intents import Release
+from dynamokv.records.keys import RECEIPT_BUCKET, atomic_name
+from dynamokv.wire.messages.atomic import (
+    VALUE,
+    Action,
+    AtomicDone,
+    AtomicRequest,
+    integer,
+    integer_in,
+)
+
+REMEMBERED_MS: Final = 600_000
+"""How long an id is remembered: as long as DynamoDB remembers a ``ClientRequestToken``."""
+
+_TTL_MS: Final = REMEMBERED_MS + limits.CLOCK_DRIFT_MAX_MS
+"""Of a receipt. The clock that ends it may be ahead of the one that has dated it."""
+
+_HASH_BYTES: Final = 16
+
+
+class RequestReceipt:
+    """The receipt of one write, whose token is the hash of its ``request`` id."""
+
+    def __init__(self, scope: Scope, request: AtomicRequest) -> None:
+        self._clock = scope.clock
+        self._request = request
+        self._item = request.names[0]
+        self._name = atomic_name(RECEIPT_BUCKET, _hash(request.token + self._item).hex().encode())
+        call = [request.action, request.expected, request.ttl_ms, _value_of(scope, request)]
+        self._digest = _hash(cbor2.dumps(call, canonical=True))
+
+    def first_answer(self, keys: HeldKeys) -> Call[AtomicDone | None]:
+        """What an earlier write with this id was told, if there was one. Raises ``UsageError`` if
+        that was another call."""
+        # A release of no intent changes nothing, and is told what the key remembers of a token.
+        kept = yield from keys.send(
+            self._item, Action.RELEASE, b"", Release.UNDO.value, token=self._request.token
+        )
+        receipt = yield from keys.send(self._name, Action.READ, waits=True)
+        if receipt.applied:
+            stored: Any = CBOR.loads(receipt.content[len(VALUE) :])
+            digest, version, number = stored
+            if digest != self._digest:
+                raise errors.UsageError(
+                    f"this request id was used for another call of {describe_key(self._item)} "
+                    "within the last ten minutes, so nothing was written: give each operation an "
+                    "id of its own, and retry it with the same arguments"
+                )
+            return self._answer(version, number)
+        # A key drops old tokens only when it is written.
+        if kept.applied and self._clock.wall_ms() - wall_ms_of(kept.version) < REMEMBERED_MS:
+            return self._answer(kept.version, integer_in(kept.content))
+        return None
+
+    def add_token(self, space: Workspace) -> None:
+        """Let the key remember the token, if this attempt changes it."""
+        if self._item in space.writes:
+            space.primary = self._item
+            space.commit_token = self._request.token
+
+    def add_to(self, space: Workspace, done: AtomicDone) -> None:
+        """Let an attempt write the receipt for its answer, provided that there still is none."""
+        space.reads[self._name] = KeyCopy()
+        if not done.applied:
+            space.writes[self._name] = self._stored(version=0, number=REFUSED)
+            # With a primary, the commit has two phases. A full ring then refuses it for certain.
+            space.primary = self._name
+            return
+        number = integer_in(done.content) if self._request.action == Action.INCREMENT else 0
+
+        def note_version(version: int) -> None:
+            space.writes[self._name] = self._stored(version, number)
+
+        # The version is provisional until the key is held, which happens first.
+        note_version(done.version)
+        space.on_primary_held = note_version
+
+    def _stored(self, version: int, number: int) -> KeyCopy:
+        content = VALUE + CBOR.dumps([self._digest, version, number])
+        return KeyCopy(version=1, content=content, ttl_ms=_TTL_MS)
+
+    def _answer(self, version: int, number: int) -> AtomicDone:
+        """``number`` is the result of an increment, or ``REFUSED`` if a condition did not hold."""
+        if number == REFUSED:
+            return AtomicDone(id=0, applied=False, version=0, content=b"", expires_ms=0)
+        is_increment = self._request.action == Action.INCREMENT
+        content = integer(number) if is_increment else self._request.content
+        return AtomicDone(id=0, applied=True, version=version, content=content, expires_ms=0)
+
+
+def _value_of(scope: Scope, request: AtomicRequest) -> object:
+    """What the digest takes of a request's content. The default serializer writes a set in an order
+    that differs between processes, so its values are decoded, to be encoded in canonical form."""
+    serializer = scope.serializer
+    inner = serializer.inner if type(serializer) is TypedSerializer else serializer
+    content = request.content
+    is_value = request.action == Action.WRITE and content.startswith((VALUE, evictable.VALUE))
+    if is_value and inner is CBOR:
+        return [CBOR.loads(content[len(VALUE) :])]
+    return content
+
+
+def _hash(data: bytes) -> bytes:
+    return sha256(data).digest()[:_HASH_BYTES]
