@@ -262,9 +262,9 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
 
         Args:
             ttl: seconds until the value expires.
-            request: an idempotency key. If you retry the call with the same ``request``, it is
-                applied only once. Each key remembers its last 64 writes, for one minute, but
-                some count as two: see A2 in ``docs/promises.md``.
+            request: an idempotency key. If you repeat the call with the same ``request`` within ten
+                minutes, it is applied only once, and returns its first result. Another call of this
+                key with it raises ``UsageError``. Such a write costs as much as a transaction.
             context: raises ``UsageError``, because an atomic key has no siblings.
 
         Raises:
@@ -408,7 +408,8 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
 
         Raises:
             Overloaded: no attempt succeeded within the timeout. Nothing was written.
-            UsageError: ``fn`` changed the value in place and returned None. Nothing was written.
+            UsageError: ``fn`` changed the value in place and returned None, or has an iterator or
+                a readable file in its closure or defaults. Nothing was written.
             QuorumError: the read or the write failed, as for ``get`` and ``put``.
         """
         call = updates.update(
