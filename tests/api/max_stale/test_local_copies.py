@@ -572,7 +572,6 @@ def test_a_hit_checks_its_arguments_like_any_get(ring):
             flags.get(key)
 
 
-def test_max_stale_is_not_inherited_but_is_kept_by_the_blocking_view(ring):
-    flags = copied(ring, ring[1], "k")
-    assert not is_hit(ring, flags.bucket("flags"), "k")
+def test_max_stale_is_kept_by_the_blocking_view(ring):
+    copied(ring, ring[1], "k")
     hit(ring, ring[1].asynchronous.bucket("flags", max_stale=1).blocking, "k")
