@@ -97,17 +97,13 @@ def test_a_member_that_stays_may_be_lost_but_does_not_leave(state):
     assert bool(found) == (state is MemberState.LEAVING)
 
 
-@pytest.mark.parametrize("is_alive", [False, True])
-@pytest.mark.parametrize("leader", ["first", "second"])
-def test_only_another_leader_may_grant_an_interrupted_leave_after_a_stay(leader, is_alive):
+def test_an_interrupted_leave_may_not_be_granted_after_a_stay():
     wishes, (member,) = Wishes((found := []).append), ids(2)
-    wishes.adopt(RECORD, "first")
-    leave = wishes.begin(member, MemberState.LEAVING)
-    leave.is_waiting = lambda: False
-    leave.is_process_alive = lambda: is_alive
+    wishes.adopt(RECORD)
+    wishes.begin(member, MemberState.LEAVING).is_waiting = lambda: False
     wishes.succeed(wishes.begin(member, MemberState.UP))
-    wishes.adopt(RECORD.marked(member, MemberState.LEAVING), leader)
-    assert bool(found) != (is_alive and leader == "second")
+    wishes.adopt(RECORD.marked(member, MemberState.LEAVING))
+    assert found
 
 
 # --- outages --------------------------------------------------------------------------------------

@@ -55,35 +55,50 @@ def test_a_stay_ends_an_earlier_leave_of_which_the_leader_has_not_heard_yet(monk
     assert state_of(ring, leaver) is MemberState.UP
 
 
-def test_only_a_restart_lets_a_leave_go_on_that_was_undone():
-    lone = follower()
-    first, second = (e.Origin(lone.peers[0], id) for id in (1, 2))
+@pytest.mark.slow
+@pytest.mark.parametrize("returns", [True, False])
+def test_a_stay_outlasts_its_leader(monkeypatch, returns):
+    """Only the leader's memory had the stay, so the next leader granted an interrupted leave."""
+    ring = ChangingRing(5)
+    leader = ring.leader()
+    *_, leaver, other = [it for it in ring.members if it is not leader]
+    monkeypatch.setattr(core_of(leaver).life.manager, "_ask_leader", lambda _: [])
+    leaver.feed(e.Forget(ring.call(leaver, Management.LEAVE, leaver.address)))
+    assert ring.result(other, ring.call(other, Management.STAY, leaver.address)) == {}
+    machine = ring.cluster.kill(leader)
+    if returns:
+        ring.cluster.start(machine)
+    monkeypatch.undo()
+    ring.cluster.run(20)
+    assert record_of(other).member(leaver.state.node_id).state is MemberState.UP
+    assert any("called off" in it for it in leaver.reports)
+    assert ring.result(other, ring.call(other, Management.LEAVE, leaver.address)) == {}
 
-    def refuses(origin, state):
-        request = m.ChangeRequest(origin.id, lone.me, state)
-        return lone.node.life.join_server.called_off.note_request(origin, request)
 
-    assert refuses(first, m.LEAVING_AGAIN), "a new leader knows of no restart"
-    assert not refuses(first, m.LEAVING_SINCE + RING.epoch)
-    assert not refuses(second, MemberState.UP)
-    assert not refuses(first, m.LEAVING_AGAIN)
-    assert not refuses(second, m.STAYING)
-    assert refuses(first, m.LEAVING_AGAIN)
-    assert refuses(first, m.LEAVING_SINCE + RING.epoch), "it was delayed"
-    assert not refuses(second, m.LEAVING_SINCE + RING.epoch + 1), "a new call"
-
-
-def test_a_leave_that_was_undone_says_so():
+def test_a_leave_names_the_last_epoch_until_which_no_stay_can_have_come():
     lone = follower(leave_on_exit=True)
     other = lone.peers[0]
     manage(lone, Management.LEAVE, other.hex())
     lone.learn(leaving := RING.marked(other, MemberState.LEAVING))
     lone.after(UPKEEP_SECONDS)
-    lone.learn(leaving.marked(other, MemberState.UP))
-    asked = only(m.ChangeRequest, lone.after(UPKEEP_SECONDS))
-    assert asked.state == m.LEAVING_AGAIN
+    restarted = leaving.marked(other, MemberState.UP)
+    for record, since in (restarted, restarted.epoch), (restarted.batched(), RING.epoch):
+        lone.learn(record)
+        assert only(m.ChangeRequest, lone.after(UPKEEP_SECONDS)).state == m.LEAVING_SINCE + since
     lone.step(e.Forget(TICKET))
     assert not sent(m.ChangeRequest, lone.after(UPKEEP_SECONDS))
+
+
+@pytest.mark.slow
+def test_a_repeated_stay_needs_no_further_record():
+    ring = ChangingRing(3)
+    leader = ring.leader()
+    asker = next(it for it in ring.members if it is not leader).state.node_id
+    epoch = record_of(leader).epoch
+    for _ in range(2):
+        leader.feed(e.Received(asker, m.ChangeRequest(7, asker, m.STAYING)))
+        ring.cluster.run(2)
+        assert record_of(leader).epoch == epoch + 1
 
 
 def test_a_stay_waits_for_the_leaders_record_because_a_leave_may_be_under_way():
@@ -118,9 +133,9 @@ def test_a_leave_that_a_client_repeats_is_not_taken_for_a_new_one():
     def asked(since):
         lone = follower()
         lone.learn(leaving := RING.marked(lone.me, MemberState.LEAVING))
-        lone.learn(leaving.marked(lone.me, MemberState.UP))
+        lone.learn(leaving.marked(lone.me, MemberState.UP).batched())
         request = m.ManageRequest(7, 1, 9000, Management.LEAVE, [lone.me.hex()], since)
         return only(m.ChangeRequest, lone.receive(b"client", request)).state
 
-    assert asked(RING.epoch) == m.LEAVING_AGAIN
-    assert asked(RING.epoch + 2) == asked(0) == m.LEAVING_SINCE + RING.epoch + 2
+    assert asked(RING.epoch) == m.LEAVING_SINCE + RING.epoch
+    assert asked(RING.epoch + 3) == asked(0) == m.LEAVING_SINCE + RING.epoch + 3

@@ -445,7 +445,6 @@ class RingChanges(ProcessManager):
 
         ticket = workload.manage(user, request, on_answer)
         call.is_waiting = lambda: user.alive and (user, ticket) in workload.open
-        call.is_process_alive = lambda: user.alive
         call.interrupt = partial(workload.forget, user, ticket)
 
     def _epoch(self) -> int:

@@ -4,9 +4,6 @@ A call wishes a value for a *subject*: a number for ``n``, or a state for a memb
 succeeded, the newest record must have its wish, or that of a *rival*. Rivals are the calls that
 began later, or whose callers still waited when it began. A call that had timed out or was
 interrupted by then is no rival, so an operator can call a change off.
-
-The manual states one exception. An interrupted leave goes on in its process, and only the leader
-remembers the stay. So another leader may grant that leave.
 """
 
 from __future__ import annotations
@@ -28,16 +25,14 @@ Wish: TypeAlias = MemberState | int
 
 @dataclass(eq=False)
 class Call:
-    """One call. ``allowed``: its wish, and those of its rivals. ``leader``: who granted it."""
+    """One call. ``allowed``: its wish, and those of its rivals."""
 
     subject: Subject
     wish: Wish
     is_waiting: Callable[[], bool] = lambda: True
-    is_process_alive: Callable[[], bool] = lambda: False
     interrupt: Callable[[], None] = lambda: None
     allowed: set[Wish] = field(default_factory=set)
     has_succeeded: bool = False
-    leader: Process | None = None
 
 
 class Wishes:
@@ -47,7 +42,6 @@ class Wishes:
         self._report = report
         self._calls: dict[Subject, list[Call]] = defaultdict(list)
         self._latest: RingRecord | None = None
-        self._leader: Process | None = None  # the first to have that record
 
     def begin(self, subject: Subject, wish: Wish) -> Call:
         """An operator asks for this."""
@@ -60,7 +54,6 @@ class Wishes:
     def succeed(self, call: Call) -> None:
         """The operator is told that it is done."""
         call.has_succeeded = True
-        call.leader = self._leader
         self._check(call.subject)
 
     def waiting(self, subject: Subject) -> list[Call]:
@@ -80,22 +73,17 @@ class Wishes:
     def watch(self, process: Process, *_: object) -> None:
         """One step. A client may be shown another ``n`` than the record has."""
         if process.committer is not None and (record := process.state.ring.topology):
-            self.adopt(record, process)
+            self.adopt(record)
 
-    def adopt(self, record: RingRecord, process: Process | None = None) -> None:
+    def adopt(self, record: RingRecord) -> None:
         """Some member has this record."""
         if self._latest is None or record.epoch > self._latest.epoch:
             self._latest = record
-            self._leader = process
             for subject in self._calls:
                 self._check(subject)
 
     def _in_force(self, subject: Subject) -> Call | None:
         return next((it for it in reversed(self._calls[subject]) if it.has_succeeded), None)
-
-    def _may_be_forgotten(self, stay: Call) -> bool:
-        leaves = [it for it in self._calls[stay.subject] if it.wish is MemberState.LEAVING]
-        return self._leader is not stay.leader and any(it.is_process_alive() for it in leaves)
 
     def _check(self, subject: Subject) -> None:
         call, record = self._in_force(subject), self._latest
@@ -106,9 +94,6 @@ class Wishes:
                 text = f"change_n({call.wish}) has succeeded, and epoch {record.epoch} has"
                 self._report(f"{text} n={record.n} without a later call")
         elif (it := record.member(subject)) and it.state not in (*call.allowed, MemberState.LOST):
-            if it.state is MemberState.LEAVING and self._may_be_forgotten(call):
-                call.allowed.add(it.state)
-                return
             name = "stay" if call.wish is MemberState.UP else "leave"
             text = f"{name}({it.address}) has succeeded, and epoch {record.epoch} has it"
             self._report(f"{text} {it.state.name} without a later call")

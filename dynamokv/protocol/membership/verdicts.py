@@ -1,0 +1,73 @@
+"""Verdicts: the ring records by which a later management call overrides an earlier one.
+
+The member that serves a call repeats its request until the leader grants it. Requests may be
+delayed, also beyond a restart or a change of the leader. So a request to leave may arrive after the
+``stay`` that has called it off, and one for n=5 after a later n=3. Only the ring record reaches
+every later leader, so the order of the calls is kept there.
+
+A *verdict* is a record that changes ``n``, or changes nothing. Each member recognises one by
+comparing it with the record before, so it needs no field of its own.
+
+Rules:
+    - A ``stay`` or a change of ``n`` succeeds only by a verdict that the leader has proposed after
+      it heard of the call. The present record proves nothing: it may be outdated, or a voter may
+      have accepted the next one already.
+    - A leave or a change of ``n`` names the epoch at which its call began, also when a client
+      repeats it elsewhere. After a later verdict it is *overtaken*, and the leader refuses it. A
+      verdict does not say which call it is for, so the error says to repeat a call that is still
+      wanted.
+    - A member that has started, or has missed records, must assume that one of them was a verdict.
+      The member that serves the call may have missed fewer than the leader. So while it knows of no
+      verdict, it names its present epoch. The call fails only if neither can rule one out.
+"""
+
+from __future__ import annotations
+
+from operator import attrgetter
+from typing import Final
+
+from dynamokv.protocol.base.ring_map import RingMap
+from dynamokv.protocol.membership.agreeing.ballots import Ballots
+from dynamokv.ring.record import RingRecord
+
+_CONTENT: Final = attrgetter("level", "voters", "members", "versions", "moves")
+"""Any record but a verdict changes one of these. The owners change with the versions."""
+
+
+class Verdicts:
+    """What one member knows of the ring's verdicts.
+
+    Attributes:
+        epoch: that of the last record which is a verdict, or may follow a missed one.
+        own_epoch: that of the last verdict which this member has proposed.
+    """
+
+    def __init__(self, ring: RingMap, ballots: Ballots) -> None:
+        self.epoch = self.own_epoch = 0
+        self._ring = ring
+        self._ballots = ballots
+        self._seen: RingRecord | None = None
+
+    def on_topology_changed(self) -> None:
+        """Note whether the new record is a verdict."""
+        before, record = self._seen, self._ring.topology
+        self._seen = record
+        if record is not None and _may_be_verdict(before, record):
+            self.epoch = record.epoch
+            if self._ballots.won_epoch == record.epoch:
+                self.own_epoch = record.epoch
+
+    def may_have_overtaken(self, since: int) -> bool:
+        """Whether there may have been a verdict after this epoch."""
+        return self.epoch > since
+
+    def epoch_to_name(self, since: int) -> int:
+        """The epoch for the request of a call that began at ``since``."""
+        return since if self.may_have_overtaken(since) else max(since, self._ring.epoch)
+
+
+def _may_be_verdict(before: RingRecord | None, record: RingRecord) -> bool:
+    """Whether this record is a verdict, or one may have been missed since the one ``before``."""
+    if before is None or record.epoch > before.epoch + 1:
+        return True
+    return record.n != before.n or _CONTENT(record) == _CONTENT(before)
