@@ -71,8 +71,7 @@ def test_counters_and_locks_work_on_one_side_of_a_cut_and_are_refused_on_the_oth
         ring.heal()
         count_up(minority, counts)
         assert kept.held
-        with pytest.raises(dynamokv.QuorumError):
-            minority[0].lock("lost").acquire(blocking=False)
+        assert not minority[0].lock("lost").acquire(blocking=False)
 
 
 def test_the_first_region_needs_all_of_its_owners_in_a_cut():

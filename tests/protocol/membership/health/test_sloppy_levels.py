@@ -21,7 +21,7 @@ def test_full_hints_are_unhealthy_and_logged_until_their_member_is_back(caplog, 
         ring.partition([lone, client])
         ring.advance(15)
         for number in range(400_000 // max(size, 1000)):
-            lone.batch_put({f"key {number}": bytes(size)})
+            lone.batch_put({f"key {number}": bytes(size)}, partial=True)
         ring.advance(15)
         status = lone.status()
         assert (status["healthy"], status["ready"], lone.metrics()["hints_full"]) == (
