@@ -11,8 +11,9 @@ Rules:
     - A result over 1 MiB is a large entry (``api/large``), and one over 32 MiB fails its task. A
       failure over that limit is stored without its details. Otherwise the task would stay pending,
       and its caller would wait for ever.
-    - ``result_backend_always_retry`` also covers the calls that Celery makes for chords and groups.
-      A part that is not counted would stall its chord.
+    - What a worker stores is retried through an outage, whatever ``result_backend_always_retry``
+      says. Nobody else would learn of the error: the task would stay pending, or its chord stall.
+      Other calls have a caller who gets the error, so they are retried only with that setting.
     - The URL is shown without its parameters, because one of them may be the ring's secret.
 """
 
@@ -22,6 +23,8 @@ import operator
 import re
 import traceback
 from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -37,7 +40,7 @@ from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.logs import get_logger
 
 with extra("celery"):
-    from celery import states
+    from celery import current_task, states
     from celery.app.task import Context
     from celery.backends.base import KeyValueStoreBackend
     from celery.canvas import maybe_signature
@@ -71,6 +74,19 @@ BUCKET: Final = "celery"
 _KEYS_AT_ONCE: Final = 256
 """The keys in one read of many. Each read is retried alone, and is quick enough for a deadline."""
 
+_is_storing: Final = ContextVar("is_storing", default=False)
+
+
+@contextmanager
+def _storing() -> Iterator[None]:
+    """The block stores the outcome of a task, so its calls are retried."""
+    outer = _is_storing.get()
+    try:
+        _is_storing.set(True)
+        yield
+    finally:
+        _is_storing.set(outer)
+
 
 @traced(
     reads="get mget get_task_meta wait_for restore_group",
@@ -82,10 +98,13 @@ _KEYS_AT_ONCE: Final = 256
 class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has no annotations
     """Stores the results of Celery's tasks in a ring: ``result_backend = "dynamokv://host:7401"``.
 
+    During an outage, a worker retries until it has stored a task's state and counted a chord's
+    part. So do the calls of a running task. ``result_backend_max_retries`` bounds that.
+
     ``get(timeout=...)`` also holds during an outage, but gives each read at least one second. Even
     without ``result_backend_always_retry``, it survives an outage of up to 20 seconds that begins
-    after its first read. Only ``result_backend_max_retries`` bounds the retries of ``state`` and
-    ``ready()``.
+    after its first read. With that setting, only ``result_backend_max_retries`` bounds the retries
+    of ``state`` and ``ready()``.
 
     A chord's header that is a generator is unrolled before its first task is sent. A chord expires
     ``result_expires`` after its latest part. If another part ends within a day after that, the body
@@ -135,8 +154,18 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         url: str = self.url
         return url if include_password else url.partition("?")[0]
 
+    @property
+    def always_retry(self) -> bool:
+        """Whether the present call is retried. Celery reads this after each error."""
+        is_in_task = bool(current_task) and not current_task.request.called_directly
+        return self._retries_all or _is_storing.get() or is_in_task
+
+    @always_retry.setter
+    def always_retry(self, setting: bool) -> None:
+        self._retries_all = setting
+
     def exception_safe_to_retry(self, exc: BaseException) -> bool:
-        """Return whether ``result_backend_always_retry`` applies to this error."""
+        """Return whether a retry may cure this error."""
         return isinstance(exc, TRANSIENT)
 
     def _retried(self, call: Callable[[], T]) -> T:
@@ -230,6 +259,11 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         return self._retried(lambda: self._bucket.expire(key, value or None))
 
     # --- tasks ------------------------------------------------------------------------------------
+
+    def store_result(self, task_id: str, result: Any, state: str, *more: Any, **named: Any) -> Any:
+        """Store the state and result of a task, and retry during an outage."""
+        with _storing():
+            return super().store_result(task_id, result, state, *more, **named)
 
     def _store_result(
         self, task_id: str, result: Any, state: str, *details: Any, **options: Any
@@ -400,12 +434,16 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
 
     def add_to_chord(self, group_id: str, result: Any) -> None:
         """Let a running chord wait for one more part."""
-        self._chord(group_id).grow()
+        with _storing():
+            self._chord(group_id).grow()
 
     def on_chord_part_return(self, request: Any, state: str, result: Any, **options: Any) -> None:
         """Note a finished part of a chord. After the last one, send the body, or fail it."""
-        if not (request.id and request.group and request.chord):
-            return
+        if request.id and request.group and request.chord:
+            with _storing():
+                self._count_part(request, state, result)
+
+    def _count_part(self, request: Any, state: str, result: Any) -> None:
         chord = self._chord(request.group)
         body = partial(maybe_signature, request.chord, app=self.app)
         try:

@@ -136,7 +136,7 @@ def test_a_failure_that_is_too_large_is_stored_without_its_details(backend_of):
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("method", ["get", "put", "batch_get", "delete", "incr", "expire"])
+@pytest.mark.parametrize("method", ["get", "put", "batch_get", "delete", "expire"])
 def test_every_call_is_retried_if_the_settings_say_so(backend_of, monkeypatch, method):
     def calls(backend):
         backend.mark_as_done(method, 1)
@@ -146,14 +146,27 @@ def test_every_call_is_retried_if_the_settings_say_so(backend_of, monkeypatch, m
         backend.delete(backend.get_key_for_task(method))
 
     errors = fail_first(monkeypatch, method, 6, dynamokv.Unavailable(2, 1))
-    with pytest.raises(dynamokv.Unavailable):
-        calls(backend_of())
+    with pytest.raises((dynamokv.Unavailable, BackendStoreError)):
+        calls(backend_of(result_backend_max_retries=0))
     assert len(errors) == 5
     with pytest.raises((dynamokv.Unavailable, BackendStoreError)):
         calls(backend_of(**RETRIES, result_backend_max_retries=2))
     assert len(errors) == 2
     calls(backend_of(**RETRIES))
     assert not errors
+
+
+@pytest.mark.parametrize("method", ["get", "put"])
+@pytest.mark.parametrize("state", ["SUCCESS", "FAILURE"])
+def test_a_result_outlasts_an_outage_by_default(backend_of, monkeypatch, method, state):
+    """A task that ended during an outage stayed pending."""
+    backend, task = backend_of(), f"{method} {state}"
+    errors = fail_first(monkeypatch, method, 2, dynamokv.Unavailable(2, 1))
+    backend.store_result(task, KeyError() if state == "FAILURE" else 1, state)
+    assert (errors, backend.get_state(task)) == ([], state)
+    fail_first(monkeypatch, "get", 1, dynamokv.Unavailable(2, 1))
+    with pytest.raises(dynamokv.Unavailable):  # a web request does not hang
+        backend.get_state("another")
 
 
 def test_a_wrong_call_is_not_retried(backend_of):

@@ -194,6 +194,15 @@ def test_lost_answers_change_nothing(shop_of, url, node, monkeypatch, method):
     assert (errors, shop.bodies, keys_of(node, result)) == ([], [[1, 2]], [])
 
 
+def test_a_part_that_ends_during_an_outage_is_counted_by_default(shop_of, url, monkeypatch):
+    """Its chord never finished."""
+    shop = shop_of(url)
+    _, parts = shop.chord(shop.echo.s(1), shop.echo.s(2))
+    errors = fail_first(monkeypatch, "incr", 2, dynamokv.Unavailable(2, 1))
+    shop.finish(*parts)
+    assert (errors, shop.bodies) == ([], [[1, 2]])
+
+
 def lose_first_answer(monkeypatch, owner, method):
     """The first call applies and raises. Its key has forgotten the request by the retry."""
     real, errors = getattr(owner, method), [dynamokv.Indeterminate(2, 1)]
@@ -218,7 +227,7 @@ def test_a_late_retry_sets_the_size_once(shop_of, url, node, monkeypatch):
 
 
 def test_a_late_retry_adds_a_part_once(shop_of, url, node, monkeypatch):
-    shop = shop_of(url, **RETRIES)
+    shop = shop_of(url)
     result, parts = shop.chord(shop.grow.s(1), shop.echo.s(2))
     errors = lose_first_answer(monkeypatch, Internals, "transact")
     shop.finish(*parts)
@@ -226,13 +235,14 @@ def test_a_late_retry_adds_a_part_once(shop_of, url, node, monkeypatch):
 
 
 def test_parts_are_added_by_many_threads_at_once(shop_of, url, node):
-    backend = shop_of(url, **RETRIES).app.backend
+    backend = shop_of(url).app.backend
     with ThreadPoolExecutor(16) as pool:
         [*pool.map(lambda _: backend.add_to_chord("many", None), range(48))]
     assert node.atomic("celery")["chord-unlock-many.added"] == 48
 
 
-def test_an_outage_after_the_body_was_sent_does_not_send_it_again(shop, monkeypatch):
+def test_an_outage_after_the_body_was_sent_does_not_send_it_again(shop_of, url, monkeypatch):
+    shop = shop_of(url, result_backend_max_retries=0)
     _, parts = shop.chord(shop.echo.s(1), shop.echo.s(2))
     errors = fail_first(monkeypatch, "delete", 1, dynamokv.Unavailable(2, 1))
     shop.finish(*parts)
