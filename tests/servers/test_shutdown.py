@@ -204,6 +204,30 @@ def test_a_worker_that_is_stopped_while_it_loads_hands_over(tmp_path):
         server.process.terminate()
 
 
+LOADS_FOR_EVER = """
+import pathlib, threading, dynamokv
+from dynamokv.contrib.cachelib import DynamoKVCache
+
+kv = {opening}({url!r})
+kv.get("any")
+pathlib.Path("loading").touch()
+threading.Event().wait()
+"""
+
+
+@pytest.mark.parametrize("opening", ["dynamokv.join", "DynamoKVCache"])
+def test_a_worker_of_granian_that_is_stopped_while_it_loads_hands_over(opening, tmp_path):
+    """granian 3 spawns its workers, which had no handler yet, so SIGTERM killed the member."""
+    with dynamokv.join(data_dir=tmp_path / "first", durability="os") as first:
+        url = f"dynamokv://{tmp_path}/host?address={free_addresses(1)[0]}&seeds={first.address}"
+        web = LOADS_FOR_EVER.format(opening=opening, url=f"{url}&leave_on_exit=on")
+        with serving(tmp_path, web, "granian --interface=wsgi --workers=1") as server:
+            until((tmp_path / "loading").exists, "the worker has joined", SECONDS)
+            await_owners(first, 2)
+            server.process.terminate()
+            await_alone(first)
+
+
 def test_a_client_returns_its_loans_at_sigterm(tmp_path):
     """uvicorn skips ``atexit``, so writes waited as for a client that was killed."""
     spy = """

@@ -17,6 +17,7 @@ Rules:
     - Signals are the application's, and no handler is set or wrapped. One that is handled need not
       end the process. One that kills it cannot be put off for a hand-over, because the application
       would run on meanwhile, perhaps without its locks. The member then stops as in a crash.
+      The one exception is a worker of granian that still loads (``servers/granian.py``).
     - It serves on afterwards, as a client if it has left. If the application still waits for the
       join, that wait is ended, because a server shuts down only after its start-up.
     - A newcomer beside others leaves, even without ``leave_on_exit``. Together they may be a

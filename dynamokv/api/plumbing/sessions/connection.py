@@ -52,7 +52,7 @@ from dynamokv.runtime.latency import Latencies
 from dynamokv.runtime.process import readiness
 from dynamokv.runtime.process.loop import Hooks, Runtime
 from dynamokv.runtime.process.management import manage
-from dynamokv.runtime.servers import uvicorn
+from dynamokv.runtime.servers import granian, uvicorn
 from dynamokv.runtime.servers.detection import at_exit, is_web_server
 from dynamokv.runtime.shutdown import stopping
 from dynamokv.runtime.system import switch_interval
@@ -122,6 +122,8 @@ class RingConnection(Access):
         switch_interval: float | None = None,
         hands_over: bool = False,
     ) -> None:
+        if hands_over:
+            granian.exit_at_sigterm()
         self._hands_over = hands_over
         self.thread: LoopThread | None = None
         self.lifecycle = ConnectionState()
