@@ -15,11 +15,11 @@ from dynamokv.errors import ConfigError
 
 
 @contextmanager
-def serving(store: Any, host: str, port: int) -> Iterator[str]:
-    """Serve ``Monitor(store)`` in threads of its own. Yields its address."""
+def serving(store: Any, host: str, port: int, *, details: bool) -> Iterator[str]:
+    """Serve a ``Monitor`` of the store in threads of its own. Yields its address."""
     kind, shown = (_Server6, f"[{host}]") if ":" in host else (_Server, host)
     try:
-        server = make_server(host, port, Monitor(store), kind, _Quiet)
+        server = make_server(host, port, Monitor(store, details=details), kind, _Quiet)
     except (OSError, OverflowError) as error:
         raise ConfigError(f"cannot serve HTTP at {shown}:{port}: {error}") from None
     with server:

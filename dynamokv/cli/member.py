@@ -188,7 +188,12 @@ def _add_process_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--http",
         metavar="HOST:PORT",
-        help="serve health probes (/readyz, /livez), /metrics and a status page at this address",
+        help="serve the health probes /readyz and /livez at this address",
+    )
+    parser.add_argument(
+        "--http-details",
+        action="store_true",
+        help="also serve the probes' reasons, /metrics and a status page there, without a login",
     )
     parser.add_argument(
         "--config", metavar="FILE", help="TOML settings file (default: $DYNAMOKV_CONFIG)"
@@ -246,7 +251,7 @@ async def _serve(arguments: argparse.Namespace) -> int:
     try:
         async with AsyncExitStack() as stack:
             # First the probes, which have to answer during a long join.
-            stack.enter_context(_http(node, arguments.http))
+            stack.enter_context(_http(node, arguments.http, details=arguments.http_details))
             await stack.enter_async_context(node)
             print(printable(_greeting(node)), flush=True)
             loop.add_signal_handler(signal.SIGHUP, _reload, node, arguments)
@@ -264,15 +269,19 @@ async def _serve(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _http(node: dynamokv.AsyncNode, address: str | None) -> AbstractContextManager[object]:
+def _http(
+    node: dynamokv.AsyncNode, address: str | None, *, details: bool
+) -> AbstractContextManager[object]:
     """Serve HTTP if ``--http`` was given."""
     if address is None:
+        if details:
+            raise dynamokv.ConfigError("--http-details needs --http HOST:PORT")
         return nullcontext()
     try:
         host, port = split_address(address)
     except ValueError:
         raise dynamokv.ConfigError(f"--http must be HOST:PORT, not {address!r}") from None
-    return serving(_ThreadProxy(node, asyncio.get_running_loop()), host, port)
+    return serving(_ThreadProxy(node, asyncio.get_running_loop()), host, port, details=details)
 
 
 class _ThreadProxy:

@@ -45,20 +45,27 @@ NO_STORE: Final = "app.state.kv is not set: give the application lifespan(...), 
 
 
 class Monitor:
-    """An ASGI application that serves ``/livez``, ``/readyz``, ``/metrics`` and a status page.
+    """An ASGI application that serves the probes ``/livez`` and ``/readyz``, and more if asked.
 
     Args:
         store: a member, or a client, whose metrics are those of the whole ring. Default: the store
             of the application which it is mounted in.
         consistency: the level by which ``/readyz`` judges, such as ``"ANY"`` if the service's
             buckets use that. Default: the store's. ``/readyz?consistency=ANY`` does the same.
+        details: also serve the probes' reasons, ``/metrics`` and a status page. They show
+            addresses, paths and names without a login, so keep them from the public.
     """
 
     def __init__(
-        self, store: Any = None, *, consistency: Consistency | str | int | None = None
+        self,
+        store: Any = None,
+        *,
+        consistency: Consistency | str | int | None = None,
+        details: bool = False,
     ) -> None:
         self._store = store
         self._level = web.parse_level(consistency)
+        self._details = details
         self._ring = RingMetrics()
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
@@ -66,8 +73,17 @@ class Monitor:
         if scope["type"] != "http":
             return
         path = scope["path"].removeprefix(scope.get("root_path", ""))
-        if path or not scope["path"].rpartition("/")[2]:
-            found = await self._answer(path or "/", scope)
+        store = self._store
+        if store is None:
+            store = getattr(getattr(scope.get("app"), "state", None), "kv", None)
+        if not self._details and path not in web.PROBES:
+            found = web.withheld()
+        elif store is None and web.SHOWN.get(path):
+            found = web.failure(path, UsageError(NO_STORE))
+        elif not self._details:
+            found = web.verdict(await self._answer(store, path, scope))
+        elif path or not scope["path"].rpartition("/")[2]:
+            found = await self._answer(store, path or "/", scope)
         else:
             # The mount point without its final slash, where the page needs other relative links.
             found = web.page_without_slash(scope["path"].encode())
@@ -75,15 +91,10 @@ class Monitor:
         await send({"type": "http.response.start", "status": found.status, "headers": headers})
         await send({"type": "http.response.body", "body": found.body})
 
-    async def _answer(self, path: str, scope: Message) -> web.Response:
+    async def _answer(self, store: Any, path: str, scope: Message) -> web.Response:
         # ``SHOWN`` maps each path to the names of what it asks the store for, such as ``status``.
         if path not in web.SHOWN:
             return web.absent(path)
-        store = self._store
-        if store is None:
-            store = getattr(getattr(scope.get("app"), "state", None), "kv", None)
-        if store is None and web.SHOWN[path]:
-            return web.failure(path, UsageError(NO_STORE))
         if path == "/livez":
             return web.liveness(store)
         found: dict[str, Any] = {}
@@ -123,7 +134,7 @@ def lifespan(
     """The ``lifespan`` of an application that is a member: its store is ``app.state.kv``.
 
     The server opens its port when the member has joined, or after ``startup_wait``. The member then
-    continues to join in the background: ``/readyz`` says what it waits for, and calls of request
+    continues to join in the background: ``/readyz`` answers 503, and calls of request
     handlers raise ``Unavailable``. Awaited calls wait for the join if they come from a lifespan
     that wraps this lifespan, or from a task that was started there.
 

@@ -12,8 +12,10 @@
 ``/readyz`` judges by the default consistency level of the store. A service whose buckets have
 another level names it, as in ``/readyz?consistency=ANY``.
 
-All paths are read-only and need no login. They show addresses, sizes, and the names of indexed
-buckets and fields, but no keys or values.
+All paths are read-only and need no login, and an application may be public. So by default only the
+two probes are served, without their reasons. The rest are *details*, which the application has to
+ask for: they show addresses, paths, sizes, and the names of indexed buckets and fields, but no keys
+or values.
 """
 
 from __future__ import annotations
@@ -51,6 +53,8 @@ SHOWN: Final[Mapping[str, tuple[str, ...]]] = {
 """Each path, and the questions whose answers it shows. Indexes have their own, because reading them
 takes a majority of owners, and the status has to work without one."""
 
+PROBES: Final = ("/livez", "/readyz")
+
 
 class Response(NamedTuple):
     """An HTTP response. ``kind`` is its content type."""
@@ -82,6 +86,13 @@ def liveness(store: object) -> Response:
 def readiness(ready: bool, reason: str) -> Response:
     """The answer for ``/readyz``."""
     return _json(200 if ready else 503, {"ready": ready, "reason": reason})
+
+
+def verdict(probe: Response) -> Response:
+    """The answer of a probe without its reason, which may name addresses and paths."""
+    if probe.status == 200:  # it has none
+        return probe
+    return _json(probe.status, json.loads(probe.body) | {"reason": ""})
 
 
 def parse_level(consistency: Consistency | str | int | None) -> int | None:
@@ -143,6 +154,11 @@ def page_without_slash(mount: bytes) -> Response:
 def absent(path: str) -> Response:
     """The answer for any other path."""
     return _json(404, f"unknown path {path}: use one of {', '.join(SHOWN)}")
+
+
+def withheld() -> Response:
+    """The answer for all paths but the probes, unless the application has asked for details."""
+    return _json(404, f"only {' and '.join(PROBES)} are served: the rest needs details=True")
 
 
 def _json(status: int, content: Any) -> Response:

@@ -26,29 +26,40 @@ from dynamokv.util.durations import Duration
 
 
 class Monitor:
-    """A WSGI application that serves ``/livez``, ``/readyz``, ``/metrics`` and a status page.
+    """A WSGI application that serves the probes ``/livez`` and ``/readyz``, and more if asked.
 
     Args:
         store: a ``Node``, or a ``Client``, whose metrics are those of the whole ring.
         consistency: the level by which ``/readyz`` judges, such as ``"ANY"`` if the service's
             buckets use that. Default: the store's. ``/readyz?consistency=ANY`` does the same.
+        details: also serve the probes' reasons, ``/metrics`` and a status page. They show
+            addresses, paths and names without a login, so keep them from the public.
     """
 
-    def __init__(self, store: Any, *, consistency: Consistency | str | int | None = None) -> None:
+    def __init__(
+        self,
+        store: Any,
+        *,
+        consistency: Consistency | str | int | None = None,
+        details: bool = False,
+    ) -> None:
         self._store = store
         self._level = web.parse_level(consistency)
+        self._details = details
         self._ring = RingMetrics()
 
     def __call__(self, environ: dict[str, Any], start: Callable[..., object]) -> Iterable[bytes]:
         """Answer one request."""
         path = environ.get("PATH_INFO")
         mount = environ.get("SCRIPT_NAME", "")
-        # The URL is the mount point without its final slash, so the page needs other relative
-        # links.
-        if not path and mount.rpartition("/")[2]:
+        query = environ.get("QUERY_STRING", "")
+        if not self._details:
+            found = web.verdict(self._answer(path, query)) if path in web.PROBES else web.withheld()
+        elif not path and mount.rpartition("/")[2]:
+            # The mount point without its final slash, where the page needs other relative links.
             found = web.page_without_slash(mount.encode("latin-1"))
         else:
-            found = self._answer(path or "/", environ.get("QUERY_STRING", ""))
+            found = self._answer(path or "/", query)
         start(f"{found.status} {HTTPStatus(found.status).phrase}", found.headers)
         return [found.body]
 
@@ -82,7 +93,7 @@ def join_in_background(
     """Like ``dynamokv.join``, but blocks for at most ``startup_wait`` seconds.
 
     If the member has not joined by then, it keeps joining in the background. Until the join
-    completes, ``/readyz`` reports what the member waits for, and calls raise ``Unavailable``.
+    completes, ``/readyz`` answers 503, and calls raise ``Unavailable``.
 
     Args:
         address, settings: as for ``join``.

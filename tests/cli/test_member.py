@@ -161,7 +161,9 @@ def test_a_member_answers_probes_while_it_waits_for_its_ring(tmp_path: Path, hos
         return False
 
     waits = ("--seeds", ring, "--expect-members", "3")
-    with start(tmp_path, "member", ring, *waits, "--http", url.removeprefix("http://")) as process:
+    with start(
+        tmp_path, "member", ring, *waits, "--http-details", "--http", url.removeprefix("http://")
+    ) as process:
         try:
             until(is_waiting, "/readyz says that it joins")
             assert httpx2.get(f"{url}/livez", timeout=20, trust_env=False).status_code == 200
@@ -172,7 +174,7 @@ def test_a_member_answers_probes_while_it_waits_for_its_ring(tmp_path: Path, hos
 
 def test_a_member_answers_probes(tmp_path: Path) -> None:
     ring, web = free_addresses(2)
-    with start(tmp_path, "member", ring, "--http", web) as process:
+    with start(tmp_path, "member", ring, "--http", web, "--http-details") as process:
         try:
             assert process.stdout is not None
             assert "serves at" in process.stdout.readline()

@@ -35,7 +35,7 @@ async def served(
     *address, **settings
 ) -> AsyncIterator[tuple[dynamokv.AsyncNode, httpx2.AsyncClient]]:
     app = FastAPI(lifespan=asgi.lifespan(*address, **settings))
-    app.mount("/ring", asgi.Monitor())
+    app.mount("/ring", asgi.Monitor(details=True))
     transport = httpx2.ASGITransport(app=app)
     async with (
         app.router.lifespan_context(app),
@@ -154,7 +154,7 @@ async def test_a_shutdown_ends_the_join_and_frees_the_directory(seed: str, tmp_p
 
 def reason(kv: dynamokv.Node) -> str:
     """What ``/readyz`` says over WSGI."""
-    with httpx2.Client(transport=httpx2.WSGITransport(app=wsgi.Monitor(kv))) as http:
+    with httpx2.Client(transport=httpx2.WSGITransport(app=wsgi.Monitor(kv, details=True))) as http:
         assert http.get("http://app/livez").status_code == 200
         return http.get("http://app/readyz").json()["reason"]
 

@@ -26,7 +26,7 @@ def assert_unmarked(*handles):
         registry.register(Collector(kv))
         shown = {name: repr(getattr(kv, name)()) for name in ("status", "metrics", "ring")}
         shown["collector"] = generate_latest(registry).decode()
-        transport = httpx2.WSGITransport(app=wsgi.Monitor(kv))
+        transport = httpx2.WSGITransport(app=wsgi.Monitor(kv, details=True))
         with httpx2.Client(transport=transport, base_url="http://ring") as browser:
             shown |= {path: browser.get(path).text for path in web.SHOWN}
         assert "dynamokv_requests_total" in shown["/metrics"]

@@ -58,7 +58,7 @@ class Lost:
 
 
 def over_wsgi(store: Any) -> httpx2.Client:
-    transport = httpx2.WSGITransport(app=wsgi.Monitor(store))
+    transport = httpx2.WSGITransport(app=wsgi.Monitor(store, details=True))
     return httpx2.Client(transport=transport, base_url="http://ring")
 
 
@@ -87,7 +87,7 @@ class Requests:
 
 
 def over_asgi(store: Any) -> Requests:
-    return Requests(asgi.Monitor(store))
+    return Requests(asgi.Monitor(store, details=True))
 
 
 @pytest.mark.parametrize("over", [over_asgi, over_wsgi])
@@ -111,6 +111,27 @@ def test_a_member_that_is_not_ready_says_why(over: Any) -> None:
         assert http.get("/livez").status_code == 200
 
 
+@pytest.mark.parametrize("kind", ["asgi", "wsgi"])
+def test_a_visitor_gets_only_the_verdicts_by_default(kv: dynamokv.Node, kind: str) -> None:
+    """Anybody could read the members' addresses, and the names of buckets and fields."""
+
+    def visitor(store: Any) -> Any:
+        if kind == "asgi":
+            return Requests(asgi.Monitor(store))
+        transport = httpx2.WSGITransport(app=wsgi.Monitor(store))
+        return httpx2.Client(transport=transport, base_url="http://ring")
+
+    with visitor(kv) as http:
+        assert http.get("/livez").json() == {"live": True}
+        assert http.get("/readyz").json() == {"ready": True, "reason": ""}
+        for path in ("/", "/metrics", "/status.json", "/indexes.json"):
+            answer = http.get(path)
+            assert (answer.status_code, "details=True" in answer.text) == (404, True)
+    with visitor(Lost()) as http:
+        answer = http.get("/readyz")
+        assert (answer.status_code, answer.json()) == (503, {"ready": False, "reason": ""})
+
+
 @pytest.mark.slow
 def test_a_probe_judges_by_the_level_that_it_names() -> None:
     """A lone host answered 503, although its buckets at ``ANY`` took writes."""
@@ -120,12 +141,12 @@ def test_a_probe_judges_by_the_level_that_it_names() -> None:
         ring.advance(15)
         for store in (ring[0], client):
             status = SimpleNamespace(status=store.status().copy)
-            by_wsgi = httpx2.WSGITransport(app=wsgi.Monitor(store, consistency="any"))
+            by_wsgi = httpx2.WSGITransport(app=wsgi.Monitor(store, consistency="any", details=True))
             for default, code in (
                 (over_wsgi(store), 503),
                 (over_asgi(status), 503),
                 (httpx2.Client(transport=by_wsgi, base_url="http://ring"), 200),
-                (Requests(asgi.Monitor(status, consistency="ANY")), 200),
+                (Requests(asgi.Monitor(status, consistency="ANY", details=True)), 200),
             ):
                 with default as http:
                     assert http.get("/readyz").status_code == code
@@ -196,7 +217,7 @@ def test_prometheus_counts_the_holders_of_read_leases(kv: dynamokv.Node) -> None
 
 def application(**settings: Any) -> FastAPI:
     app = FastAPI(lifespan=asgi.lifespan(**settings))
-    app.mount("/ring", asgi.Monitor())
+    app.mount("/ring", asgi.Monitor(details=True))
 
     @app.get("/hits")
     async def hits(request: Request) -> int:
@@ -249,7 +270,7 @@ def test_figures_of_a_shared_member_are_new(tmp_path: Path) -> None:
 
 def in_browser(store: Any) -> str:
     """The page's elements after a few refreshes."""
-    with make_server("127.0.0.1", 0, wsgi.Monitor(store)) as server:
+    with make_server("127.0.0.1", 0, wsgi.Monitor(store, details=True)) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         url = f"http://127.0.0.1:{server.server_port}/"
         command = [CHROMIUM, "--headless", "--no-sandbox", "--disable-gpu", "--dump-dom"]
@@ -338,7 +359,9 @@ def test_charts_have_axes_and_say_whose_p99_they_show(kv: dynamokv.Node) -> None
 
 def test_the_page_without_its_slash_finds_its_data(kv: dynamokv.Node) -> None:
     """There, the page asked for ``/status.json``, and showed "No answer" for ever."""
-    [page] = wsgi.Monitor(kv)({"SCRIPT_NAME": '/a/r"<ing', "PATH_INFO": ""}, lambda *_: None)
+    [page] = wsgi.Monitor(kv, details=True)(
+        {"SCRIPT_NAME": '/a/r"<ing', "PATH_INFO": ""}, lambda *_: None
+    )
     assert b'fetch("./r%22%3Cing/status.json"' in page
 
 
@@ -410,7 +433,7 @@ def test_a_worker_is_judged_by_its_own_level_or_by_that_of_the_probe(tmp_path: P
     """An asyncio worker was judged by the level of the process that ran the member."""
     settings: dict[str, Any] = {"shared": True, "data_dir": tmp_path, "partitions": 4}
     app = FastAPI(lifespan=asgi.lifespan(startup_wait=None, consistency="TWO", **settings))
-    app.mount("/ring", asgi.Monitor())
+    app.mount("/ring", asgi.Monitor(details=True))
     with dynamokv.join(**settings) as member, over_wsgi(member) as first, Requests(app) as second:
         assert first.get("/readyz").status_code == 200
         assert first.get("/readyz?consistency=TWO").status_code == 503
@@ -447,7 +470,7 @@ def test_every_kind_of_store_serves_the_stored_indexes(indexed: dynamokv.Node) -
         ("<b>", None, "building"),
     ]
     for store in (indexed, indexed.asyncio):
-        with Requests(asgi.Monitor(store)) as http:
+        with Requests(asgi.Monitor(store, details=True)) as http:
             assert http.get("/indexes.json").json() == found
 
 

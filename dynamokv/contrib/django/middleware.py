@@ -5,8 +5,8 @@ Rules:
       HTTP to an IP address, which ``ALLOWED_HOSTS`` would refuse, and ``SECURE_SSL_REDIRECT`` would
       answer with a redirect, which Kubernetes takes for success.
     - A probe does not wait for a join, because it occupies a worker meanwhile.
-    - The reason names addresses and paths, and the site is public. So a request that has passed a
-      proxy gets only the verdict.
+    - The reason names addresses and paths, and the site is public. So a request gets only the
+      verdict, unless the settings ask for more, and it has passed no proxy.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from asgiref.sync import iscoroutinefunction, sync_to_async
+from django.conf import settings
 from django.http import HttpResponse
 
 from dynamokv.contrib import web
@@ -28,6 +29,10 @@ PROXY_HEADERS: Final = ("HTTP_FORWARDED", "HTTP_X_FORWARDED_FOR", "HTTP_X_REAL_I
 
 def probes(get_response: Callable[[Any], Any]) -> Callable[[Any], Any]:
     """A middleware that serves ``/readyz`` and ``/livez``. Put it first in ``MIDDLEWARE``.
+
+    With ``DYNAMOKV_PROBE_DETAILS = True`` in the settings, ``/readyz`` also gives its reason, which
+    may name your hosts. A request with ``Forwarded``, ``X-Forwarded-For`` or ``X-Real-IP`` never
+    gets that.
 
     Args:
         get_response: the rest of the site, which Django passes.
@@ -51,13 +56,17 @@ def _probe(request: Any) -> Any:
     query = request.META.get("QUERY_STRING", "")
     if request.path_info.startswith("/livez"):
         found = web.liveness(None)  # a server retries its member, so a restart would not help
-    elif any(header in request.META for header in PROXY_HEADERS):
-        found = web.readiness(_readiness(query).status == 200, "")
-    else:
+    elif getattr(settings, "DYNAMOKV_PROBE_DETAILS", False) and not _is_forwarded(request):
         found = _readiness(query)
+    else:
+        found = web.verdict(_readiness(query))
     response = HttpResponse(found.body, status=found.status, headers=dict(found.headers))
     response._has_been_logged = True  # or Django mails each 503 to ADMINS
     return response
+
+
+def _is_forwarded(request: Any) -> bool:
+    return any(header in request.META for header in PROXY_HEADERS)
 
 
 def _readiness(query: str) -> web.Response:
