@@ -42,8 +42,8 @@ _KEY_BYTES_MAX: Final = 1024
 _BUCKET_NAME_BYTES_MAX: Final = 64
 """The documented limits of the store."""
 
-# The caches of this process, so that ``clear`` can warn if another has the same ring and prefix.
-_CACHES: Final = Adapters("clear()", "key_prefix (CACHE_KEY_PREFIX in Flask-Caching)")
+# The caches of this process, so that ``clear`` is refused if another has its ring and prefix.
+CACHES: Final = Adapters("key_prefix (CACHE_KEY_PREFIX in Flask-Caching)")
 
 
 @traced(
@@ -111,7 +111,7 @@ class DynamoKVCache(BaseCache):
         self.key_prefix = key_prefix or ""
         # The store and the name for which a bucket was last opened, and that bucket.
         self._last: tuple[object, str, LargeBucket] | None = None
-        _CACHES.add(self, store, self.key_prefix)
+        CACHES.add(self, store, self.key_prefix)
 
     @property
     def _bucket(self) -> LargeBucket:
@@ -233,9 +233,9 @@ class DynamoKVCache(BaseCache):
     unlink = delete_many
 
     def clear(self) -> bool:
-        """Delete all entries of this cache's key prefix, and return True. Logs a warning if
-        another cache of this process has the same ring and prefix, and so loses its entries too."""
-        _CACHES.warn_if_shared(self)
+        """Delete all entries of this cache's key prefix, and return True. Raises ``ConfigError``
+        if another cache of this process has the same ring and prefix."""
+        CACHES.refuse_if_shared(self, "clear()")
         self._bucket.clear_cache()
         return True
 

@@ -47,6 +47,7 @@ with extra("channels"):
     from django.core.cache import caches
 
     from dynamokv.contrib.django import DynamoCache
+    from dynamokv.contrib.django.checks import refuse_shared_layer
 
 __all__ = ["DynamoChannelLayer"]
 
@@ -83,7 +84,8 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
             have missed messages.
 
     Raises:
-        ConfigError: a setting is wrong; the message names it.
+        ConfigError: a setting is wrong, or another layer in ``CHANNEL_LAYERS`` has the same ring
+            and prefix.
     """
 
     extensions: Final = ["groups", "flush"]
@@ -113,6 +115,7 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         self._prefix = prefix
         self._ring_channel = f"channels:{prefix}"
         self._cache = _cache(cache)
+        refuse_shared_layer(self._cache._source, prefix)
         self._publisher = PerProcess(lambda: Publisher(self._store, self._ring_channel))
         self._local = PerProcess(self._new_local)
 

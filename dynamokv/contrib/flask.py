@@ -3,12 +3,13 @@
 ::
 
     kv = dynamokv.join(shared=True, data_dir="ring")
-    app.session_interface = Sessions(kv)
+    app.session_interface = Sessions(kv, bucket="shop-sessions")
 
 This module handles cookies, headers and value types, exactly as Flask's own sessions do.
 ``flask_store.py`` decides what happens when requests of one browser overlap.
 
 - The cookie has a random id only, and an id that the browser made up is never adopted.
+- The bucket has no default. Two applications with one bucket would accept each other's logins.
 - ``clear()``, ``renew()`` and a change of user give a new id. An id from before a login may be
   known to an attacker (session fixation).
 - A session that cannot be read raises the error when it is used. It never looks empty, because the
@@ -97,7 +98,7 @@ class _UnreadSession(SessionMixin):
 
 
 class Sessions(SessionInterface):
-    """Keeps the sessions of an application in a ring: ``app.session_interface = Sessions(kv)``.
+    """Keeps the sessions of an application in a ring. Assign it to ``app.session_interface``.
 
     Each request saves only the entries that it changed, by compare-and-set. If, while a slow
     request runs, another one:
@@ -126,24 +127,33 @@ class Sessions(SessionInterface):
     Args:
         kv: a blocking handle, such as a ``Node`` or a ``Client``. A member from ``from_url``
             starts in the background.
-        bucket: the name of the atomic bucket that holds the sessions.
+        bucket: the name of the atomic bucket that holds the sessions. It is required. A session is
+            valid in every application that names its bucket, whatever their ``SECRET_KEY``.
         login_keys: entries that identify the logged-in user. When one of these entries is set,
             changed or removed, the session gets a new id. Flask-Login's entry always counts.
 
     Raises:
-        UsageError: ``kv`` is an asyncio handle, or ``login_keys`` is a single string.
+        UsageError: ``kv`` is an asyncio handle, ``bucket`` is missing, or ``login_keys`` is a
+            single string.
     """
 
     serializer = session_json_serializer
     """Flask's own serializer. Tags that an application registers with it apply here too."""
 
     def __init__(
-        self, kv: BlockingStore, bucket: str = "flask-sessions", *, login_keys: Iterable[str] = ()
+        self, kv: BlockingStore, bucket: str | None = None, *, login_keys: Iterable[str] = ()
     ) -> None:
         if inspect.iscoroutinefunction(getattr(type(kv), "get", None)):
             raise errors.UsageError(
                 "Flask cannot await an asyncio handle: give Sessions the result of "
                 "dynamokv.join() or dynamokv.connect()"
+            )
+        if not bucket:
+            raise errors.UsageError(
+                "Sessions needs a bucket, because applications with the same one accept each "
+                "other's logins: pass a name of this application's own, such as "
+                "bucket='shop-sessions'. Sessions that were stored without a name stay valid with "
+                "bucket='flask-sessions'"
             )
         if isinstance(login_keys, str):
             raise errors.UsageError(f"login_keys must be a list: write [{login_keys!r}]")

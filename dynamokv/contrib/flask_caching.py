@@ -7,16 +7,18 @@ This is a module of its own because Flask-Caching hides the application's settin
 from __future__ import annotations
 
 import re
-from typing import Any, Self
+from typing import Any, Final, Self
 
 import dynamokv
 from dynamokv.contrib import cachelib
 from dynamokv.contrib.extras import extra
-from dynamokv.util.logs import warn_once
 
 with extra("flask-caching"):
     from flask import Flask
     from flask_caching.backends.base import BaseCache
+
+DEFAULT_PREFIX: Final = "flask_cache_"
+"""What Flask-Caching takes without ``CACHE_KEY_PREFIX``."""
 
 
 class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
@@ -25,24 +27,47 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
     ``dynamokv.from_url``, or an open ``store`` instead of the URL. ``CACHE_DYNAMOKV_EVICT = False``
     keeps the ring from evicting entries."""
 
+    _application: str | None = None
+    """The name of the application for which ``factory`` has made this cache."""
+
     @classmethod
     def factory(
         cls, app: Flask, config: dict[str, Any], args: list[Any], kwargs: dict[str, Any]
     ) -> Self:
-        """Return the cache of an application. Raises ``ConfigError`` if no setting names a ring."""
+        """Return the cache of an application.
+
+        Raises:
+            ConfigError: no setting names a ring. Or the cache has the default prefix, although it
+                had a Redis database of its own, or another application of this process has it too.
+        """
         options = {"key_prefix": config.get("CACHE_KEY_PREFIX"), **kwargs}
         options.setdefault("evict", config.get("CACHE_DYNAMOKV_EVICT", True))
         if not args and options.setdefault("store", config.get("CACHE_DYNAMOKV_URL")) is None:
             raise dynamokv.ConfigError(
                 "the cache has no ring: set CACHE_DYNAMOKV_URL, for example to dynamokv://host:7401"
             )
-        if options["key_prefix"] == "flask_cache_" and _had_own_database(config):
-            warn_once(
-                "dynamokv.contrib",
-                "the Redis database in CACHE_REDIS_DB or CACHE_REDIS_URL has no effect: give this "
-                "cache its own CACHE_KEY_PREFIX, or it shares its entries with others in the ring",
+        is_default = options["key_prefix"] == DEFAULT_PREFIX
+        if is_default and _had_own_database(config):
+            raise dynamokv.ConfigError(
+                "a ring has no databases, so the one in CACHE_REDIS_DB or CACHE_REDIS_URL does not "
+                "keep this cache apart from others: give it its own CACHE_KEY_PREFIX. To keep the "
+                f"entries under {DEFAULT_PREFIX!r}, remove that setting of Redis instead"
             )
-        return cls(*args, **options)
+        cache = cls(*args, **options)
+        cache._application = app.name
+        if is_default and (other := cache._other_application()):
+            cachelib.CACHES.discard(cache)
+            raise dynamokv.ConfigError(
+                f"the applications {other!r} and {app.name!r} would serve each other's cached "
+                "pages, because both have the default prefix in one ring: give each its own "
+                "CACHE_KEY_PREFIX"
+            )
+        return cache
+
+    def _other_application(self) -> str | None:
+        """The name of another application that has a cache with this ring and prefix."""
+        names = (getattr(it, "_application", None) for it in cachelib.CACHES.sharers(self))
+        return next((name for name in names if name not in (None, self._application)), None)
 
 
 def _had_own_database(config: dict[str, Any]) -> bool:

@@ -50,8 +50,8 @@ KEYS_DEFAULT: Final = 10_000
 TTL_MIN: Final = 0.001
 """For an entry that expires on its way to the ring. It must still replace the old value."""
 
-_OPENED: Final = Adapters("destroy() or destroy_collection()", "bucket")
-"""The stores of this process, to warn if one destroys keys in a bucket that another uses too."""
+_OPENED: Final = Adapters("bucket")
+"""The stores of this process, so that none destroys keys in a bucket that another uses too."""
 
 
 @traced(
@@ -184,13 +184,13 @@ class DynamoKVStore(
         return keys
 
     async def _delete_collection(self, *, collection: str) -> bool:
-        _OPENED.warn_if_shared(self)
+        _OPENED.refuse_if_shared(self, "destroy_collection()")
         had_keys = bool(await self._get_collection_keys(collection=collection, limit=1))
         await clear_prefix(self._bucket, _prefix(collection))
         return had_keys
 
     async def _delete_store(self) -> bool:
-        _OPENED.warn_if_shared(self)
+        _OPENED.refuse_if_shared(self, "destroy()")
         await clear_prefix(self._bucket, "")
         return True
 

@@ -52,8 +52,8 @@ SLIDING: Final = b"sliding"
 
 NOT_ELASTIC: Final = "dynamokv has no elastic expiry, which limits 5 has removed: use fixed-window"
 
-_STORAGES: Final = Adapters("reset()", "key_prefix")
-"""The storages of this process, so that ``reset`` can warn if it deletes another one's limits."""
+_STORAGES: Final = Adapters("key_prefix")
+"""The storages of this process, so that ``reset`` never deletes another one's limits."""
 
 
 class _Storage:
@@ -164,8 +164,9 @@ class DynamoKVStorage(
         self._bucket.delete(_name(SLIDING, key))
 
     def reset(self) -> int:
-        """Forget all limits under this ``key_prefix``, and return how many there were."""
-        _STORAGES.warn_if_shared(self)
+        """Forget all limits under this ``key_prefix``, and return how many there were. Raises
+        ``ConfigError`` if another open storage of this process has the same ring and prefix."""
+        _STORAGES.refuse_if_shared(self, "reset()")
         return self._bucket.clear()
 
     def check(self) -> bool:
@@ -178,6 +179,7 @@ class DynamoKVStorage(
 
     def close(self) -> None:
         """Release the connection. Otherwise it is closed when the process exits."""
+        _STORAGES.discard(self)
         self._kv.close()
 
 
@@ -254,8 +256,9 @@ class AsyncDynamoKVStorage(
         await self._bucket.delete(_name(SLIDING, key))
 
     async def reset(self) -> int:
-        """Forget all limits under this ``key_prefix``, and return how many there were."""
-        _STORAGES.warn_if_shared(self)
+        """Forget all limits under this ``key_prefix``, and return how many there were. Raises
+        ``ConfigError`` if another open storage of this process has the same ring and prefix."""
+        _STORAGES.refuse_if_shared(self, "reset()")
         return await self._bucket.clear()
 
     async def check(self) -> bool:
@@ -268,6 +271,7 @@ class AsyncDynamoKVStorage(
 
     async def close(self) -> None:
         """Release the connection. Otherwise it is closed when the process exits."""
+        _STORAGES.discard(self)
         await asyncio.to_thread(self._kv.close)
 
 

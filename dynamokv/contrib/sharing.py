@@ -1,33 +1,32 @@
 """Detection of adapters that share a bucket by mistake.
 
 With Redis, two caches are often kept apart by the database numbers in their URLs. A ring has no
-such numbers, so both get one URL. If they have the same prefix, clearing one also clears the other.
-Their keys must stay where they are stored, so the adapters can only warn.
+such numbers, so both get one URL. If they have the same prefix, clearing one would also clear the
+other. Their keys must stay where they are stored, so that call is refused.
 """
 
 from __future__ import annotations
 
+import gc
 import os
 from collections.abc import Hashable
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.errors import ConfigError
 from dynamokv.util.addresses import is_auto, spelled, split_address
 from dynamokv.util.interrupts import ignoring
-from dynamokv.util.logs import warn_once
 
 
 class Adapters:
     """The live adapters of one kind in this process, with the store and the prefix of each.
 
     Args:
-        call: the method that deletes everything under a prefix.
         setting: the name of the setting for the prefix.
     """
 
-    def __init__(self, call: str, setting: str) -> None:
-        self._call = call
+    def __init__(self, setting: str) -> None:
         self._setting = setting
         self._known: WeakKeyDictionary[object, tuple[object, object]] = WeakKeyDictionary()
 
@@ -36,21 +35,39 @@ class Adapters:
         with ignoring(TypeError):  # a subclass may be unhashable
             self._known[adapter] = store, prefix
 
-    def warn_if_shared(self, adapter: object) -> None:
-        """Log once that this adapter deletes the keys of another one."""
+    def discard(self, adapter: object) -> None:
+        """Forget an adapter that is closed."""
+        with ignoring(TypeError):
+            self._known.pop(adapter, None)
+
+    def refuse_if_shared(self, adapter: object, call: str) -> None:
+        """Raise ``ConfigError`` if this call would delete the keys of another adapter."""
+        if self.sharers(adapter):
+            raise ConfigError(
+                f"{call} of a {type(adapter).__name__} would also delete the keys of another one, "
+                f"because both use {self._known[adapter][1]!r} in the same ring: give each its own "
+                f"{self._setting}, or use one object for both"
+            )
+
+    def sharers(self, adapter: object) -> list[Any]:
+        """The other adapters with the ring and the prefix of this one."""
+        if not self._matching(adapter):
+            return []
+        gc.collect()  # an application that was dropped, as by an earlier test, does not count
+        return self._matching(adapter)
+
+    def _matching(self, adapter: object) -> list[Any]:
         # A list of the references is made in one step, so other threads may add meanwhile.
         alive = [it for reference in self._known.keyrefs() if (it := reference()) is not None]
-        others = [self._known[it] for it in alive if it is not adapter]
-        if len(others) == len(alive):  # this adapter is not among the known ones
-            return
-        store, prefix = self._known[adapter]
-        if any(theirs == prefix and is_same_ring(store, other) for other, theirs in others):
-            warn_once(
-                "dynamokv.contrib",
-                f"{self._call} of a {type(adapter).__name__} also deletes the keys of another one, "
-                f"because both use {prefix!r} in the same ring: to keep them apart, give each its "
-                f"own {self._setting}",
-            )
+        known = {id(it): found for it in alive if (found := self._known.get(it))}
+        if id(adapter) not in known:
+            return []
+        store, prefix = known.pop(id(adapter))
+        return [
+            it
+            for it in alive
+            if (other := known.get(id(it))) and other[1] == prefix and is_same_ring(store, other[0])
+        ]
 
 
 def is_same_ring(one: Any, other: Any) -> bool:

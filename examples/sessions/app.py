@@ -11,7 +11,8 @@ from dynamokv.contrib.flask import Sessions
 kv = dynamokv.join(shared=True)  # reads DYNAMOKV_ADDRESS, _SEEDS and _DATA_DIR
 
 app = flask.Flask(__name__)
-app.session_interface = Sessions(kv, login_keys=["name"])  # a login gives a new id
+# With login_keys, a login gives a new id.
+app.session_interface = Sessions(kv, bucket="shop-sessions", login_keys=["name"])
 app.permanent_session_lifetime = timedelta(minutes=30)
 
 

@@ -37,7 +37,7 @@ def create_app():
     kv = dynamokv.join(shared=True)
     app = flask.Flask(__name__)
     app.secret_key = "test"
-    app.session_interface = Sessions(kv)
+    app.session_interface = Sessions(kv, "flask-sessions")
     flask_login.LoginManager(app).user_loader(lambda _: User())
     actions = {
         "login": lambda: flask_login.login_user(User()),

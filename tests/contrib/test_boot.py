@@ -162,7 +162,7 @@ ADAPTERS = {
     "cachelib": lambda url: DynamoKVCache(url).store,
     "cachelib with a handle": lambda url: DynamoKVCache(dynamokv.from_url(url)).store,
     "celery": lambda url: Celery(backend=url, set_as_current=False).backend.store,
-    "flask": lambda url: Sessions(dynamokv.from_url(url))._kv,
+    "flask": lambda url: Sessions(dynamokv.from_url(url), "shop")._kv,
     "flask-caching": flask_cache,
     "key-value": lambda url: DynamoKVStore(url=url)._own,
     "limits": DynamoKVStorage,

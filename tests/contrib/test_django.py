@@ -122,12 +122,10 @@ def test_wrong_settings_are_refused_at_once(location: str, options: Any, text: s
         DynamoCache(location, {"OPTIONS": options})
 
 
-def test_an_option_outside_of_options_is_logged_once(caplog):
-    for _ in range(2):
+def test_an_option_outside_of_options_is_refused():
+    """The cache went on with pickle, and evicted what it was told to keep."""
+    with pytest.raises(dynamokv.ConfigError, match=r"SERIALIZER.*OPTIONS"):
         DynamoCache("host:1", {"SERIALIZER": "django.core.signing.JSONSerializer", "TIMEOUT": 1})
-    assert caplog.messages == [
-        "the setting SERIALIZER of a cache has no effect: move it into its OPTIONS"
-    ]
 
 
 @pytest.mark.parametrize("by_path", [True, False])
@@ -217,10 +215,11 @@ def test_a_timeout_may_be_text_or_a_timedelta(opened, hour):
     assert all(3000 < opened().ttl(key) <= 3600 for key in ("default", "own"))
 
 
-def test_a_timeout_that_is_no_duration_is_named(opened, caplog):
+def test_a_timeout_that_is_no_duration_is_refused(opened):
     with pytest.raises(dynamokv.UsageError, match=r"timeout .*'soon'"):
-        opened(TIMEOUT="60*60").set("key", 1, "soon")
-    assert "TIMEOUT" in caplog.text
+        opened().set("key", 1, "soon")
+    with pytest.raises(dynamokv.ConfigError, match="TIMEOUT"):
+        opened(TIMEOUT="60*60")
 
 
 def test_none_is_for_ever(opened: Open) -> None:

@@ -236,6 +236,27 @@ def test_without_a_ring_migrate_goes_on_and_other_calls_raise(project):
     assert "raised: the member of this host does not serve, and a command does not" in output
 
 
+def test_a_later_migrate_raises_if_it_cannot_delete_an_entry(project):
+    """The stale entry was served again when the hosts came back."""
+    project.configure(timeout=30, seeds=[project.address])
+    project.run("-c", SETUP + "import dynamokv.contrib.django as d; d.start(); cache.set('a', 1)")
+    project.configure(timeout=0.2, seeds=free_addresses(1))
+    code = """
+        from django.core.management import call_command
+        from django.db.models.signals import pre_migrate
+
+        def use(**_):
+            cache.delete("a")
+
+        pre_migrate.connect(use)
+        try:
+            call_command("migrate", verbosity=0)
+        except TimeoutError:
+            print("raised")
+    """
+    assert "raised" in project.run("-c", SETUP + dedent(code))
+
+
 TESTS = """
 from django.core.cache import cache
 from django.test import SimpleTestCase
@@ -315,6 +336,7 @@ ALLOWED_HOSTS, SECURE_SSL_REDIRECT = ["shop.example"], True
 MIDDLEWARE += ["django.middleware.security.SecurityMiddleware"]
 MIDDLEWARE += ["django.middleware.common.CommonMiddleware"]
 MIDDLEWARE.insert(0, "dynamokv.contrib.django.probes")
+DYNAMOKV_PROBE_DETAILS = True
 """
 
 KUBELET = """

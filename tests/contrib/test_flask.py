@@ -35,7 +35,9 @@ class User(flask_login.UserMixin):
 
 
 def browser_of(ring, **options):
-    apps = [application(Sessions(member, **options)) for member in ring]
+    apps = [
+        application(Sessions(member, **{"bucket": "flask-sessions"} | options)) for member in ring
+    ]
     for app in apps:
         flask_login.LoginManager(app).user_loader(User)
         app.config["SESSION_PROTECTION"] = None
@@ -138,13 +140,13 @@ def test_unsuitable_arguments_are_refused(ring):
     with pytest.raises(dynamokv.UsageError, match="asyncio"):
         Sessions(dynamokv.AsyncNode.__new__(dynamokv.AsyncNode))
     with pytest.raises(dynamokv.UsageError, match="must be a list"):
-        Sessions(ring[0], login_keys="user")
+        Sessions(ring[0], "flask-sessions", login_keys="user")
 
 
 def test_a_handle_from_a_url_needs_no_start(tmp_path):
     kv = dynamokv.from_url(f"dynamokv://{tmp_path}/ring?durability=os")
     with closing(kv):
-        browser = Browser([application(Sessions(kv))])
+        browser = Browser([application(Sessions(kv, "flask-sessions"))])
         assert browser.entries() == {}
         browser.set(user="ada")
         assert browser.entries() == {"user": "ada"}
@@ -378,7 +380,7 @@ def test_remember_me_in_a_slow_request_does_not_undo_a_logout(browser):
 @pytest.mark.slow
 def test_an_outage_is_an_error_and_logs_no_user_out():
     with Ring(3) as ring:
-        app = application(Sessions(ring[0]))
+        app = application(Sessions(ring[0], "flask-sessions"))
         app.register_error_handler(dynamokv.DynamoKVError, lambda _: ("later", 503))
         browser = Browser([app])
         browser.set(user="ada")

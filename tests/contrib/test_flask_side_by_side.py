@@ -28,7 +28,9 @@ def kv():
 
 
 def browsers(kv, **config):
-    return Browser([application(**config)]), Browser([application(Sessions(kv), **config)])
+    return Browser([application(**config)]), Browser(
+        [application(Sessions(kv, "flask-sessions"), **config)]
+    )
 
 
 def headers(answer):
@@ -136,7 +138,7 @@ def test_a_change_before_an_error_page_is_saved(kv):
 
 
 def test_the_test_client_can_prepare_a_session(kv):
-    for app in application(), application(Sessions(kv)):
+    for app in application(), application(Sessions(kv, "flask-sessions")):
         client = app.test_client()
         with client.session_transaction() as prepared:
             prepared["pair"] = (1, 2)

@@ -340,7 +340,7 @@ def test_locks(kv, spans):
 
 def test_flask_sessions(kv, spans):
     app = flask.Flask(__name__)
-    app.session_interface = Sessions(kv)
+    app.session_interface = Sessions(kv, "flask-sessions")
 
     @app.get("/<value>")
     def view(value):

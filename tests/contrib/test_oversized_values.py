@@ -93,7 +93,7 @@ def test_bounded_pickles_have_the_bytes_of_the_redis_backends(value):
 @pytest.mark.parametrize("make", [doubled, VALUES["text"]])
 def test_adapters_that_write_json_refuse_before_they_encode(node, url, make):
     value, app = make(), flask.Flask(__name__)
-    app.session_interface = Sessions(node)
+    app.session_interface = Sessions(node, "flask-sessions")
     app.testing = True
     app.get("/")(lambda: flask.session.update(value=value) or "")
     backend = celery.Celery(broker="memory://", backend=url, set_as_current=False).backend

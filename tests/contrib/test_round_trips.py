@@ -170,7 +170,9 @@ def test_the_sessions_of_flask(node, server, monkeypatch, age):
 
     pages = {"create": "change", **{name: name for name in ("read", "change", "renew", "clear")}}
     actions = {name: lambda it, page=page: it.get(f"/{page}") for name, page in pages.items()}
-    ours = browser_of(lambda app: setattr(app, "session_interface", Sessions(node)))
+    ours = browser_of(
+        lambda app: setattr(app, "session_interface", Sessions(node, "flask-sessions"))
+    )
     compare(actions, ours, browser_of(install_theirs))
 
 

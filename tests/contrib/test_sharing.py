@@ -1,7 +1,6 @@
-"""Caches that had their own Redis databases share a bucket in a ring, and are told so."""
+"""Caches that had their own Redis databases would share a bucket in a ring, and are refused."""
 
 import asyncio
-import gc
 
 import flask
 import flask_caching
@@ -10,10 +9,12 @@ import pytest
 import dynamokv
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.django import DynamoCache
+from dynamokv.contrib.flask import Sessions
 from dynamokv.contrib.key_value import DynamoKVStore
 from dynamokv.contrib.limits import AsyncDynamoKVStorage, DynamoKVStorage
 from dynamokv.contrib.sharing import is_same_ring
 from dynamokv.testing import Ring
+from tests.advice.following import refusal, said
 from tests.documents import run_python
 from tests.support.handles import session_of
 
@@ -51,43 +52,66 @@ ADAPTERS = {
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("name", ADAPTERS)
-def test_deleting_the_keys_of_another_adapter_names_the_cure(url, caplog, name):
+def test_deleting_the_keys_of_another_adapter_is_refused(url, name):
     make, setting = ADAPTERS[name]
 
     def empty(adapter):
         if asyncio.iscoroutine(result := getattr(adapter, name.split()[0])()):
             asyncio.run(result)
-        return [message for message in caplog.messages if "also deletes" in message]
 
     with dynamokv.from_url(url).start():
-        make(url, name)
-        gc.collect(1)
+        dropped = make(url, name)
+        dropped.cycle = dropped
+        del dropped
         pages, sessions = make(url, name), make(url, "sessions")
-        assert empty(pages) == []
+        empty(pages)
         sessions = make(url, name)
-        assert empty(pages) == empty(sessions)
-        [warning] = empty(pages)
-        assert f"its own {setting}" in warning
+        for adapter in (pages, sessions):
+            assert f"its own {setting}" in refusal(empty, adapter)
         for adapter in (pages, sessions):
             if asyncio.iscoroutine(closed := getattr(adapter, "store", adapter).close()):
                 asyncio.run(closed)
 
 
-@pytest.mark.parametrize(
-    ("left", "warns"),
-    [
-        ({"CACHE_REDIS_DB": 1}, True),
-        ({"CACHE_REDIS_URL": "redis://10.0.0.1:6379/2"}, True),
-        ({"CACHE_REDIS_URL": "redis://10.0.0.1:6379/0", "CACHE_REDIS_DB": 0}, False),
-        ({"CACHE_REDIS_DB": 1, "CACHE_KEY_PREFIX": "pages"}, False),
-    ],
-)
-def test_flask_caching_warns_of_a_leftover_database(node, caplog, left, warns):
+def flask_cache(name, store, **config):
     ours = {"CACHE_TYPE": "dynamokv.contrib.flask_caching.DynamoKVCache"}
-    flask_caching.Cache(
-        flask.Flask("site"), config=ours | left | {"CACHE_OPTIONS": {"store": node}}
-    )
-    assert ("CACHE_KEY_PREFIX" in caplog.text) is warns
+    config |= ours | {"CACHE_OPTIONS": {"store": store}}
+    return flask_caching.Cache(flask.Flask(name), config=config)
+
+
+@pytest.mark.parametrize(
+    "left", [{"CACHE_REDIS_DB": 1}, {"CACHE_REDIS_URL": "redis://10.0.0.1:6379/2"}]
+)
+def test_flask_caching_refuses_a_leftover_database(node, left):
+    assert "CACHE_KEY_PREFIX" in refusal(flask_cache, "site", node, **left)
+    flask_cache("site", node, CACHE_KEY_PREFIX="pages", **left)
+
+
+def test_two_flask_applications_never_share_the_default_prefix():
+    """The back office served the shop's cached page."""
+    with Ring(1, partitions=8) as ring:
+        first = {"CACHE_REDIS_URL": "redis://10.0.0.1:6379/0", "CACHE_REDIS_DB": 0}
+        shop = flask_cache("shop", ring.client(), **first)
+        shop.set("view//", "lamps")
+        assert flask_cache("shop", ring.client()).get("view//") == "lamps"
+        assert "CACHE_KEY_PREFIX" in refusal(flask_cache, "office", ring.client())
+        assert flask_cache("office", ring.client(), CACHE_KEY_PREFIX="o").get("view//") is None
+
+
+def test_a_session_is_valid_only_in_the_bucket_that_an_application_names(node):
+    """A customer of the shop was logged in at the back office."""
+
+    def browser(bucket):
+        app = flask.Flask("site")
+        app.session_interface = Sessions(node, bucket=bucket)
+        app.add_url_rule("/login", "login", lambda: flask.session.update(user=1) or "")
+        app.add_url_rule("/me", "me", lambda: str(flask.session.get("user")))
+        return app.test_client()
+
+    shop, office = browser(said(refusal(Sessions, node), r"bucket='(.+?)'")), browser("office")
+    shop.get("/login")
+    office.set_cookie("session", shop.get_cookie("session").value)
+    assert (shop.get("/me").text, office.get("/me").text) == ("1", "None")
 
 
 @pytest.mark.parametrize(
@@ -108,14 +132,18 @@ def test_a_database_number_is_refused_with_its_replacement(location, options):
 
 
 SITE = """
-import logging, sys
 import django.test, dynamokv
 from django.conf import settings
 from dynamokv.contrib.django import DjangoRedisCache
 
 class Own(DjangoRedisCache): ...
 
-logging.basicConfig(stream=sys.stdout, format="log %(message)s")
+def attempt(call, *arguments):
+    try:
+        call(*arguments)
+    except dynamokv.ConfigError as error:
+        print(error)
+
 with dynamokv.join(partitions=8) as kv:
     ring = {"BACKEND": "dynamokv.contrib.django.DynamoCache", "LOCATION": kv.address}
     layer = {"BACKEND": "dynamokv.contrib.channels.DynamoChannelLayer"}
@@ -133,30 +161,37 @@ with dynamokv.join(partitions=8) as kv:
         CHANNEL_LAYERS={"a": layer, "b": layer, "c": layer | {"CONFIG": {"prefix": "c"}}},
     )
     django.setup()
+    from channels.layers import get_channel_layer
     from django.core.cache import caches
     from django.core.checks import run_checks
 
     for found in sorted(run_checks(), key=lambda it: it.id):
-        print("check", found.id, found.msg, found.hint)
+        assert found.is_serious()
+        print(f"({found.id})", found.msg, found.hint)
     assert not caches["default"]._source.is_open()
     caches["apart"].clear()
+    get_channel_layer("c")
+    attempt(get_channel_layer, "a")
+    attempt(caches["default"].get, "page")
+    attempt(caches["sessions"].set, "page", 1)
     with django.test.override_settings(SILENCED_SYSTEM_CHECKS=["dynamokv.W001"]):
-        caches["default"].clear()
-    print("so far nothing is logged")
-    caches["default"].clear()
-    caches["sessions"].clear()
+        caches["sessions"].set("user", "ada")
+        assert caches["default"].get("user") == "ada"
+    attempt(caches["default"].clear)
+    attempt(caches["default"].delete_pattern, "*")
+    assert caches["sessions"].get("user") == "ada"
 """
 
 
 @pytest.mark.slow
-def test_django_warns_in_its_checks_and_at_the_first_clear(tmp_path):
-    """Clearing the pages logged everybody out, without a word."""
+def test_django_refuses_in_its_checks_and_at_the_first_call(tmp_path):
+    """Clearing the pages logged everybody out."""
     (tmp_path / "site_.py").write_text(SITE)
     done = run_python("site_.py", cwd=tmp_path)
     assert done.returncode == 0, done.stderr
-    of_caches, of_layers, _, logged = done.stdout.splitlines()
-    assert of_caches.startswith("check dynamokv.W001 The caches 'default' and 'sessions' ")
+    of_caches, of_layers, *raised = done.stdout.splitlines()
+    assert of_caches.startswith("(dynamokv.W001) The caches 'default' and 'sessions' ")
     assert "own KEY_PREFIX" in of_caches
     assert "keep that of 'sessions'" in of_caches
-    assert of_layers.startswith("check dynamokv.W002 The channel layers 'a' and 'b' ")
-    assert logged == of_caches.replace("check dynamokv.W001", "log (dynamokv.W001)")
+    assert of_layers.startswith("(dynamokv.W002) The channel layers 'a' and 'b' ")
+    assert raised == [of_layers, *[of_caches] * 4]

@@ -59,7 +59,7 @@ def test_flask(node):
     class Limit(TimeoutError, TypeError):
         """No ``RuntimeError``, which Werkzeug takes for the absence of a request."""
 
-    sessions = Sessions(node)
+    sessions = Sessions(node, "flask-sessions")
     app = application(sessions)
 
     def request():

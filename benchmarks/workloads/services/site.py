@@ -89,7 +89,7 @@ def create(store: str, options_json: str, ready: str) -> flask.Flask:
     """The application of one worker, which announces itself by a file in the folder ``ready``."""
     app, plan = flask.Flask(__name__), Plan(store, json.loads(options_json))
     other = {"redis": _redis, "postgres": _postgres}.get(plan.store)
-    sessions = PlainSessions(other(**plan.settings)) if other else Sessions(handle(plan))
+    sessions = PlainSessions(other(**plan.settings)) if other else Sessions(handle(plan), "site")
     app.session_interface = Timed(sessions)
 
     @app.get("/")

@@ -1,71 +1,86 @@
-"""Django system checks for caches and channel layers that share their keys (``contrib.sharing``).
+"""The refusal of caches and channel layers that share their keys (``contrib.sharing``).
 
 Rules:
-    - A check opens no store, because commands run it while the ring may be down.
-    - It reports a warning and no error, because two aliases of one cache may be intended.
-    - Web servers run no checks. So a call that deletes many keys logs the same warning.
+    - A system check reports them. It opens no store, because the ring may be down.
+    - Web servers run no checks. So the first use of such a cache or layer raises the same error.
+    - Two aliases of one cache may be intended. Silencing the check says so, and allows their use.
     - A backend that cannot be loaded is left out. Its first use reports that.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from functools import lru_cache
 from typing import Any, Final
 
 from django.conf import settings
 from django.core import checks
 from django.core.cache import caches
+from django.core.signals import setting_changed
 from django.utils.module_loading import import_string
 
 from dynamokv.contrib.sharing import is_same_ring
+from dynamokv.errors import ConfigError
 from dynamokv.util.interrupts import ignoring
-from dynamokv.util.logs import warn_once
 
 SHARED_CACHES: Final = "dynamokv.W001"
 SHARED_LAYERS: Final = "dynamokv.W002"
+"""The ids of the checks. They never change, because projects list them to silence a check."""
 
 
 def check_caches(**_: Any) -> list[checks.CheckMessage]:
-    """A warning for each group of caches with the same ring and ``KEY_PREFIX``."""
+    """An error for each group of caches with the same ring and ``KEY_PREFIX``."""
     return [_about_caches(aliases) for aliases in _groups(_caches())]
 
 
 def check_channel_layers(**_: Any) -> list[checks.CheckMessage]:
-    """A warning for each group of channel layers with the same ring and ``prefix``."""
-    layers = {}
-    ours = _caches()
-    for alias, layer in _ours(getattr(settings, "CHANNEL_LAYERS", {}), "channels"):
-        config = layer.get("CONFIG") or {}
-        if cache := ours.get(config.get("cache", "default")):
-            layers[alias] = cache[0], config.get("prefix", "asgi")
-    return [
-        checks.Warning(
-            f"The channel layers {_listed(aliases)} have the same ring and prefix, so each "
-            "receives the messages of the others.",
-            hint="Give each layer its own CONFIG['prefix'].",
-            id=SHARED_LAYERS,
-        )
-        for aliases in _groups(layers)
-    ]
+    """An error for each group of channel layers with the same ring and ``prefix``."""
+    return [_about_layers(aliases) for aliases in _groups(_layers())]
 
 
-def warn_if_shared(cache: Any) -> None:
-    """Log the warning of ``check_caches`` once, if it concerns this cache and is not silenced."""
-    if not settings.configured or len(caches.settings) < 2:
-        return
-    own = cache._source, str(cache.key_prefix)
-    aliases = [alias for alias, other in _caches().items() if _is_shared(own, other)]
-    if len(aliases) > 1 and not (warning := _about_caches(aliases)).is_silenced():
-        warn_once("dynamokv.django", f"({warning.id}) {warning.msg} {warning.hint}")
+def refuse_shared_cache(source: Any, prefix: str) -> None:
+    """Raise ``ConfigError`` if several caches have this source's ring and this ``KEY_PREFIX``."""
+    if settings.configured and len(caches.settings) > 1:
+        _refuse((source, prefix), _caches(), _about_caches)
+
+
+refuse_shared_cache_once: Final = lru_cache(refuse_shared_cache)
+"""The same, but it remembers those that have passed. Django may make a cache for each request."""
+
+setting_changed.connect(lambda **_: refuse_shared_cache_once.cache_clear(), weak=False)
+
+
+def refuse_shared_layer(source: Any, prefix: str) -> None:
+    """Raise ``ConfigError`` if several channel layers have this source's ring and this prefix."""
+    _refuse((source, prefix), _layers(), _about_layers)
+
+
+def _refuse(
+    own: tuple[Any, str],
+    users: Mapping[str, tuple[Any, str]],
+    about: Callable[[list[str]], checks.CheckMessage],
+) -> None:
+    aliases = [alias for alias, other in users.items() if _is_shared(own, other)]
+    if len(aliases) > 1 and not (error := about(aliases)).is_silenced():
+        raise ConfigError(f"({error.id}) {error.msg} {error.hint}")
+
+
+def _about_layers(aliases: list[str]) -> checks.CheckMessage:
+    return checks.Error(
+        f"The channel layers {_listed(aliases)} have the same ring and prefix, so each would "
+        "receive the messages of the others.",
+        hint="Give each layer its own CONFIG['prefix'].",
+        id=SHARED_LAYERS,
+    )
 
 
 def _about_caches(aliases: list[str]) -> checks.CheckMessage:
     hint = "Give each cache its own KEY_PREFIX. A cache starts empty when its prefix changes"
     if "cache" in settings.SESSION_ENGINE and settings.SESSION_CACHE_ALIAS in aliases:
         hint += f", so keep that of {settings.SESSION_CACHE_ALIAS!r}, which holds the sessions"
-    return checks.Warning(
-        f"The caches {_listed(aliases)} have the same ring and KEY_PREFIX, so they share their "
-        "keys, and clear() of one empties all of them.",
+    return checks.Error(
+        f"The caches {_listed(aliases)} have the same ring and KEY_PREFIX, so they would share "
+        "their keys, and clear() of one would empty all of them.",
         hint=f"{hint}.",
         id=SHARED_CACHES,
     )
@@ -77,6 +92,17 @@ def _caches() -> dict[str, tuple[Any, str]]:
     for alias, _ in _ours(caches.settings, "django.cache"):
         with ignoring(Exception):
             found[alias] = caches[alias]._source, str(caches[alias].key_prefix)
+    return found
+
+
+def _layers() -> dict[str, tuple[Any, str]]:
+    """By alias, the source of each dynamokv channel layer's cache, and the layer's prefix."""
+    found = {}
+    ours = _caches()
+    for alias, layer in _ours(getattr(settings, "CHANNEL_LAYERS", {}), "channels"):
+        config = layer.get("CONFIG") or {}
+        if cache := ours.get(config.get("cache", "default")):
+            found[alias] = cache[0], config.get("prefix", "asgi")
     return found
 
 

@@ -15,9 +15,6 @@ from typing import Any, Final
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.config.parsing import NO_DATABASES, cache_timeout
 from dynamokv.errors import ConfigError, UsageError
-from dynamokv.util.logs import warn_once
-
-LOGGER: Final = "dynamokv.django"
 
 OF_DJANGO: Final = ("BACKEND", "LOCATION", "TIMEOUT", "KEY_PREFIX", "KEY_FUNCTION", "VERSION")
 OF_THE_BACKEND: Final = (
@@ -45,7 +42,7 @@ REPLACEMENTS: Final = {
 
 
 def check(location: object, params: Mapping[str, Any]) -> None:
-    """Raise ``ConfigError`` for a wrong cache setting. Log a setting that has no effect."""
+    """Raise ``ConfigError`` for a cache setting that is wrong, or would have no effect."""
     _check_location(location)
     for name in params.get("OPTIONS") or {}:
         if name not in OF_THE_RING and name not in OF_THE_BACKEND and (cure := _cure(str(name))):
@@ -53,9 +50,7 @@ def check(location: object, params: Mapping[str, Any]) -> None:
     for name in params:
         # Django itself reads "timeout" in both cases.
         if name in OF_THE_BACKEND or (name in OF_THE_RING and name != "timeout"):
-            warn_once(
-                LOGGER, f"the setting {name} of a cache has no effect: move it into its OPTIONS"
-            )
+            raise ConfigError(f"the setting {name} of a cache is misplaced: move it into OPTIONS")
 
 
 def default_timeout(params: Mapping[str, Any], of_django: float | None) -> float | None:
@@ -66,8 +61,7 @@ def default_timeout(params: Mapping[str, Any], of_django: float | None) -> float
     try:
         return ceil(cache_timeout(given))
     except UsageError as error:
-        warn_once(LOGGER, f"TIMEOUT of a cache is taken as {of_django} seconds: {error}")
-        return of_django
+        raise ConfigError(f"TIMEOUT of a cache: {error}") from None
 
 
 def _check_location(location: object) -> None:

@@ -32,6 +32,7 @@ from dynamokv.config.url import is_url, load, timeout_of, with_one_timeout
 from dynamokv.contrib import boot
 from dynamokv.contrib.django import process
 from dynamokv.errors import ConfigError, JoinTimeout, UsageError
+from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.util import forks
 from dynamokv.util.logs import get_logger
 from dynamokv.util.real_time import monotonic
@@ -84,6 +85,11 @@ class Source(ABC):
     def is_open(self) -> bool:
         """Whether ``store`` returns at once, so that an event loop may call it."""
         return forks.origin() in self._of_tests if self._is_isolated() else self._is_open()
+
+    def is_before_first_start(self) -> bool:
+        """Whether the ring may not exist yet: this host is to run a member, has never done so, and
+        has reached no other."""
+        return False
 
     def status(self) -> Status:
         """The status of the store, for a probe. Raises why the store is not open."""
@@ -202,6 +208,13 @@ class Configured(Source):
 
     def _is_open(self) -> bool:
         return self._opening.opened
+
+    def is_before_first_start(self) -> bool:
+        """Judged by the member's directory."""
+        config = self.handle.config
+        if self._opening.opened or not isinstance(config, NodeConfig):
+            return False
+        return not SharedDirectory(replace(config, shared="attach")).was_used()
 
     def status(self) -> Status:
         """Only a new worker waits for its store."""

@@ -35,6 +35,7 @@ def pytest_configure():
         DEFAULT_AUTO_FIELD="django.db.models.AutoField",
         INSTALLED_APPS=["django.contrib.sessions", "cache", "sessions_tests"],
         SECRET_KEY="of no use",
+        SILENCED_SYSTEM_CHECKS=["dynamokv.W001"],  # its caches share one store on purpose
         USE_TZ=False,
     )
     django.setup()

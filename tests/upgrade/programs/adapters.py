@@ -100,7 +100,7 @@ class FlaskSessions:
         from dynamokv.contrib.flask import Sessions
 
         app = flask.Flask("shop")
-        app.session_interface = Sessions(kv)
+        app.session_interface = Sessions(kv, bucket="flask-sessions")
 
         @app.route("/")
         def page():
