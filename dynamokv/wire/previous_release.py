@@ -140,6 +140,7 @@ def check_all(items: list[Any]) -> list[Message]:
 _TO_OLD: Final[dict[type[Any], Callable[[Any], tuple[Any, ...]]]] = {
     **dict.fromkeys((Replicate, Fetch), _purpose_as_budget),
     **dict.fromkeys((Refused, Failed, m.JoinAnswer), _cause_as_text),
+    m.PutRequest: lambda put: put[:-1],  # without ``keeps_expiry``
 }
 """Returns the fields of a message's old form."""
 

@@ -62,6 +62,7 @@ LEVEL_20 = {
     "Refused": m.Refused(1, m.RefusedReason.NOT_READY, "any words", m.Cause.CLOSING),
     "Failed": m.Failed(1, m.FailedCode.OVERLOADED, 2, 1, ["a"], "b", m.NO_ROOM | m.Cause.INDEXED),
     "JoinAnswer": m.JoinAnswer(1, m.JoinReason.REFUSED, "any words", m.Cause.TOO_OLD),
+    "PutRequest": m.PutRequest(1, 2, 3, 1, False, False, 0, [b"\0k"], [b"v"], [b"token"], 9, True),
 }
 
 
@@ -84,7 +85,8 @@ TAGS = [
     (
         8,
         "PutRequest",
-        "id version budget_ms level sloppy delete ttl_ms names values contexts expires_ms",
+        "id version budget_ms level sloppy delete ttl_ms names values contexts expires_ms "
+        "keeps_expiry",
     ),
     (9, "PutDone", "id epoch needed replicas sloppy hinted contexts errors"),
     (10, "GetRequest", "id version budget_ms level sealed names"),
@@ -352,7 +354,7 @@ def test_every_message_has_one_tag() -> None:
         (introductions.Reach, {"MINORITY": 0, "MAJORITY": 1, "SERVING": 2}),
         (introductions.Stake, {"NOTHING": 0, "INDEPENDENCE": 1, "WRITES": 2}),
         (introductions.Intent, {"ANSWER": 0, "QUESTION": 1, "RELAY": 2}),
-        (m.Purpose, {"CALL": 1, "REPAIR": 2, "REGIONAL": 3}),
+        (m.Purpose, {"CALL": 1, "REPAIR": 2, "REGIONAL": 3, "EXPIRY": 4}),
         (
             m.Cause,
             {
@@ -368,7 +370,7 @@ def test_every_message_has_one_tag() -> None:
                 "INDEXED": 512,
             },
         ),
-        (m.PutError, {"CONTEXT": 1, "SIBLINGS": 2, "ELSEWHERE": 3}),
+        (m.PutError, {"CONTEXT": 1, "SIBLINGS": 2, "ELSEWHERE": 3, "SET": 4}),
         (ProbedState, {"ALIVE": 0, "SLOW": 1, "SUSPECT": 2, "DOWN": 3}),
         (
             rounds.RoundStep,

@@ -133,13 +133,13 @@ def test_a_join_without_the_fields_of_an_elastic_ring_is_read() -> None:
     assert deliver(fields_of(join)[:-2]) == join._replace(durable=True, replace="")
 
 
-def test_a_put_of_a_sender_that_does_not_know_its_last_field_is_read() -> None:
+def test_a_put_of_a_sender_that_does_not_know_its_last_fields_is_read() -> None:
     """As of a client that was not restarted yet with the version that appended the field."""
     put = BY_NAME["PutRequest"]
     assert isinstance(put, m.PutRequest)
     assert put.expires_ms
-    assert deliver(fields_of(put)[:-1]) == put._replace(expires_ms=0)
-    refuse([*fields_of(put)[:-2], 0])
+    assert deliver(fields_of(put)[:-2]) == put._replace(expires_ms=0)
+    refuse([*fields_of(put)[:-3], 0])
 
 
 @pytest.mark.parametrize("tag", [0, -1, max(TAG_OF.values()) + 1, 255, 2**32, U64 - 1, -U64])

@@ -542,7 +542,7 @@ def is_shown_at(scope: Scope, record: bytes, wall_ms: int) -> bool:
 
 class Writing(NamedTuple):
     """The checked options of a write. ``expires_ms`` replaces ``ttl_ms``: the expiry time that an
-    earlier write has set."""
+    earlier write has set. With ``keeps_expiry``, an extension of that counts too."""
 
     scope: Scope
     ttl_ms: int
@@ -551,6 +551,7 @@ class Writing(NamedTuple):
     budget_ms: int
     delete: bool = False
     expires_ms: int = 0
+    keeps_expiry: bool = False
 
     def request(
         self, names: list[bytes], values: list[bytes], contexts: list[bytes]
@@ -567,6 +568,7 @@ class Writing(NamedTuple):
             values=values,
             contexts=contexts,
             expires_ms=self.expires_ms,
+            keeps_expiry=self.keeps_expiry,
         )
 
 
@@ -628,6 +630,7 @@ def put_request(options: Writing, key: Key, value: Any, context: bytes | None) -
         values=[data],
         contexts=[] if context is None else [checked_context(context)],
         expires_ms=options.expires_ms,
+        keeps_expiry=options.keeps_expiry,
     )
 
 

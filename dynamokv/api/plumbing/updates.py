@@ -14,7 +14,8 @@ Rules:
     - A ``timeout`` covers the wait for that turn. The default timeout begins with the turn, so that
       there may be any number of callers.
     - An expiry that is kept is the exact time of the old one. A remaining duration would grow or
-      shrink with clock differences and the run time of the function.
+      shrink with clock differences and the run time of the function. If the key is extended
+      meanwhile, its coordinator takes the later expiry.
     - If the old value expires while the function runs, nothing is written. With ``latest``, the
       write would hide values that were put meanwhile.
     - Nothing is written for a result that is probably a mistake: ``None`` where there is no value,
@@ -149,7 +150,7 @@ def _attempt(
             again, expires_ms = yield from read()
             if not again.exists or again.context != entry.context:
                 return entry.receipt
-        options = options._replace(ttl_ms=0, expires_ms=expires_ms)
+        options = options._replace(ttl_ms=0, expires_ms=expires_ms, keeps_expiry=bool(expires_ms))
     try:
         return (yield from calls.put(options, key, value, entry.context))
     except errors.DynamoKVError as error:

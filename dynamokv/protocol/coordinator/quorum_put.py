@@ -27,7 +27,7 @@ from dynamokv.protocol.coordinator.write_path import replicate
 from dynamokv.protocol.coordinator.write_set import SPLIT_BATCH, WriteSet
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import FailedCode, Message, PutDone, PutRequest, Replicate
+from dynamokv.wire.messages import FailedCode, Message, Purpose, PutDone, PutRequest, Replicate
 
 
 class QuorumPut(QuorumOperation[NodeState]):
@@ -128,6 +128,8 @@ class QuorumPut(QuorumOperation[NodeState]):
         """The message that asks an owner to store these records."""
         # The purpose tells the owners whether only reads in this region have to see the write.
         purpose = visibility.purpose_of(state.ring, self.request.level, self.owner_sets)
+        if self.request.keeps_expiry and purpose is Purpose.CALL:
+            purpose = Purpose.EXPIRY
         # ``_head`` is the request's id, the ring's version, and the milliseconds that are left.
         return Replicate(*self._head(state), keys, records, purpose)
 

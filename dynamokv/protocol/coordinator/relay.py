@@ -36,7 +36,7 @@ def through_relays(state: ProcessState, effects: list[Effect], now: float) -> li
     for effect in effects:
         if type(effect) is not Send:
             kept.append(effect)
-        elif effect.peer in state.ring.abroad and _is_awaited(effect.message):
+        elif effect.peer in state.ring.abroad and _may_be_relayed(effect.message):
             # The sends of one write share their message object.
             writes[id(effect.message)] = effect.message
             peer = NodeId(effect.peer)
@@ -72,6 +72,11 @@ def directly(state: ProcessState, peer: bytes, message: Any) -> Send:
 def _is_awaited(message: Any) -> bool:
     """Whether this is the write of a call. Read repair expects no answer, and has no id."""
     return type(message) in _WRITES and bool(message.id)
+
+
+def _may_be_relayed(message: Any) -> bool:
+    """A relay's message cannot ask for the owners' expiries."""
+    return _is_awaited(message) and getattr(message, "purpose", None) is not Purpose.EXPIRY
 
 
 def pass_on(state: ProcessState, relay: AnyRelay) -> list[Effect]:

@@ -53,7 +53,7 @@ _new_replicate = constructor(Replicate)
 def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Effect] | None:
     """Start a put. ``None`` leaves it to the general path, before it has had any effect."""
     state, pending = quorums.state, quorums.pending
-    if request.level not in LEVELS:
+    if request.level not in LEVELS or request.keeps_expiry:
         return None
     size = sum(map(len, request.names + request.values), MESSAGE_BYTES)
     if not state.health.writable or state.health.memory_full or not pending.admits(size):

@@ -21,7 +21,7 @@ Call = tuple[int, PutRequest]
 """The ticket of a call, and its own request."""
 
 PUT_OPTIONS: Final[attrgetter[Any]] = attrgetter(
-    "level", "sloppy", "delete", "ttl_ms", "expires_ms"
+    "level", "sloppy", "delete", "ttl_ms", "expires_ms", "keeps_expiry"
 )
 """The fields of a request that apply to all its writes."""
 

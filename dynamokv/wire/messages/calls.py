@@ -57,6 +57,9 @@ class PutRequest(NamedTuple):
     keeps the expiry of an earlier write. 0 means no expiry. For a counter, the context names a
     change instead (``records/counters.py``).
 
+    ``keeps_expiry``: ``expires_ms`` is what the writer has read. If the key was extended since, the
+    later expiry counts.
+
     A name with a context may be repeated. Its writes are applied in their order.
     """
 
@@ -71,6 +74,7 @@ class PutRequest(NamedTuple):
     values: Parallel[list[Value]]
     contexts: ParallelOrEmpty[list[Label]]
     expires_ms: int = 0
+    keeps_expiry: bool = False
 
     @property
     def repeats_a_name(self) -> bool:

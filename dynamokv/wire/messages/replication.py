@@ -26,12 +26,18 @@ class Purpose(IntEnum):
     REGIONAL = 3
     """As ``CALL``, for a write that reads at ``QUORUM`` need not see. So its acknowledgement waits
     for no leased or borrowed copy, which may be in another region."""
+    EXPIRY = 4
+    """As ``CALL``, for a write that keeps or extends an expiry. The owner reports its copy in
+    ``Siblings`` if that has a version with another expiry."""
 
 
 CALL: Final = Purpose.CALL
 
 
 REPAIR: Final = Purpose.REPAIR
+
+
+EXPIRY: Final = Purpose.EXPIRY
 
 
 @message(1, Trait.TO_REPLICA | Trait.WRITE)
@@ -58,7 +64,8 @@ class Replicated(NamedTuple):
 class Siblings(NamedTuple):
     """The records are durable, but some have siblings that they do not cover. For these,
     ``contexts`` has the context of all that the replica holds of the key; ``b""`` for the
-    others. For an increment that may have the wrong expiry, it has the counter's whole record."""
+    others. For an increment that may have the wrong expiry, it has the counter's whole record.
+    For the purpose ``EXPIRY``, it has the record that the replica had before."""
 
     id: int
     contexts: list[bytes]

@@ -95,7 +95,7 @@ async def test_calls_after_a_suspend_wait_for_the_probe_and_keep_their_order(
             with time_machine.travel(time.time() + 3600):
                 *puts, cancelled = [asyncio.create_task(kv.put("key", it)) for it in range(12)]
                 await asyncio.sleep(0)
-                assert len(runtime_of(kv).calls) == 12
+                assert runtime_of(kv).calls.has_paused()
                 assert not runtime_of(kv).state.requests.operations
                 cancelled.cancel()
                 await asyncio.gather(*puts)
@@ -139,7 +139,7 @@ async def test_a_call_waits_only_for_the_links_that_it_needs(monkeypatch, is_mem
             needs_it = asyncio.create_task(kv.put(keys[True], 1, consistency="all"))
             behind = asyncio.create_task(kv.put(keys[True], 2))
             await asyncio.wait_for(kv.put(keys[False], 1), SECONDS)
-            assert len(runtime.calls._paused) == 2
+            assert len(runtime.calls._paused) == 1
             send([silent])
             await asyncio.gather(needs_it, behind)
             assert await kv.get(keys[True]) == 2

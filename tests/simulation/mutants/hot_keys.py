@@ -40,6 +40,11 @@ HOT_KEYS = (
         "runtime/calls/test_put_order.py",
     ),
     Mutant(
+        "an owner does not report an expiry that a write replaces",
+        Edit("dynamokv.protocol.replica.requests:_merge", "message.purpose is EXPIRY", "False"),
+        "protocol/coordinator/test_kept_expiry.py",
+    ),
+    Mutant(
         "one context lets a whole batch keep its siblings",
         Edit("dynamokv.protocol.fast_path.put:start", "keys), all(", "keys), any("),
         "protocol/coordinator/test_hot_keys.py",

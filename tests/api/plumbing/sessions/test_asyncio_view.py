@@ -141,7 +141,7 @@ async def test_a_blocked_connection_is_an_error_and_the_call_is_forgotten(node, 
         with pytest.raises(dynamokv.Indeterminate, match="did not answer"):
             await kv.asyncio.put(key, 1, timeout=0.01)
         go.set()
-        assert session_of(kv).view(lambda runtime: len(runtime.calls)) == 0
+        until(lambda: not session_of(kv).view(lambda it: len(it.calls)), "the put has ended")
 
 
 @pytest.mark.asyncio

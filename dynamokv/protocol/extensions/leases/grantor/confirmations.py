@@ -34,7 +34,7 @@ from dynamokv.protocol.base.effects import Confirm, Effect, PromiseStored, Send,
 from dynamokv.protocol.extensions.leases.grantor.answers import CONFIRMING
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.records.keys import is_lock_row
-from dynamokv.wire.messages import CALL, Replicate
+from dynamokv.wire.messages import CALL, EXPIRY, Replicate
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, Prepare, PrepareAll
 
 _QUESTIONS: Final = (Replicate, Accept, AcceptAll, Prepare, PrepareAll)
@@ -64,8 +64,10 @@ def delayed(state: ExtendedState, peer: bytes, request: Any, effects: list[Effec
     # Nothing waits unless a holder goes without this coordinator's lease, or a recall is open.
     if not (peer in state.leases.grants.left_out or state.leases.recalls):
         return effects
-    # Any other purpose than ``CALL`` is repair or a regional write.
-    if getattr(request, "purpose", CALL) is not CALL or all(map(is_lock_row, request.keys)):
+    # Any other purpose is repair or a regional write.
+    if getattr(request, "purpose", CALL) not in (CALL, EXPIRY) or all(
+        map(is_lock_row, request.keys)
+    ):
         return effects
     # The recalls that the handler's write has queued are sent first.
     diverted = state.leases.loans.flush()

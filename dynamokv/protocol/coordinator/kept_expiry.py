@@ -1,0 +1,73 @@
+"""Keeps an extension of an expiry that races with an update of its key.
+
+An update writes a new version with the expiry that it has read. A touch extends the version that it
+has read. If both have read the same one, the new version would replace the extended one.
+
+Their quorums have an owner in common, which gets one write before the other. So both writes have
+``keeps_expiry``, and each owner reports a copy with another expiry (``other_expiry``):
+
+- If the touch came first, the update learns of the later expiry.
+- If the update came first, the touch learns of the new version.
+
+Either then extends the new version in a further round, which may in turn meet another update.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from dynamokv.causality.vector_clock import dominates
+from dynamokv.protocol.coordinator.write_set import WriteSet
+from dynamokv.records import record as records
+from dynamokv.records.context import context_in
+from dynamokv.wire.messages import PutRequest
+
+ROUNDS_MAX: Final = 4
+"""Further rounds of one write. Puts with a short ``ttl`` could otherwise keep it going for ever."""
+
+
+class KeptExpiry:
+    """What the owners have reported to one write. A touch is a request without contexts.
+
+    Args:
+        keys: the row key of each name of the request.
+    """
+
+    def __init__(self, request: PutRequest, keys: list[bytes]) -> None:
+        self._expires_ms = request.expires_ms
+        self._tokens = dict(zip(keys, request.contexts, strict=False))
+        # By key, until when an extension has promised it to live.
+        self._extended_ms = {} if request.contexts else dict.fromkeys(keys, request.expires_ms)
+        self._missed: dict[bytes, bytes] = {}  # by key, the merge of the copies with other writes
+        self._rounds = 0
+
+    def note(self, key: bytes, sent: bytes, copy: bytes) -> None:
+        """An owner had this copy when it got the record ``sent``; ``b""`` if it reports none."""
+        # An owner that was not asked for expiries may report the context of siblings instead.
+        with suppress(ValueError):
+            known = records.check(copy)
+            if not dominates(records.context_of(sent), known):
+                self._missed[key] = records.join_records(self._missed.get(key), copy)
+            # A copy that lacks what the writer has read may have the expiry of an older value.
+            if key in self._tokens and dominates(known, context_in(self._tokens[key])):
+                ends = [it.expires_ms for it in records.newest_first(copy)[:1] if not it.tombstone]
+                if (expires_ms := max(ends, default=0)) > self._expires_ms:
+                    self._extended_ms[key] = max(expires_ms, self._extended_ms.get(key, 0))
+
+    def extend(self, writes: WriteSet, wall_ms: int) -> bool:
+        """Extend the records that expire too early. Returns whether they need another round."""
+        if self._tokens:  # The expiry that the writer has read may have passed on the way.
+            wall_ms = min(wall_ms, self._expires_ms - 1)
+        after = []
+        for key, sent in zip(writes.keys, writes.records, strict=True):
+            merged = records.join_records(sent, self._missed.get(key, sent))
+            extended = merged
+            if key in self._extended_ms:
+                extended = records.extended(merged, wall_ms, self._extended_ms[key])
+            after.append(sent if extended == merged else extended)
+        if after == writes.records or self._rounds == ROUNDS_MAX:
+            return False
+        self._rounds += 1
+        writes.records = after
+        return True
