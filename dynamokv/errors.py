@@ -326,7 +326,7 @@ class BatchError(DynamoKVError):
 
 def batch_error(kind: type[DynamoKVError], message: str) -> BatchError:
     """A ``BatchError`` that is also of this kind."""
-    return _batch_error_class(kind)(message)
+    return _batch_error_class(kind)(message)  # type: ignore[arg-type]
 
 
 @cache
