@@ -102,9 +102,9 @@ def test_the_only_member_serves_nothing_until_the_loss_of_its_log_is_accepted(
             refusal(lambda: [*kv.keys()]),
         ]
         status = kv.status()
-    assert all(errors)
     assert not status["healthy"]
     advice = command_in(status["not_ready_because"])
+    assert [command_in(it) for it in errors] == [advice] * len(errors)
     command = [str(directory) if it == "DIRECTORY" else it for it in advice]
     if engine is OwnEngine:
         assert main(command) == 2

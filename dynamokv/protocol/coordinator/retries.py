@@ -22,7 +22,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.errors import recover_advice
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Reply, Request, Requeue, Send
-from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.base.process_state import NotAsked, ProcessState
 from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.records.keys import partition_of
 from dynamokv.ring.regions import Group
@@ -80,7 +80,12 @@ def next_attempt(state: ProcessState, request: Any, deadline: float, *, has_wait
 
 
 def with_advice(state: ProcessState, request: Any, failure: m.Failed) -> m.Failed:
-    """This failure, with the cure if most owners of the request are down, and not expected back."""
+    """This failure, with the cure if most owners of the request are down, and not expected back,
+    or if the own copy has lost writes."""
+    if failure.code in NOT_SERVED and state.has_lost_writes(_partitions_of(state, request)):
+        own = state.settings.address
+        others = [line for line in failure.failed if not line.startswith(f"{own} ")]
+        failure = failure._replace(failed=[f"{own} ({NotAsked.IN_DOUBT})", *others])
     is_new = m.Cause.OWNERS_LOST not in failure.cause  # That cause marks one that has the cure.
     is_lost = failure.code in NOT_SERVED and any(
         2 * len(state.peers.up.intersection(owners)) <= len(owners)

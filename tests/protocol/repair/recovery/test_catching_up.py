@@ -10,6 +10,7 @@ from dynamokv.protocol.replica.doubt import DoubtCause
 from dynamokv.testing.disk_loss import PowerCut
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
+from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.repair.recovery.forgetful_ring import NAME, ForgetfulRing, after_a_lost_log
 
 
@@ -165,6 +166,8 @@ def test_the_only_member_waits_for_its_operator_at_each_loss():
         for accept_loss in False, True:
             ring.start("n1", seconds=3.0)
             assert (ring.incr("n1"), ring.get("n1")) == (None, None)
+            [failure] = ring.cluster.ask(ring["n1"], increment(1)).failed
+            assert "--accept-loss" in failure
             assert "--accept-loss" in judge(ring["n1"].core.life).reason
             ring.stop("n1")
             ring.abandon("n1", accept_loss=accept_loss)
