@@ -11,6 +11,7 @@ from dynamokv.config.settings import (
     has_files,
     is_default,
     is_private,
+    require_chosen_storage,
     ring_addresses,
     setting,
 )
@@ -27,6 +28,7 @@ __all__ = [
     "has_files",
     "is_default",
     "is_private",
+    "require_chosen_storage",
     "ring_addresses",
     "setting",
     "split_address",

@@ -250,8 +250,11 @@ class NodeConfig(CommonConfig):
     Names are resolved again every 30 seconds, and when a connection breaks."""
 
     data_dir: Path | None = None
-    """Directory for the member's identity and data. Default: memory only, so each start creates a
-    new, empty member."""
+    """Directory for the member's identity and data. Without it, the data is in memory, and each
+    start creates a new, empty member.
+
+    A member with a secret, or on the network, needs it, unless ``engine="memory"`` or
+    ``memory_bytes_max`` chooses memory."""
 
     shared: bool | Literal["attach"] = False
     """Whether the processes of this host share one member. With ``attach``, this process uses that
@@ -280,8 +283,8 @@ class NodeConfig(CommonConfig):
     key. Spreading a key's copies evenly over the zones takes priority over weights."""
 
     insecure: bool = False
-    """Allow binding a non-loopback address without a secret: every process that can reach the port
-    can then read and write all data."""
+    """Without a secret, admit other users of this machine, and allow a non-loopback address: every
+    process that can reach the port can then read and write all data."""
 
     durability: Durability = Durability.FSYNC
     """When writes are synced to disk: ``fsync``, ``interval`` or ``os``.
@@ -600,7 +603,21 @@ def ring_addresses(source: str | Path | None = None) -> tuple[str, ...]:
 
 def is_private(member: NodeConfig) -> bool:
     """Whether no setting says who else may connect to this member, so that no other user may."""
-    return type(member.address) is _NotGiven and not (member.has_keys or member.insecure)
+    return not (member.has_keys or member.insecure)
+
+
+def require_chosen_storage(member: NodeConfig) -> None:
+    """Raise ``ConfigError`` if a member that is more than a trial on loopback would keep its data
+    in memory, although no setting asks for that."""
+    if member.data_dir or member.engine == MEMORY or member.memory_bytes_max is not None:
+        return
+    host = split_address(member.advertise or member.address)[0]
+    if member.has_keys or (_remote_seeds(member) if host == AUTO else not is_loopback(host)):
+        raise ConfigError(
+            "this member has no data_dir, so its ring would lose all data when the members stop "
+            "together: set data_dir to a directory that outlives the process. For a cache, or a "
+            "script that only visits a ring, pass engine='memory'"
+        )
 
 
 def is_default(size_bytes: int) -> bool:

@@ -1,4 +1,4 @@
-"""Peer credentials for TCP: which user of this machine has a socket on the IPv4 loopback.
+"""Peer credentials for TCP: which user of this machine has a socket on loopback.
 
 Linux answers by ``sock_diag(7)``. Sandboxes that forbid netlink still have the tables in ``/proc``,
 which take longer to read. Both name root for a socket that its process has closed, so a socket
@@ -11,6 +11,7 @@ import socket
 import sys
 from _socket import socket as plain_socket  # gevent replaces the one of ``socket``
 from contextlib import closing
+from ipaddress import ip_address
 from pathlib import Path
 from struct import pack, unpack, unpack_from
 from typing import Final, TypeAlias
@@ -75,9 +76,10 @@ def are_users_known() -> bool:
 def _from_netlink(local: SocketAddress, remote: SocketAddress) -> tuple[int, ...] | None:
     """The user and the inode of a socket, by asking the kernel."""
     ports = pack("!HH", local[1], remote[1])
-    hosts = socket.inet_aton(local[0]), socket.inet_aton(remote[0])
+    hosts = _packed(local), _packed(remote)
+    family = socket.AF_INET if len(hosts[0]) == 4 else socket.AF_INET6
     # An ``inet_diag_req_v2``: family, protocol and states; then ports, hosts, interface and cookie.
-    request = pack("=BBxxI", socket.AF_INET, socket.IPPROTO_TCP, _ANY)
+    request = pack("=BBxxI", family, socket.IPPROTO_TCP, _ANY)
     request += pack("=4s16s16sIII", ports, *hosts, 0, _ANY, _ANY)
     # An ``nlmsghdr`` of 16 bytes: length, type and flags.
     head = pack("=IHH8x", 16 + len(request), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST)
@@ -94,8 +96,10 @@ def _from_netlink(local: SocketAddress, remote: SocketAddress) -> tuple[int, ...
 
 def _from_tables(local: SocketAddress, remote: SocketAddress) -> tuple[int, ...] | None:
     """The same from ``/proc``. An IPv6 socket shows an IPv4 address behind a prefix."""
-    for name, prefix in (("tcp", b""), ("tcp6", bytes(10) + b"\xff\xff")):
-        wanted = b" %s %s " % (_in_table(local, prefix), _in_table(remote, prefix))
+    ipv4_tables = ("tcp", b""), ("tcp6", bytes(10) + b"\xff\xff")
+    for name, prefix in ipv4_tables if len(_packed(local)) == 4 else [("tcp6", b"")]:
+        size = len(prefix + _packed(local))
+        wanted = b" %s %s " % (_in_table(local, prefix, size), _in_table(remote, prefix, size))
         with Path("/proc/net", name).open("rb") as table:
             for line in table:
                 if wanted in line:
@@ -104,8 +108,12 @@ def _from_tables(local: SocketAddress, remote: SocketAddress) -> tuple[int, ...]
     return None
 
 
-def _in_table(address: SocketAddress, prefix: bytes) -> bytes:
+def _in_table(address: SocketAddress, prefix: bytes, size: int) -> bytes:
     """An address as those tables write it: 127.0.0.1:7401 is ``0100007F:1CE9`` on x86."""
-    host = (bytes(len(prefix)) if address == LISTENING else prefix) + socket.inet_aton(address[0])
+    host = bytes(size) if address == LISTENING else prefix + _packed(address)
     words = unpack(f"={len(host) // 4}I", host)
     return b"%08X" * len(words) % words + b":%04X" % address[1]
+
+
+def _packed(address: SocketAddress) -> bytes:
+    return ip_address(address[0]).packed

@@ -17,6 +17,7 @@ from contextlib import closing, suppress
 from typing import Final
 
 from dynamokv.transport.socket_users import LISTENING, user_of
+from dynamokv.util.addresses import is_loopback
 
 _GREETING: Final = b"\xff" + bytes(7) + b"\x01\x7f\x03"
 """The beginning of a greeting (rfc.zeromq.org/spec/23): signature and version. The peer answers
@@ -61,7 +62,7 @@ async def _refuses_this_user(ip: str, port: int) -> bool:
     """Whether another user owns the peer's listening socket, and the peer hangs up after the
     greetings. That is how a member without keys shuts out other users (``user_gate.py``)."""
     with suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
-        if ip != "127.0.0.1" or user_of((ip, port), LISTENING) in (None, os.geteuid()):
+        if not is_loopback(ip) or user_of((ip, port), LISTENING) in (None, os.geteuid()):
             return False
         async with asyncio.timeout(GREETING_SECONDS):
             reader, writer = await asyncio.open_connection(ip, port)

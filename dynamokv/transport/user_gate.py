@@ -1,4 +1,4 @@
-"""Keeps other users of this machine away from a member that listens on 127.0.0.1 without keys.
+"""Keeps other users of this machine away from a member that listens on loopback without keys.
 
 The kernel says which user owns the other end of a connection. So a peer needs no credentials.
 
@@ -57,10 +57,10 @@ class UserGate(Watched):
         asked.bind(ZAP_ENDPOINT)
         super().__init__(loop, asked)
 
-    def watch(self, monitor: ConnectionMonitor, address: SocketAddress) -> None:
-        """Follow the connections of the socket that listens at ``address``, by its monitor."""
+    def watch(self, monitor: ConnectionMonitor, addresses: Collection[SocketAddress]) -> None:
+        """Follow the connections of the socket that listens at these addresses, by its monitor."""
         self._monitor = monitor
-        self._address = address
+        self._addresses = {plain_address(*it) for it in addresses}
         monitor.on_accepted = self._unadmitted.add
         monitor.on_ended = self._on_ended
 
@@ -98,9 +98,9 @@ class UserGate(Watched):
         with suppress(OSError):
             if stat.S_ISSOCK(os.fstat(descriptor).st_mode):
                 with closing(_socket.socket(type=kind, fileno=os.dup(descriptor))) as copy:
-                    if is_tcp(copy) and plain_address(*copy.getsockname()) == self._address:
-                        peer = plain_address(*copy.getpeername())
-                        if self._admits(user_of(peer, self._address)):
+                    own = plain_address(*copy.getsockname()) if is_tcp(copy) else None
+                    if own is not None and own in self._addresses:
+                        if self._admits(user_of(plain_address(*copy.getpeername()), own)):
                             return True
                         copy.shutdown(_socket.SHUT_RDWR)
         return False

@@ -55,7 +55,7 @@ from typing import Final
 
 from xxhash import xxh3_64_hexdigest
 
-from dynamokv.config import BOUND_WITH_DIRECTORY, NodeConfig, has_files
+from dynamokv.config import BOUND_WITH_DIRECTORY, NodeConfig, has_files, require_chosen_storage
 from dynamokv.config.engines import name_of
 from dynamokv.errors import ConfigError, DiskFull, StorageError
 from dynamokv.runtime.engines.ownership import check_mark, names_in
@@ -167,6 +167,8 @@ class SharedDirectory:
                 check_mark(config.data_dir, name_of(config.engine))
             folder = Path(os.path.realpath(config.data_dir))
         elif is_fixed(config.address):
+            if not self.attaches:
+                require_chosen_storage(config)
             ours = folder_of_user(IN_MEMORY, create=not self.attaches)
             folder = ours / _digest(f"{config.cluster} {config.address}")
             config = _in_memory(config, folder)

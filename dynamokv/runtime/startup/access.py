@@ -20,7 +20,6 @@ log = get_logger("dynamokv.runtime")
 
 def admitted_users(config: NodeConfig) -> set[int] | None:
     """The only users who may connect; None if the user does not matter, or cannot be known."""
-    # A member is private if it has no keys, no configured address, and no ``insecure``.
     if not is_private(config) or not are_users_known():
         return None
     owner = owner_of(config.data_dir) if config.data_dir else None

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.config import CLUSTER_WIDE, NodeConfig, has_files
+from dynamokv.config import CLUSTER_WIDE, NodeConfig, has_files, require_chosen_storage
 from dynamokv.errors import (
     AddressInUse,
     ClusterMismatch,
@@ -110,8 +110,9 @@ async def open_node(
     Raises:
         JoinError: no ring, another ring, or a refusal.
         StorageError: the data directory cannot be used.
-        ConfigError: the address cannot be bound on this machine.
+        ConfigError: the address cannot be bound on this machine, or ``data_dir`` is missing.
     """
+    require_chosen_storage(config)
     with resources.explained():
         # Check for the free file descriptors of a start. The event loop has its own already.
         resources.require(resources.START - resources.LOOP)

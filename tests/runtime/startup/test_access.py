@@ -20,6 +20,12 @@ from tests.waiting import SECONDS
 pytestmark = needs.linux
 
 
+def has_ipv6():
+    with suppress(OSError), socket.create_server(("::1", 0), family=socket.AF_INET6):
+        return True
+    return False
+
+
 def read(address):
     with dynamokv.connect([address], timeout=SECONDS) as client:
         return client.get("key")
@@ -60,9 +66,22 @@ def test_a_url_of_a_directory_admits_no_other_user(tmp_path, caplog):
 
 
 @needs.root
-@pytest.mark.parametrize("settings", [{"address": "127.0.0.1:0"}, {"insecure": True}, {}])
 @pytest.mark.slow
-def test_an_address_admits_all_users_and_a_directory_its_owner(tmp_path, caplog, settings):
+@pytest.mark.parametrize("address", ["127.0.0.1:0", "127.0.0.2:0", "localhost:0", "[::1]:0"])
+def test_no_loopback_address_admits_another_user(address):
+    """To spell out the default address let every user of the machine read and write all data."""
+    if address.startswith("[") and not has_ipv6():
+        pytest.skip("this machine has no IPv6")
+    with dynamokv.join(address, partitions=8) as kv:
+        kv.put("key", 1)
+        assert read(kv.address) == 1
+        assert "another user" in read_as_nobody(kv.address)
+
+
+@needs.root
+@pytest.mark.parametrize("settings", [{"insecure": True}, {}])
+@pytest.mark.slow
+def test_insecure_admits_all_users_and_a_directory_its_owner(tmp_path, caplog, settings):
     caplog.set_level(logging.INFO, "dynamokv")
     if not settings:
         os.chown(tmp_path, NOBODY, NOBODY)
@@ -119,6 +138,18 @@ def test_only_an_open_socket_has_a_user(monkeypatch, has_netlink):
     with dynamokv.join(partitions=8) as kv:
         assert runtime_of(kv).transport.gate is not None
         assert read(kv.address) is None
+
+
+@pytest.mark.skipif(not has_ipv6(), reason="this machine has no IPv6")
+@pytest.mark.parametrize("has_netlink", [True, pytest.param(False, marks=needs.proc)])
+def test_the_user_of_an_ipv6_socket_is_known(monkeypatch, has_netlink):
+    if not has_netlink:
+        monkeypatch.setattr(socket_users, "_NETLINK_SOCK_DIAG", -1)
+    with socket.create_server(("::1", 0), family=socket.AF_INET6) as server:
+        listening = server.getsockname()[:2]
+        assert socket_users.user_of(listening, socket_users.LISTENING) == os.geteuid()
+        with socket.create_connection(listening) as client:
+            assert socket_users.user_of(client.getsockname()[:2], listening) == os.geteuid()
 
 
 @pytest.mark.parametrize("shared", [False, True])
