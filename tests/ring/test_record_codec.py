@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from dynamokv import limits
-from dynamokv.ring.legacy.conversion import ConversionError, convert, is_outdated, read_stored
+from dynamokv.ring.legacy.conversion import ConversionError, convert, read_stored
 from dynamokv.ring.legacy.placement import place
 from dynamokv.ring.record import (
     BASE_LEVEL,
@@ -114,8 +114,11 @@ def test_each_format_is_read_with_the_base_level_in_its_own_epoch(number, record
 def test_the_present_format_is_read() -> None:
     assert decode(codec.decode(golden(9))) == FINISHED
     assert not needs_lift(encode(FINISHED))
-    assert [is_outdated(codec.decode(golden(it))) for it in (7, 8, 9)] == [True, False, False]
-    assert is_outdated(stored(ring(3)))
+
+
+def test_the_first_topology_needs_a_lift_and_damage_does_not() -> None:
+    assert needs_lift(stored(ring(3)))
+    assert not any(map(needs_lift, (None, [], [0], [True], ["1"])))
 
 
 def test_a_ring_that_regrouped_before_its_lift_goes_on_doing_so() -> None:

@@ -187,15 +187,13 @@ async def _build_member(
     rng = SystemRng()
     keys = await open_keys(config)
     budget = memory_budget(config)
-    await old_ring.check_directory(config)
     engine = await _open_store(config, in_memory=in_memory)
     copies = MemberCopyTable()
     cold_reads = ColdReadSetup(engine, budget.read_threads)
     try:
         known = await in_thread("dynamokv-open", partial(cold_reads.load, rng))
         compare(config, known.topology)
-        if known.is_lifted:
-            await old_ring.check_engine(config, engine)
+        await old_ring.check_engine(config, known)
         await copies.open(config, budget.read_table_bytes, follows_kill=follows_kill)
         transport = ZeroMQTransport(loop, keyring=keys.ring if keys else None)
         forked.watch(transport)  # so that forked children drop its sockets
@@ -251,6 +249,7 @@ async def _build_member(
 async def _open_store(config: NodeConfig, *, in_memory: bool) -> StorageEngine:
     """If this call is cancelled, the store closes as soon as it is open. It waits for that a
     moment, because the application may want to open the directory again."""
+    await old_ring.check_directory(config)
     return await in_thread(
         "dynamokv-open",
         lambda: open_engine(config, in_memory=in_memory),

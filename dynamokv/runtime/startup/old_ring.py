@@ -12,7 +12,7 @@ no new row. Each directory is checked once, because the member then stores the l
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
@@ -20,11 +20,12 @@ from typing import Final
 from dynamokv.config import NodeConfig, client_of
 from dynamokv.config.engines import LSM
 from dynamokv.errors import ClusterMismatch, JoinTimeout, StorageError
-from dynamokv.ports import StorageEngine
 from dynamokv.protocol.replica.identity import Identity
 from dynamokv.records.keys import IDENTITY_ROW, TOPOLOGY_ROW
-from dynamokv.ring.legacy.conversion import ConversionError, is_outdated, read_stored
+from dynamokv.ring.legacy.conversion import ConversionError, read_stored
 from dynamokv.ring.record import addresses_of
+from dynamokv.ring.record_codec import needs_lift
+from dynamokv.runtime.startup.boot import Remembered
 from dynamokv.runtime.startup.client import open_client
 from dynamokv.runtime.threads.thread import in_thread
 from dynamokv.storage.files import RealFiles
@@ -45,13 +46,13 @@ async def check_directory(config: NodeConfig) -> None:
         await _ask(config, await in_thread("dynamokv-open", lambda: _peers_in(directory)))
 
 
-async def check_engine(config: NodeConfig, engine: StorageEngine) -> None:
-    """The check for any other engine. Raises ``JoinRefused``."""
-    if config.engine not in (None, LSM):
-        await _ask(config, await in_thread("dynamokv-open", lambda: _peers_to_ask(engine.get)))
+async def check_engine(config: NodeConfig, known: Remembered) -> None:
+    """The check for any other engine, by what its store remembers. Raises ``JoinRefused``."""
+    if known.is_lifted and config.engine not in (None, LSM):
+        await _ask(config, known.addresses[1:])
 
 
-async def _ask(config: NodeConfig, peers: list[str]) -> None:
+async def _ask(config: NodeConfig, peers: Sequence[str]) -> None:
     if peers:
         asking = client_of(config, also=peers)
         # These errors say that no member of this ring runs.
@@ -60,23 +61,14 @@ async def _ask(config: NodeConfig, peers: list[str]) -> None:
 
 
 def _peers_in(directory: Path) -> list[str]:
+    """The addresses of the other members, if the stored record has to be lifted."""
     with suppress(*_FAULTS), closing(RealFiles()) as files:
         store = ClosedStore(files, directory)
         # A level never falls, so a present record in the tables saves reading the logs twice.
-        if (flushed := store.flushed(TOPOLOGY_ROW)) is None or _needs_lift(flushed):
-            return _peers_to_ask(store.get)
-    return []
-
-
-def _peers_to_ask(get: Callable[[bytes], bytes | None]) -> list[str]:
-    """The addresses of the other members, if the stored record has to be lifted."""
-    with suppress(*_FAULTS):
-        if (row := get(TOPOLOGY_ROW)) and _needs_lift(row):
-            own_id = Identity.decode(get(IDENTITY_ROW) or b"").node_id
-            members = addresses_of(read_stored(codec.decode(row)))
+        if (row := store.flushed(TOPOLOGY_ROW)) and not needs_lift(codec.decode(row)):
+            return []
+        if (row := store.get(TOPOLOGY_ROW)) and needs_lift(fields := codec.decode(row)):
+            own_id = Identity.decode(store.get(IDENTITY_ROW) or b"").node_id
+            members = addresses_of(read_stored(fields))
             return [address for member, address in members.items() if member != own_id]
     return []
-
-
-def _needs_lift(row: bytes) -> bool:
-    return is_outdated(codec.decode(row))
