@@ -10,6 +10,7 @@ from dynamokv.api.plumbing import calls, drivers
 from dynamokv.api.sets.calls import RETRIES_MAX, Change
 from dynamokv.testing.ring import Ring
 from dynamokv.wire import messages as m
+from tests.advice.following import refusal, said
 from tests.support.handles import scope_of, session_of
 
 NUMBERS = count()
@@ -33,9 +34,8 @@ def test_only_a_sloppy_level_writes_without_a_quorum_of_owners(strict):
         ring.advance(3)
         with pytest.raises(dynamokv.Unavailable):
             first.put("bob", "revoked")
-        with pytest.raises(dynamokv.UsageError, match="SLOPPY_QUORUM"):
-            first.put("bob", "revoked", sloppy=True)
-        assert first.put("bob", "revoked", consistency="SLOPPY_QUORUM").sloppy
+        cure = said(refusal(first.put, "bob", "revoked", sloppy=True), r'consistency="(\w+)"')
+        assert first.put("bob", "revoked", consistency=cure).sloppy
 
 
 def test_a_strict_put_tells_members_of_the_previous_release_to_count_only_owners():

@@ -339,7 +339,7 @@ def test_what_an_owner_without_any_misses_is_kept_by_a_member_that_has_some() ->
     others = [peer for peer in lone.peers if peer not in owners]
     name = lone.name(mine=True)
     lone.put(names=[name], level=ONE, ticket=1)
-    effects = lone.put(names=[name], ticket=2)
+    effects = lone.put(names=[name], level=ONE, ticket=2)
     hints = sent(m.Hint, effects)
     assert sorted(hints) == sorted(others)
     assert {hint.target for hint in hints.values()} == set(owners)

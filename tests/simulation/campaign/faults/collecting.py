@@ -182,7 +182,7 @@ class CopyBehindFallbacks(CopyBeforeCollection):
         network.partition(targets, rest)
         try:
             yield 0.3 + world.plan.notice_us / 1e6
-            self.ask(self.target.write, owner)
+            self.ask(self.target.write, owner, Consistency.SLOPPY_QUORUM)
             yield 0.2
             if self._forget():
                 network.reunite(targets, [owner.address])
