@@ -30,7 +30,6 @@ from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.ports import Clock
 from dynamokv.records.intents import Release, WriteIntent, intent_in
-from dynamokv.util import gil
 from dynamokv.util.backoff import Backoff
 from dynamokv.wire.messages.atomic import Action, AtomicDone
 from dynamokv.wire.messages.causes import Cause
@@ -115,14 +114,12 @@ class HeldKeys:
         yield from together([self.release(it, primary.id, Release.APPLY) for it in primary.others])
         yield from self.release(primary.primary, primary.id, Release.APPLY)
 
-    def read_first_in_line(self, name: bytes) -> Call[AtomicDone]:
-        """Read a busy key, so that a hold which follows at once finds it unchanged. Between a plain
-        read and its hold, some other write would always arrive. So the key is held during the read,
-        which makes the other writers back off."""
-        intent = WriteIntent(gil.urandom(16), name, [], patience_ms=0)
+    def reserve(self, name: bytes, id: bytes, patience_ms: int) -> Call[AtomicDone]:
+        """Read a key, and keep it from changing until the attempt with this id holds or releases
+        it. On a busy key, some other write would always come between a plain read and its hold."""
+        intent = WriteIntent(id, name, [], patience_ms)
         yield from self.send(name, Action.HOLD, intent.encode(), waits=True)
         found = yield from self.release(name, b"", Release.UNDO_IF_LATE)
-        yield from self.release(name, intent.id, Release.UNDO_AFTER_CONFLICT)
         held = intent_in(found.content)
         return found if held is None else _state_before(held, found.version)
 

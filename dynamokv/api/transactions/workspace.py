@@ -63,6 +63,7 @@ class Workspace:
             keep. Their holds name it, and fail with ``Cause.INDEXED`` unless the fence allows it.
         primary, commit_token: in a write with a ``request`` id, the key whose commit has to decide
             the transaction, and the token of that commit. Otherwise both are empty.
+        reservation: the id of the attempt, if it has reserved ``primary`` before reading it.
         on_primary_held: gets the real version of ``primary``, before any other key is held.
     """
 
@@ -75,7 +76,7 @@ class Workspace:
         self.writes: dict[bytes, KeyCopy] = {}
         self.versions: dict[bytes, int] = {}
         self.catalog_versions: dict[bytes, int] = {}
-        self.primary = self.commit_token = b""
+        self.primary = self.commit_token = self.reservation = b""
         self.on_primary_held: Callable[[int], None] | None = None
 
     def __getitem__(self, name: bytes) -> KeyCopy:

@@ -11,6 +11,7 @@ import dynamokv
 from dynamokv import Index, Overloaded, UsageError
 from dynamokv.api.plumbing.atomic_request import RetryToken
 from dynamokv.api.plumbing.calls import Scope
+from dynamokv.api.plumbing.held_keys import HeldKeys
 from dynamokv.api.transactions.request_receipts import RequestReceipt
 from dynamokv.api.transactions.workspace import Workspace
 from dynamokv.backup import export_to
@@ -18,6 +19,7 @@ from dynamokv.limits import REQUESTS_KEPT
 from dynamokv.records.keys import atomic_name
 from dynamokv.testing import Ring
 from dynamokv.wire.messages import atomic
+from tests.support.upgraded import founded_earlier
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "request-receipt-v1.txt"
 
@@ -135,7 +137,7 @@ def test_writes_with_and_without_an_id_keep_their_order(simulated, key):
 
 @pytest.mark.slow
 def test_it_succeeds_while_plain_writes_keep_its_key_busy():
-    """Each attempt finds that the key has changed since its read, unless it makes them wait."""
+    """Each attempt finds that the key has changed since its read, unless it reserves it."""
 
     async def main(ring):
         done, counts = asyncio.Event(), []
@@ -157,6 +159,21 @@ def test_it_succeeds_while_plain_writes_keep_its_key_busy():
         counts = asyncio.run(main(ring))
     assert sorted(counts) == [*range(1, len(counts) + 1)]
     assert len(counts) > 20
+
+
+@pytest.mark.slow
+def test_no_key_is_reserved_until_the_upgrade_is_finished(monkeypatch):
+    """A member of 0.9.0 would refuse the hold that follows."""
+
+    async def race(ring):
+        buckets = [it.asynchronous.atomic("b") for it in ring] * 2
+        return await asyncio.gather(*(b.incr("k", request=str(n)) for n, b in enumerate(buckets)))
+
+    monkeypatch.delattr(HeldKeys, "reserve")
+    with founded_earlier(), Ring(3, partitions=8) as ring:
+        counts = asyncio.run(race(ring))
+        assert sorted(counts) == [*range(1, 7)]
+        assert asyncio.run(race(ring)) == counts
 
 
 @pytest.mark.parametrize("call", ["put", "add", "incr"])

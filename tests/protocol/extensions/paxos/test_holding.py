@@ -70,6 +70,16 @@ def test_a_held_key_refuses_all_plain_requests_for_ever():
             decide(held, request, 3, HELD_MS)
 
 
+def test_a_hold_replaces_the_reservation_of_its_own_attempt():
+    reserved = after(hold(new=None))
+    assert state(after(hold(), commit(), found=reserved))[1] == state(after(hold(), commit()))[1]
+    assert state(after(hold()._replace(expected=7), found=reserved)) == state(OLD)
+    committed = after(hold(new=None, others=[OTHER]), commit())
+    for found, request in [(reserved, hold(id=b"2")), (after(hold()), hold()), (committed, hold())]:
+        with pytest.raises(KeyHeld):
+            decide(found, request, 9, NOW_MS)
+
+
 def test_a_repeated_refusal_shows_no_intent():
     refused = write(expected=7, again=True)
     assert decide(after(refused, hold()), refused, 4, NOW_MS).outcome.content == b""
