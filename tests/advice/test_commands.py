@@ -98,7 +98,7 @@ def test_a_command_finds_its_ring_by_each_named_setting(setting, told, monkeypat
 def test_a_misplaced_secret_works_in_both_named_places(told, tmp_path):
     (file := tmp_path / "secret").touch(0o600)
     file.write_text(secret := dynamokv.new_secret())
-    with dynamokv.join(secret=secret) as kv:
+    with dynamokv.join(secret=secret, engine="memory") as kv:
         assert main(["status", kv.address, "--cluster", secret])
         assert main(["status", kv.address, said(told(), r"file of (--[\w-]+)"), str(file)]) == 0
         assert main(["status", f"dynamokv://{kv.address}?secret={secret}"]) == 0

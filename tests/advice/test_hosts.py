@@ -49,7 +49,7 @@ def serves(kv):
     ("member", "client"), [(SECRET, ()), (SECRET, OTHER), ((), OTHER)], ids=["none", "other", "one"]
 )
 def test_a_client_gets_in_with_the_secret_of_the_member(member, client):
-    with dynamokv.join(secret=member) as kv:
+    with dynamokv.join(secret=member, engine="memory") as kv:
         message = refusal(dynamokv.connect, [kv.address], secret=client)
         assert serves(dynamokv.connect([kv.address], **named(message, secret=member)))
 
@@ -57,27 +57,27 @@ def test_a_client_gets_in_with_the_secret_of_the_member(member, client):
 def test_a_client_gets_in_once_it_is_in_the_named_file_and_has_it(tmp_path):
     lines = [f"member {dynamokv.public_key(SECRET)}", f"client {dynamokv.public_key(OTHER)}"]
     (file := tmp_path / "authorized").write_text("\n".join(lines))
-    with dynamokv.join(secret=SECRET, authorized_keys=file) as kv:
+    with dynamokv.join(secret=SECRET, authorized_keys=file, engine="memory") as kv:
         cure = named(refusal(dynamokv.connect, [kv.address], secret=OTHER), authorized_keys=file)
         assert serves(dynamokv.connect([kv.address], secret=OTHER, **cure))
 
 
 def test_a_member_whose_key_was_revoked_serves_after_a_restart(tmp_path, caplog):
     file = secret_file(tmp_path / "secret", SECRET)
-    with dynamokv.join(secret_file=file):
+    with dynamokv.join(secret_file=file, engine="memory"):
         secret_file(file, OTHER)
         until(lambda: "restart the member with a valid secret" in caplog.text, "the advice")
-    with dynamokv.join(secret_file=file) as kv:
+    with dynamokv.join(secret_file=file, engine="memory") as kv:
         assert serves(dynamokv.connect([kv.address], secret=OTHER))
 
 
 def test_an_open_member_refuses_strangers_with_the_named_setting(tmp_path, caplog, capsys):
     caplog.set_level(logging.INFO, "dynamokv")
-    dynamokv.join(free_addresses(1)[0]).close()
+    dynamokv.join(insecure=True).close()
     message = said(caplog.text, ".*has no secret.*")
     assert main(command_in(message)) == 0
     file = secret_file(tmp_path / "secret", capsys.readouterr().out.strip())
-    with dynamokv.join(free_addresses(1)[0], **named(message, secret_file=file)) as kv:
+    with dynamokv.join(engine="memory", **named(message, secret_file=file)) as kv:
         assert "needs keys" in refusal(dynamokv.connect, [kv.address])
 
 
@@ -212,15 +212,18 @@ def test_a_member_command_finds_its_address_with_the_named_settings(tmp_path, ca
 
     @on_host("10.9.0.1/24")
     def _():
-        member = start_member(tmp_path, "--seeds", seed, "--secret-file", str(file))
+        member = start_member(
+            tmp_path, "--seeds", seed, "--secret-file", str(file), "--data-dir", "a"
+        )
         member.stop(signal.SIGTERM)
         assert member.address == seed
 
 
-def test_a_host_with_several_addresses_serves_at_the_one_in_the_named_setting():
+def test_a_host_with_several_addresses_serves_at_the_one_in_the_named_setting(tmp_path):
     @on_host("10.9.0.1/24", "10.9.0.2/24")
     def _():
         settings = {"seeds": "10.9.0.1,10.9.0.2", "secret": SECRET, "expect_members": 1}
+        settings["data_dir"] = tmp_path
         message = refusal(dynamokv.join, **settings)
         cure = named(message, address=said(message, r": (10\S+),"))
         assert serves(dynamokv.join(**settings, **cure))
@@ -332,9 +335,9 @@ def test_a_member_behind_nat_serves_with_the_named_address_and_setting():
     @on_host("10.9.0.1/24")
     def _():
         outside = "10.9.0.2:7401"
-        message = refusal(dynamokv.join, outside, secret=SECRET)
+        message = refusal(dynamokv.join, outside, secret=SECRET, engine="memory")
         bind, cure = said(message, r"NAT, bind (\S+)"), named(message, advertise=outside)
-        assert serves(dynamokv.join(bind, secret=SECRET, **cure))
+        assert serves(dynamokv.join(bind, secret=SECRET, engine="memory", **cure))
 
 
 def test_a_member_of_another_ring_is_left_alone_with_other_seeds(tmp_path, caplog):

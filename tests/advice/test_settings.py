@@ -118,15 +118,15 @@ def test_what_the_named_command_prints_is_a_secret(wrong, printed):
 
 def test_an_empty_secret_file_takes_the_output_of_the_named_command(tmp_path, printed):
     (file := tmp_path / FILE).touch(0o600)
-    file.write_text(printed(command_in(refusal(dynamokv.join, secret_file=file))))
-    with dynamokv.join(secret_file=file) as member:
+    file.write_text(printed(command_in(refusal(dynamokv.join, secret_file=file, engine="memory"))))
+    with dynamokv.join(secret_file=file, engine="memory") as member:
         assert member.status()["encrypted"]
 
 
 def test_a_member_starts_once_the_named_line_authorizes_it(tmp_path):
     other = dynamokv.public_key(dynamokv.new_secret())
     (file := tmp_path / "authorized").write_text(f"member {other}\n")
-    settings = {"secret": SECRET, "authorized_keys": file}
+    settings = {"secret": SECRET, "authorized_keys": file, "engine": "memory"}
     line = said(refusal(dynamokv.join, **settings), "add the line '(.*)'")
     file.write_text(f"{file.read_text()}{line}\n")
     with dynamokv.join(**settings) as member:
@@ -139,7 +139,7 @@ def test_a_member_starts_once_the_named_line_authorizes_it(tmp_path):
     ids=["password", "timeouts"],
 )
 def test_a_url_takes_the_parameter_that_its_error_names(wrong, value):
-    with dynamokv.join(secret=SECRET) as member:
+    with dynamokv.join(secret=SECRET, engine="memory") as member:
         message = refusal(dynamokv.from_url, wrong.format(member.address).rstrip("?&"))
         name = said(message, r"(?:as \?|calls with )(\w+)")
         query = "&".join(map("=".join, {"secret": SECRET, name: value}.items()))

@@ -52,7 +52,7 @@ def test_a_client_key_may_borrow_and_close_returns_the_loan(tmp_path, monkeypatc
     keys = tmp_path / "authorized_keys"
     keys.write_text("".join(f"{it} {dynamokv.public_key(file)}\n" for it, file in files.items()))
     member, client = ({"secret_file": file, "authorized_keys": keys} for file in files.values())
-    with dynamokv.join(LOOPBACK, **member) as node:
+    with dynamokv.join(LOOPBACK, engine="memory", **member) as node:
         with dynamokv.connect([node.address], **client) as kv:
             for reader, writer in ((kv, node), (kv.atomic("a"), node.atomic("a"))):
                 borrow(kv, reader, None)

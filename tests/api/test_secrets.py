@@ -30,7 +30,7 @@ def secret_file(path: Path, *secrets: str) -> Path:
 def test_the_secret_lets_in_and_shows_up_nowhere(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
     secret = dynamokv.new_secret()
-    with dynamokv.join(LOOPBACK, secret=secret) as kv:
+    with dynamokv.join(LOOPBACK, secret=secret, engine="memory") as kv:
         with dynamokv.connect([kv.address], secret=f" {secret.upper()}\n") as client:
             client.put("key", b"v" * 300_000)
             assert client.get("key") == kv.get("key")
@@ -51,18 +51,20 @@ def test_the_secret_lets_in_and_shows_up_nowhere(caplog: pytest.LogCaptureFixtur
 )
 def test_who_has_another_secret_is_told(member: bool, client: str, says: str) -> None:
     theirs = {"secret": dynamokv.new_secret()} if client == "other" else {}
-    with dynamokv.join(LOOPBACK, **({"secret": dynamokv.new_secret()} if member else {})) as kv:
+    with dynamokv.join(
+        LOOPBACK, secret=dynamokv.new_secret() if member else (), engine="memory"
+    ) as kv:
         with pytest.raises(dynamokv.AuthenticationError, match=says):
             dynamokv.connect([kv.address], **theirs)
         with pytest.raises(dynamokv.AuthenticationError, match=says):
-            dynamokv.join(LOOPBACK, seeds=[kv.address], **theirs)
+            dynamokv.join(LOOPBACK, seeds=[kv.address], engine="memory", **theirs)
 
 
 @pytest.mark.slow
 def test_channels_need_the_secret() -> None:
     secret = dynamokv.new_secret()
     with (
-        dynamokv.join(LOOPBACK, secret=secret) as kv,
+        dynamokv.join(LOOPBACK, secret=secret, engine="memory") as kv,
         dynamokv.connect([kv.address], secret=secret) as client,
         client.subscribe("news") as messages,
     ):
@@ -108,7 +110,7 @@ def test_settings_name_the_cure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     ]
     for settings, says in cases:
         with pytest.raises(ConfigError, match=says) as caught:
-            dynamokv.join(LOOPBACK, **settings).close()
+            dynamokv.join(LOOPBACK, engine="memory", **settings).close()
         assert "hunter2" not in str(caught.value)
         assert "horse" not in str(caught.value)
     with pytest.raises(ConfigError, match=r"not 'dynamokv-secret-\.\.\.'$"):
@@ -152,7 +154,7 @@ def test_a_client_key_reads_and_writes_and_changes_no_members(tmp_path: Path) ->
     keys = tmp_path / "authorized_keys"
     member_line = f"member {dynamokv.public_key(member)} the first\n"
     keys.write_text(member_line + f"client {dynamokv.public_key(client)} the shop\n")
-    with dynamokv.join(LOOPBACK, secret_file=member, authorized_keys=keys) as kv:
+    with dynamokv.join(LOOPBACK, secret_file=member, authorized_keys=keys, engine="memory") as kv:
         shop = {"secret_file": client, "authorized_keys": keys}
         with dynamokv.connect([kv.address], **shop) as shopper:
             shopper.put("key", 1)
@@ -161,7 +163,7 @@ def test_a_client_key_reads_and_writes_and_changes_no_members(tmp_path: Path) ->
             with pytest.raises(dynamokv.ChangeRefused, match="a client key may not"):
                 shopper.plan()
             with pytest.raises(ConfigError, match="does not name this member"):
-                dynamokv.join(LOOPBACK, seeds=[kv.address], **shop)
+                dynamokv.join(LOOPBACK, seeds=[kv.address], engine="memory", **shop)
             with pytest.raises(dynamokv.AuthenticationError, match="authorized_keys do not list"):
                 dynamokv.connect([kv.address], secret_file=other, authorized_keys=keys)
             keys.write_text(member_line)
@@ -183,7 +185,7 @@ def test_a_list_that_cannot_be_read_any_more_changes_nothing(
 ) -> None:
     secret = dynamokv.new_secret()
     file = secret_file(tmp_path / "secret", secret)
-    with dynamokv.join(LOOPBACK, secret_file=file) as kv:
+    with dynamokv.join(LOOPBACK, secret_file=file, engine="memory") as kv:
         file.write_text("rubbish")
         until(lambda: "the keys stay as they are" in caplog.text, "the log says so")
         assert "is not what" in kv.status()["keys_error"]
@@ -260,7 +262,7 @@ def test_a_member_restarts_beside_a_seed_with_another_secret(tmp_path) -> None:
     [address] = free_addresses(1)
     with dynamokv.join(address, **settings) as kv:
         kv.put("key", 1)
-    with dynamokv.join("127.0.0.1:0", secret=theirs) as stranger:
+    with dynamokv.join("127.0.0.1:0", secret=theirs, engine="memory") as stranger:
         seeds = [stranger.address, address]
         with dynamokv.join(address, seeds=seeds, **settings) as kv:
             assert kv.get("key") == 1

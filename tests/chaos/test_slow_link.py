@@ -34,6 +34,7 @@ def member(number: int, address: str, seeds: list[str], **options: Any) -> dynam
         advertise=seeds[number],
         seeds=seeds,
         insecure=True,
+        engine="memory",
         **options,
     )
 

@@ -49,7 +49,7 @@ def test_no_argument_of_any_command_shows_a_secret(word, tmp_path, monkeypatch, 
 @pytest.mark.slow
 def test_commands_that_reach_their_ring_do_not_repeat_its_url(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
-    with dynamokv.join("127.0.0.1:0", secret=SECRET, partitions=4) as kv:
+    with dynamokv.join("127.0.0.1:0", secret=SECRET, partitions=4, engine="memory") as kv:
         url = f"dynamokv://{kv.address}?secret={SECRET}"
         for line in (
             *("status URL", "status URL --check", "status URL URL --check", "status URL URL"),

@@ -147,7 +147,9 @@ def test_keys_are_shown_to_a_client_key_and_to_no_stranger(tmp_path, capsys):
         main(["keygen", "--public", str(tmp_path / name)])
         listed += f"{name} {capsys.readouterr().out}" * (name != "stranger")
     (keys := tmp_path / "keys").write_text(listed)
-    with dynamokv.join("127.0.0.1:0", secret_file=tmp_path / "member", authorized_keys=keys) as kv:
+    with dynamokv.join(
+        "127.0.0.1:0", secret_file=tmp_path / "member", authorized_keys=keys, engine="memory"
+    ) as kv:
         kv.put("session-id", 1)
         for name, code in (("client", 0), ("stranger", 1)):
             url = f"dynamokv://{kv.address}?authorized_keys={keys}&secret_file={tmp_path / name}"

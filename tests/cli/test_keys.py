@@ -56,7 +56,7 @@ def test_a_ring_with_a_secret(tmp_path: Path, capsys: pytest.CaptureFixture[str]
     file = tmp_path / "secret"
     file.touch(0o600)
     file.write_text(dynamokv.new_secret())
-    with dynamokv.join("127.0.0.1:0", secret_file=file) as kv:
+    with dynamokv.join("127.0.0.1:0", secret_file=file, engine="memory") as kv:
         for words in (
             ["put", kv.address, "k", "v"],
             ["get", kv.address, "k"],

@@ -186,12 +186,13 @@ def test_a_member_answers_probes(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("form", ["url", "options"])
-def test_seeds_and_a_secret_are_enough(tmp_path: Path, form: str) -> None:
+def test_seeds_and_a_secret_give_the_address(tmp_path: Path, form: str) -> None:
     secret = tmp_path / "secret"
     secret.write_text(dynamokv.new_secret())
     secret.chmod(0o600)
     url = f"dynamokv://{tmp_path}/ring?seeds=127.0.0.5&secret_file={secret}"
-    words = [url] if form == "url" else ["--seeds", "127.0.0.5", "--secret-file", str(secret)]
+    options = ["--seeds", "127.0.0.5", "--secret-file", str(secret), "--engine", "memory"]
+    words = [url] if form == "url" else options
 
     def run() -> None:
         member = start_member(tmp_path, *words, "--expect-members", "1")

@@ -72,7 +72,7 @@ def test_a_secret_is_not_shown(backend_of, node):
 def test_transport_options_carry_a_secret_that_reports_hide(backend_of):
     secret = dynamokv.new_secret()
     options = {"dynamokv": {"secret": secret}, "global_keyprefix": "shop", "retry_policy": {}}
-    with dynamokv.join("127.0.0.1:0", secret=secret) as kv:
+    with dynamokv.join("127.0.0.1:0", secret=secret, engine="memory") as kv:
         backend = backend_of(f"dynamokv://{kv.address}", result_backend_transport_options=options)
         backend.mark_as_done("t", 1)
         assert list(kv.atomic("celery")) == ["shop_celery-task-meta-t"]

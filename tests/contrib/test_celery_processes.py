@@ -99,7 +99,7 @@ def start(tmp_path):
 def test_a_prefork_worker_stores_results(kind, broker, start, tmp_path, request):
     secret = dynamokv.new_secret()
     if kind == "client":
-        kv = dynamokv.join("127.0.0.1:0", secret=secret)
+        kv = dynamokv.join("127.0.0.1:0", secret=secret, engine="memory")
         request.addfinalizer(kv.close)
         shown = f"dynamokv://{kv.address},{kv.address}"
         url = ours = f"{shown}?secret={secret}"

@@ -48,7 +48,7 @@ def test_all_addresses_and_the_secret_reach_the_cache(tmp_path, url):
     secret = tmp_path / "secret"
     secret.touch(mode=0o600)
     secret.write_text(dynamokv.new_secret())
-    with dynamokv.join(secret_file=secret) as kv:
+    with dynamokv.join(secret_file=secret, engine="memory") as kv:
         (down,) = free_addresses(1)
         write_through_the_site(tmp_path, url.format(folder=tmp_path, down=down, up=kv.address))
         assert dict(kv.atomic("django").items()) == {":1:visits": 7}

@@ -104,7 +104,7 @@ from dynamokv.runtime.threads import event_loop
 from dynamokv.transport import nonblocking
 assert not nonblocking.KEEPS_GIL and not event_loop.KEEPS_GIL
 secret, value = dynamokv.new_secret(), bytes(200_000)
-with dynamokv.join(secret=secret) as member:
+with dynamokv.join(secret=secret, engine="memory") as member:
     with dynamokv.connect([member.address], secret=secret) as client:
         client.put("key", value)
         assert client.get("key") == value

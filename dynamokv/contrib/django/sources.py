@@ -125,7 +125,7 @@ class Source(ABC):
     def _ring_of_tests(self) -> Node:
         if (here := forks.origin()) not in self._of_tests:
             # A finished configuration takes no seeds and no directory from the environment.
-            config = NodeConfig(partitions=TEST_PARTITIONS)
+            config = NodeConfig(partitions=TEST_PARTITIONS, engine="memory")
             node = dynamokv.join(config=config, secret=dynamokv.new_secret())
             if self._of_tests.setdefault(here, node) is not node:
                 node.close()

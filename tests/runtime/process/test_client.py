@@ -274,7 +274,7 @@ def test_lines_are_encrypted_and_follow_a_new_secret(tmp_path, monkeypatch):
     monkeypatch.setattr("dynamokv.runtime.process.key_files.POLL_SECONDS", 0.01)
     old, new = dynamokv.new_secret(), dynamokv.new_secret()
     file = secret_file(tmp_path / "secret", old)
-    member = dynamokv.join("127.0.0.1:0", secret=old, durability="os")
+    member = dynamokv.join("127.0.0.1:0", secret=old, durability="os", engine="memory")
     with member, dynamokv.connect([member.address], secret_file=file) as client:
         before = lines_of(open_lines(client))
         secret_file(file, new)

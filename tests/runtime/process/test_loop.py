@@ -145,7 +145,7 @@ async def test_a_member_binds_a_name_and_is_found_by_it(monkeypatch: pytest.Monk
 
     answers = threading.Event()
     monkeypatch.setattr(socket, "getaddrinfo", here)
-    config = NodeConfig(address="b.test:0", insecure=True)
+    config = NodeConfig(address="b.test:0", insecure=True, engine="memory")
     with pytest.raises(
         JoinTimeout, match=r"cannot listen at b\.test:0: the DNS look-up of its host did not"
     ):

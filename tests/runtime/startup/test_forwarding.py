@@ -23,8 +23,8 @@ def join():
 @pytest.mark.slow
 def test_every_kind_of_call_works_after_leaving(join):
     secret = dynamokv.new_secret()
-    stays = join(secret=secret)
-    goes = join(seeds=[stays.address], secret=secret)
+    stays = join(secret=secret, engine="memory")
+    goes = join(seeds=[stays.address], secret=secret, engine="memory")
     goes["before"] = 1
     with goes.watch("watched") as watch, goes.lock("held") as lock:
         assert not watch.get(SECONDS).exists

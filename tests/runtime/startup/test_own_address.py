@@ -96,7 +96,7 @@ def test_several_addresses_are_listed_in_the_error():
     @on_host("10.8.0.1/24", "10.9.0.1/24", "10.9.0.2/24")
     def _():
         with pytest.raises(dynamokv.ConfigError, match=f"{A}, {B}.*DYNAMOKV_ADDRESS"):
-            dynamokv.join(seeds="10.9.0.1,10.9.0.2,10.9.0.3", insecure=True)
+            dynamokv.join(seeds="10.9.0.1,10.9.0.2,10.9.0.3", insecure=True, engine="memory")
         with pytest.raises(dynamokv.ConfigError, match=f"10.8.0.1:7401, {A}"):
             choose(listed(C, "10.8.0.2:7401"), 7401)
 
@@ -114,17 +114,17 @@ def test_a_host_whose_name_is_a_loopback_address_advertises_the_name(monkeypatch
 def test_a_process_beside_a_seed_with_a_port_takes_a_free_port():
     @on_host("10.9.0.1/24")
     def _():
-        with dynamokv.join(A, insecure=True) as first:
-            with dynamokv.join(seeds=[A], insecure=True) as second:
+        with dynamokv.join(A, insecure=True, engine="memory") as first:
+            with dynamokv.join(seeds=[A], insecure=True, engine="memory") as second:
                 assert second.address.startswith("127.0.0.1:")
                 assert second.status()["cluster_id"] == first.status()["cluster_id"]
             with pytest.raises(dynamokv.AddressInUse, match=A):
-                dynamokv.join(seeds=["10.9.0.1"], insecure=True)
+                dynamokv.join(seeds=["10.9.0.1"], insecure=True, engine="memory")
 
 
 def test_a_name_without_an_address_is_named_in_the_error(names):
     with pytest.raises(dynamokv.JoinTimeout, match=r"own address.*kv\.test:7401"):
-        dynamokv.join(seeds=["kv.test"], insecure=True, timeout=0.05)
+        dynamokv.join(seeds=["kv.test"], insecure=True, timeout=0.05, engine="memory")
 
 
 @pytest.mark.slow

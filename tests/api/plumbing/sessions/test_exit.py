@@ -165,7 +165,7 @@ CLOSED: dict[str, str] = {
     """,
     "joins that fail": """
         for options in ({"seeds": ["127.0.0.1:1"], "timeout": 0.2}, {"address": "10.255.255.1:0",
-                        "insecure": True}):
+                        "insecure": True, "engine": "memory"}):
             try:
                 dynamokv.join(**options)
             except dynamokv.DynamoKVError:
