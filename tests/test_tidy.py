@@ -225,9 +225,7 @@ def branch_on_text(source: Source) -> Iterator[Finding]:
             texts = [node.func.value, *node.args] if node.func.attr in SEARCHES else []
         else:
             continue
-        # ``seeker.py`` looks up an address: some answers have one as their detail.
-        is_address = ast.unparse(node).endswith(" in self.own")
-        if not is_address and any(re.fullmatch(ERROR_TEXT, ast.unparse(it)) for it in texts):
+        if any(re.fullmatch(ERROR_TEXT, ast.unparse(it)) for it in texts):
             yield node.lineno, "read its cause, and not its text"
 
 

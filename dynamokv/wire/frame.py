@@ -20,9 +20,17 @@ from struct import Struct
 from dynamokv import limits
 from dynamokv.types import NODE_ID_BYTES, ClusterId
 from dynamokv.wire import codec
-from dynamokv.wire.generated import KEY_BYTES, READERS, WRITERS, Writers, list_of, read_nothing
+from dynamokv.wire.generated import (
+    KEY_BYTES,
+    READERS,
+    WRITERS,
+    Writers,
+    check_all,
+    list_of,
+    read_nothing,
+)
 from dynamokv.wire.messages import Message, Stamp
-from dynamokv.wire.previous_release import check_all
+from dynamokv.wire.previous_release import OLD_CHECKS
 from dynamokv.wire.schema import Trait, having
 
 FRAME_VERSION = 1
@@ -136,7 +144,7 @@ class FrameReader:
             if not end:
                 # This message is not in the fixed form, so cbor2 reads it and those behind it.
                 rest = b"".join((list_of(left), memoryview(frame)[at:]))
-                return messages + check_all(self._decode(rest))
+                return messages + check_all(self._decode(rest), OLD_CHECKS)
             at = end
         if messages and at == len(frame):
             return messages
@@ -147,4 +155,4 @@ class FrameReader:
                 f"the body of a frame must be a list of at most {limits.MESSAGES_PER_FRAME_MAX} "
                 "messages"
             )
-        return check_all(body)
+        return check_all(body, OLD_CHECKS)

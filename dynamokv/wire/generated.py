@@ -235,6 +235,15 @@ def _struct(run: list[_Slot]) -> struct.Struct:
     return struct.Struct(">" + "".join(format for format, _ in run))
 
 
+def _look_up(source: _Source, field: WireField) -> str:
+    """The condition that finds an enum by its bytes, in half the time of a ``Struct``."""
+    assert field.enum is not None
+    assert field.limits.most is not None
+    numbers = range(field.limits.least, field.limits.most + 1)
+    find = source.bind({_U64 + it.to_bytes(8): field.enum(it) for it in numbers}.get)
+    return f"({field.name}_ := {find}(frame[at : (end := at + 9)])) is not None"
+
+
 def _make_reader(cls: type[Any]) -> _Function:
     """``read(frame, at, messages)`` appends the message that begins at this position, and returns
     where it ends. That may be behind a truncated frame. Returns None for any other form."""
@@ -243,6 +252,9 @@ def _make_reader(cls: type[Any]) -> _Function:
     runs = _runs(source)
     if not runs:
         return read_nothing
+    last = source.fields[-1]
+    # A last run of two slots, a head and an enum, needs no ``Struct``.
+    enum_run = runs.pop() if last.enum and len(runs) > 1 and len(runs[-1]) == 2 else None
     for run in runs:
         layout = _struct(run)
         targets = [
@@ -260,19 +272,22 @@ def _make_reader(cls: type[Any]) -> _Function:
     values = ""
     for name, kind, limits, of_list, _, _, enum in source.fields:
         value = f"{name}_"
-        if kind is bool:
+        if enum_run and name == last.name:
+            conditions.append(_look_up(source, last))
+        elif enum:
+            conditions += source.conditions(value, kind, limits)
+            value = f"{source.bind(enum)}({value})"
+        elif kind is bool:
             conditions.append(f"{value} in {_FALSE, _FALSE + 1}")
             value += f" != {_FALSE}"
         elif kind is bytes and limits.least == limits.most:
             conditions += source.conditions(value, kind, Bounds(test=limits.test))
         else:
             conditions += source.conditions(value, kind, limits)
-        if enum:
-            value = f"{source.bind(enum)}({value})"
         values += f"[{value}], " if of_list else f"{value}, "
     add(f"if not ({' and '.join(conditions) or True}): return")
     add(f"messages.append({source.message(values)})")
-    add("return at" if ends_with_bytes else "return end")
+    add("return at" if ends_with_bytes and not enum_run else "return end")
     return source.compile("read", "frame, at, messages")
 
 
@@ -359,8 +374,9 @@ READERS: Final = _table(_make_reader, lambda cls: (_start(cls) + _U64)[:KEY_BYTE
 """By the start of a message. A tag below 24 takes one byte, and the head of an id follows it."""
 
 
-def check_all(items: list[Any]) -> list[Message]:
-    """Validate decoded CBOR items, and return them as messages.
+def check_all(items: list[Any], old_checks: Mapping[int, _Function] = {}) -> list[Message]:
+    """Validate decoded CBOR items, and return them as messages. ``old_checks`` take the place
+    of ``CHECKS`` for the tags that have another form in the previous release.
 
     Raises:
         ValueError: unknown tag, wrong number of fields, or a field outside of its limits.
@@ -369,7 +385,7 @@ def check_all(items: list[Any]) -> list[Message]:
     for item in items:
         if type(item) is not list or not item or type(tag := item[0]) is not int:
             raise ValueError("malformed message: it must be a list that starts with an integer tag")
-        if tag not in CHECKS:
+        if not (check := old_checks.get(tag) or CHECKS.get(tag)):
             raise ValueError(f"unknown message tag {tag}: the sender may run a newer release")
-        messages.append(CHECKS[tag](item))
+        messages.append(check(item))
     return messages

@@ -8,8 +8,8 @@ Rules:
     - A peer gets the old forms until it has named a higher level than that of 0.9.0 on its present
       connection. It may have been restarted with either release, or be so old that it is refused,
       and it must be able to read why.
-    - An old form is recognised by its tag and its number of fields, whoever has sent it. So no text
-      or budget of a present message has a meaning.
+    - An old form is recognised by a retired tag or action, or by its number of fields, whoever has
+      sent it. So no text or budget of a present message has a meaning.
     - NEVER CHANGE the numbers or the texts of this file: 0.9.0 has the same.
 """
 
@@ -18,13 +18,19 @@ from __future__ import annotations
 import re
 from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, TypeVar
 
 from dynamokv import limits
-from dynamokv.wire import codec, generated
+from dynamokv.types import NODE_ID_BYTES
+from dynamokv.wire import codec
 from dynamokv.wire import messages as m
-from dynamokv.wire.generated import WRITERS, Writers
+from dynamokv.wire.generated import CHECKS, WRITERS, Writers
 from dynamokv.wire.messages import REPAIR, Cause, Failed, Fetch, Message, Refused, Replicate
+from dynamokv.wire.messages.features import ASKS_FEATURES
+from dynamokv.wire.messages.read_leases import LeaseRequest, PartialLeaseRequest, WritesSettled
+from dynamokv.wire.messages.regions import relay_of
+from dynamokv.wire.messages.uses import Reads
 from dynamokv.wire.schema import TAG_OF
 
 LEVEL: Final = 19
@@ -57,7 +63,9 @@ def _purpose_from_budget(message: Fetch | Replicate) -> Message:
     return message._replace(purpose=REPAIR) if message.budget_ms in _REPAIR_BUDGETS else message
 
 
-# --- causes, which 0.9.0 sends as sentences -------------------------------------------------------
+# --- causes and values, which 0.9.0 sends as texts ------------------------------------------------
+
+_WithCause = TypeVar("_WithCause", Failed, Refused, m.JoinAnswer)
 
 _DETAILS: Final = {
     Cause.CLOSING: "closing",
@@ -87,6 +95,13 @@ _AT_BOUND: Final = " is full ("
 coordinator's store has reached its size limit. Without it, it takes the coordinator for busy."""
 
 
+_SECONDS: Final = re.compile(r"[0-9]{1,12}\.[0-9]{6}")
+"""The detail of a failure with the code ``RATE_LIMITED``."""
+
+_WITH_ADDRESS: Final = (m.JoinReason.ASK, m.JoinReason.ELECTED)
+"""The detail of these answers is an address."""
+
+
 def _cause_as_text(message: Failed | Refused | m.JoinAnswer) -> tuple[Any, ...]:
     detail = message.detail
     lines = getattr(message, "failed", ())
@@ -100,10 +115,10 @@ def _cause_as_text(message: Failed | Refused | m.JoinAnswer) -> tuple[Any, ...]:
     if m.NO_ROOM in message.cause and (lacks_bound or not _says_no_room(detail, *lines)):
         detail = f"the memory or disk of a member is full ({detail or 'it has refused the write'})"
         detail = detail[: limits.TEXT_BYTES_MAX]
-    return message._replace(detail=detail)[:-1]
+    return (*message[: message._fields.index("detail")], detail)
 
 
-def _cause_from_text(message: Failed | Refused | m.JoinAnswer) -> Message:
+def _cause_from_text(message: _WithCause) -> _WithCause:
     detail = message.detail
     found = [it for it, text in _DETAILS.items() if text == detail]
     found += [it for it, phrase in _PHRASES.items() if phrase in detail]
@@ -116,43 +131,177 @@ def _says_no_room(*texts: str) -> bool:
     return any(map(_NO_ROOM.search, texts))
 
 
-# --- reading --------------------------------------------------------------------------------------
+def _old_failure(failed: Failed) -> tuple[Any, ...]:
+    if failed.code == m.FailedCode.RATE_LIMITED:
+        failed = failed._replace(detail=f"{failed.retry_after_seconds:.6f}", cause=m.NO_CAUSE)
+    return _cause_as_text(failed)
 
-_FROM_OLD: Final[dict[type[Any], Callable[[Any], Message]]] = {
-    **dict.fromkeys((Replicate, Fetch), _purpose_from_budget),
-    **dict.fromkeys((Refused, Failed, m.JoinAnswer), _cause_from_text),
+
+def _present_failure(failed: Failed) -> Message:
+    if failed.code == m.FailedCode.RATE_LIMITED and _SECONDS.fullmatch(failed.detail):
+        return failed._replace(retry_after_us=int(failed.detail.replace(".", "")))
+    return _cause_from_text(failed)
+
+
+def _old_join_answer(answer: m.JoinAnswer) -> tuple[Any, ...]:
+    if answer.reason in _WITH_ADDRESS:
+        return answer.id, answer.reason, answer.address
+    return _cause_as_text(answer)
+
+
+def _present_join_answer(answer: m.JoinAnswer) -> Message:
+    if answer.reason in _WITH_ADDRESS:
+        return answer._replace(address=answer.detail)
+    return _cause_from_text(answer)
+
+
+# --- sloppy reads, which 0.9.0 marks by a member that does not exist ------------------------------
+
+_FALLBACKS_FOLLOW: Final = bytes(NODE_ID_BYTES)
+"""Among the ``replicas`` of a sloppy read. It is the first of them if no owner has answered."""
+
+
+def _old_read(done: m.GetDone) -> tuple[Any, ...]:
+    if done.sloppy:
+        at = int(done.has_owner)
+        done = done._replace(replicas=[*done.replicas[:at], _FALLBACKS_FOLLOW, *done.replicas[at:]])
+    return done[:-2]
+
+
+def _present_read(done: m.GetDone) -> Message:
+    if _FALLBACKS_FOLLOW not in done.replicas:
+        return done
+    members = [it for it in done.replicas if it != _FALLBACKS_FOLLOW]
+    has_owner = done.replicas[0] != _FALLBACKS_FOLLOW
+    return done._replace(replicas=members, sloppy=True, has_owner=has_owner)
+
+
+# --- motives, which 0.9.0 sends as further states of a member -------------------------------------
+
+_UP, _LEAVING = 0, 1
+
+_STATES: Final = {m.Motive.IF_SPARE: 100, m.Motive.STAY: 101, m.Motive.AGAIN: 102}
+
+_LEAVING_SINCE: Final = 1000
+"""A state of this number plus an epoch means leaving, for a call that began in that epoch."""
+
+
+def _old_change(change: m.ChangeRequest) -> tuple[Any, ...]:
+    state = _LEAVING_SINCE + change.since if change.since else change.state
+    return change.id, change.node_id, _STATES.get(change.motive, state)
+
+
+def _present_change(change: m.ChangeRequest) -> Message:
+    if change.state >= _LEAVING_SINCE:
+        return change._replace(state=_LEAVING, since=change.state - _LEAVING_SINCE)
+    for motive, state in _STATES.items():
+        if change.state == state:
+            return change._replace(
+                state=_UP if motive is m.Motive.STAY else _LEAVING, motive=motive
+            )
+    return change
+
+
+# --- what 0.9.0 also reads in the present form, and so is only read -------------------------------
+
+_JOIN_WITHOUT_REGION, _USES = 15, 95
+"""Retired tags."""
+
+_PLAN_WITHOUT_OPTIONS, _PLAN_IN_REGION = 4, 11
+"""Retired actions of a ``ManageRequest``. The last of the members of the second is a region."""
+
+
+def _check_uses(item: list[Any]) -> Message:
+    """Only the ages of ``Reads``. They show one read of each key, at least."""
+    reads: Reads = CHECKS[TAG_OF[Reads]]([*item, [], []])
+    return reads._replace(counts=[1] * len(reads.ages_ms), spans_ms=[0] * len(reads.ages_ms))
+
+
+def _check_management(item: list[Any]) -> Message:
+    request: m.ManageRequest = CHECKS[TAG_OF[m.ManageRequest]](item)
+    names, options = request.members, m.PlanOptions()
+    if request.action == _PLAN_IN_REGION and names:
+        names, options = names[:-1], m.PlanOptions(region=names[-1])
+    elif request.action != _PLAN_WITHOUT_OPTIONS:
+        return request
+    return request._replace(action=m.Management.PLAN, members=[*names, *options.words()])
+
+
+# --- the tables -----------------------------------------------------------------------------------
+
+_SHORTER: Final[
+    dict[type[Any], tuple[Callable[[Any], Sequence[Any]], Callable[[Any], Message]]]
+] = {
+    Replicate: (_purpose_as_budget, _purpose_from_budget),
+    Fetch: (_purpose_as_budget, _purpose_from_budget),
+    Refused: (_cause_as_text, _cause_from_text),
+    Failed: (_old_failure, _present_failure),
+    m.JoinAnswer: (_old_join_answer, _present_join_answer),
+    m.PutRequest: (lambda put: put[:-1], lambda put: put),  # without ``keeps_expiry``
+    m.GetDone: (_old_read, _present_read),
+    m.ChangeRequest: (_old_change, _present_change),
 }
-"""Completes a message that has arrived without its last field."""
+"""The messages whose old form lacks their last fields. One function returns the fields of the old
+form. The other completes a message that has arrived in it, and has defaults for those fields."""
 
-
-def check_all(items: list[Any]) -> list[Message]:
-    """``generated.check_all``, which also takes the old forms, and returns present messages."""
-    messages = generated.check_all(items)
-    for at, message in enumerate(messages):
-        # An item has the tag before its fields.
-        if type(message) in _FROM_OLD and len(items[at]) <= len(message):
-            messages[at] = _FROM_OLD[type(message)](message)
-    return messages
-
-
-# --- writing --------------------------------------------------------------------------------------
-
-_TO_OLD: Final[dict[type[Any], Callable[[Any], tuple[Any, ...]]]] = {
-    **dict.fromkeys((Replicate, Fetch), _purpose_as_budget),
-    **dict.fromkeys((Refused, Failed, m.JoinAnswer), _cause_as_text),
-    m.PutRequest: lambda put: put[:-1],  # without ``keeps_expiry``
+_LONGER: Final[dict[type[Any], tuple[int, Any]]] = {
+    LeaseRequest: (3, 0),
+    PartialLeaseRequest: (3, 0),
+    WritesSettled: (1, 0),
+    m.AtomicBatch: (5, []),
 }
-"""Returns the fields of a message's old form."""
+"""The messages whose old form has a field that nobody uses: its position, and its only value."""
+
+
+def _check_shorter(kind: type[Any], item: list[Any]) -> Message:
+    message: Message = CHECKS[item[0]](item)
+    _, complete = _SHORTER[kind]
+    return message if len(item) == 1 + len(message) else complete(message)  # 1 is for the tag
+
+
+def _check_longer(kind: type[Any], item: list[Any]) -> Message:
+    tag, *fields = item
+    if len(fields) == len(kind._fields) + 1:
+        at, _ = _LONGER[kind]
+        del fields[at]
+    message: Message = CHECKS[tag]([tag, *fields])
+    return message
+
+
+OLD_CHECKS: Final[dict[int, Callable[[list[Any]], Message]]] = {
+    **{TAG_OF[kind]: partial(_check_shorter, kind) for kind in _SHORTER},
+    **{TAG_OF[kind]: partial(_check_longer, kind) for kind in _LONGER},
+    TAG_OF[m.ManageRequest]: _check_management,
+    _JOIN_WITHOUT_REGION: lambda item: CHECKS[TAG_OF[m.JoinRequest]](item),
+    _USES: _check_uses,
+}
+"""By tag, a check that takes either form, and returns the present message."""
 
 
 def _write_old(message: Message) -> Sequence[bytes]:
     kind = type(message)
-    if kind not in _TO_OLD:
-        return WRITERS[kind](message)
-    return (codec.encode((TAG_OF[kind], *_TO_OLD[kind](message))),)
+    if kind in _SHORTER:
+        fields_of, _ = _SHORTER[kind]
+        fields = fields_of(message)
+    elif kind in _LONGER:
+        at, unused = _LONGER[kind]
+        fields = (*message[:at], unused, *message[at:])
+    else:
+        parts: Sequence[bytes] = WRITERS[kind](message)
+        return parts
+    return (codec.encode((TAG_OF[kind], *fields)),)
+
+
+def _write_old_replicate(sender: bytes, write: Replicate) -> Sequence[bytes]:
+    """Only a relay can tell 0.9.0 that a write is regional. It has nobody to pass it on to."""
+    is_regional = write.purpose is m.Purpose.REGIONAL
+    return _write_old(relay_of(write, sender, onward=[]) if is_regional else write)
 
 
 OLD_WRITERS: Final[Writers] = dict.fromkeys(TAG_OF, _write_old)
+
+
+# --- who gets which form --------------------------------------------------------------------------
 
 
 def writers_for(level: int) -> Writers:
@@ -165,14 +314,22 @@ def takes_greeting(level: int) -> bool:
     return level > LEVEL
 
 
+def asks_for_level(refresh: m.Refresh) -> bool:
+    """Whether a member of 0.9.0 only wants a client to name its level, in a ``TopologyRequest``.
+    The epoch is then made up."""
+    return refresh.id == ASKS_FEATURES
+
+
 class PeerWriters:
     """Chooses the writers for each peer of one process.
 
     Args:
         levels: the level that each member has named on its present connection. The core keeps it.
+        node_id: that of this process.
     """
 
-    def __init__(self, levels: Mapping[bytes, int]) -> None:
+    def __init__(self, levels: Mapping[bytes, int], node_id: bytes) -> None:
+        self._old: Writers = {**OLD_WRITERS, Replicate: partial(_write_old_replicate, node_id)}
         self._levels = levels
         self._routes: OrderedDict[bytes, None] = OrderedDict()  # those of a later release
 
@@ -190,4 +347,4 @@ class PeerWriters:
         if peer in self._routes:
             self._routes.move_to_end(peer)
             return WRITERS
-        return OLD_WRITERS
+        return self._old

@@ -61,7 +61,7 @@ def found_at_its_address(leader: Bench, asked: m.JoinRequest) -> list[Effect]:
 def answered(effects: list[Effect]) -> tuple[JoinReason, str]:
     message = only(m.JoinAnswer, effects)
     assert message.id == NAMES_LEVEL
-    return JoinReason(message.reason), message.detail
+    return JoinReason(message.reason), message.address or message.detail
 
 
 def decided(effects: list[Effect]) -> RingRecord | None:

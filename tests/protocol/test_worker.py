@@ -220,7 +220,7 @@ def test_reads_and_atomic_calls_are_repeated_as_they_are() -> None:
     worker.ask(get_request(A))
     worker.ask(m.AtomicRequest(0, 0, 1000, [A], Action.READ, *options), ticket=8)
     worker.ask(m.AtomicRequest(0, 0, 1000, [A], Action.INCREMENT, *options), ticket=9)
-    worker.ask(m.AtomicBatch(0, 0, 1000, [A], [bytes([Action.WRITE])], []), ticket=10)
+    worker.ask(m.AtomicBatch(0, 0, 1000, [A], [bytes([Action.WRITE])]), ticket=10)
     worker.lose()
     effects = worker.link()
     read, harmless, increment = (effect.message for effect in of(e.Send, effects))
@@ -324,5 +324,5 @@ def test_the_lookup_of_a_sloppy_put_ends_when_its_owners_are_away() -> None:
     lookup = LostPutLookup(state, put, 0.0, 0, state.node_id, [])
     assert lookup.on_answer(m.Failed.because(0, FailedCode.UNAVAILABLE, "")) is Next.PAUSE
     assert lookup.question(1000).level == Consistency.SLOPPY_QUORUM
-    sloppy = found(0, b"")._replace(replicas=[m.FALLBACKS_FOLLOW])
+    sloppy = found(0, b"")._replace(sloppy=True, has_owner=False)
     assert lookup.on_answer(sloppy) is Next.GIVE_UP

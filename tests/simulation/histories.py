@@ -105,12 +105,13 @@ class Story:
         level: int = Consistency.QUORUM,
         replicas: list[bytes] | None = None,
         epoch: int = 1,
+        **flags: bool,
     ) -> None:
         """A user reads, after everything that was told so far."""
         replicas = NODES[:2] if replicas is None else replicas
         read = self.history.read_begins(ROW, level)
         needed = {Consistency.QUORUM: 2, Consistency.ALL: 3}.get(Consistency(level), 1)
-        done = m.GetDone(1, epoch, needed, replicas, [record], [])
+        done = m.GetDone(1, epoch, needed, replicas, [record], [], **flags)
         self.history.read_ends(read, record, done)
 
     def end(self, *copies: bytes | None) -> None:

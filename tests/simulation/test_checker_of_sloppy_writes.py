@@ -100,13 +100,14 @@ def test_a_read_at_all_may_miss_only_what_no_owner_has(holder: bytes) -> None:
     ("level", "replicas", "broken"),
     [
         (Consistency.SLOPPY_QUORUM, NODES[1:], [Rule.QUORUM]),
-        (Consistency.SLOPPY_QUORUM, [NODES[2], m.FALLBACKS_FOLLOW, STRANGER], []),
-        (Consistency.SLOPPY_QUORUM, [m.FALLBACKS_FOLLOW, STRANGER, OTHER], [Rule.HINTS]),
-        (Consistency.QUORUM, [NODES[2], m.FALLBACKS_FOLLOW, STRANGER], [Rule.HINTS]),
+        (Consistency.SLOPPY_QUORUM, [NODES[2], STRANGER], []),
+        (Consistency.SLOPPY_QUORUM, [STRANGER, OTHER], [Rule.HINTS]),
+        (Consistency.QUORUM, [NODES[2], STRANGER], [Rule.HINTS]),
     ],
 )
 def test_only_a_sloppy_read_with_an_owner_may_miss_a_key(level, replicas, broken) -> None:
     story = Story()
     told(story, NODES[:2], [], sloppy=False, level=Consistency.SLOPPY_QUORUM)
-    story.read(b"", level, replicas)
+    sloppy, has_owner = STRANGER in replicas, replicas[0] in NODES
+    story.read(b"", level, replicas, sloppy=sloppy, has_owner=has_owner)
     assert story.broken == broken

@@ -109,7 +109,7 @@ def outcome(read, frame):
 
 def by_cbor2(frame):
     body = codec.decode(frame[HEAD_BYTES:])
-    return previous_release.check_all(body if type(body) is list else [None])
+    return generated.check_all(body if type(body) is list else [None], previous_release.OLD_CHECKS)
 
 
 def with_one_item(one):

@@ -17,10 +17,24 @@ from dynamokv.records.intents import Release
 from dynamokv.types import Consistency
 from dynamokv.wire import codec, frame
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages import atomic, introductions, pages, polls, rounds
+from dynamokv.wire.messages import atomic, introductions, pages, polls, read_leases, rounds
 from dynamokv.wire.messages.probes import ProbedState
+from dynamokv.wire.messages.uses import Reads
 from dynamokv.wire.schema import TAG_OF
-from tests.wire.samples import MESSAGES, ROWS, SENDER, STATE, TAG, pack, pack_old, unpack
+from tests.wire.samples import (
+    ATOMIC_NAMES,
+    CALL,
+    MESSAGES,
+    PEERS,
+    ROWS,
+    SENDER,
+    STATE,
+    TAG,
+    pack,
+    pack_body,
+    pack_old,
+    unpack,
+)
 
 GOLDEN = Path(__file__).resolve().parents[1] / "golden"
 RECORD = (GOLDEN / "record-v1.bin").read_bytes()
@@ -47,21 +61,53 @@ def test_the_digest_is_the_same_on_every_replica() -> None:
     assert records.digest(RECORD) == 0x20D618A815DB1DD3
 
 
+ITEMS = {item[0]: item for item in codec.decode(FRAME[frame.HEAD_BYTES :])}
+"""The messages of the golden frame, by tag. They have the forms of 0.9.0."""
+
+WRITTEN_OTHERWISE = {
+    m.ManageRequest,
+    m.AtomicBatch,
+    read_leases.LeaseRequest,
+    read_leases.WritesSettled,
+}
+"""The golden frame has a retired action, or a value in a field that nobody uses."""
+
+
 def test_the_frame_is_made_and_read() -> None:
-    # Integers and lengths may have any width.
-    made, at = pack_old(*MESSAGES), frame.HEAD_BYTES
-    assert made[:at] + codec.encode(codec.decode(made[at:])) == FRAME
     assert frame.read_head(FRAME) == (TAG, SENDER)
-    assert unpack(FRAME) == list(MESSAGES)
+    assert pack()[: frame.HEAD_BYTES] == FRAME[: frame.HEAD_BYTES]
     assert {type(message) for message in MESSAGES} == set(TAG_OF)
+    for message in MESSAGES:
+        item = ITEMS[TAG_OF[type(message)]]
+        assert unpack(pack_body([item])) == [message]
+        # Integers and lengths may have any width.
+        made = codec.decode(pack_old(message)[frame.HEAD_BYTES :])
+        assert made == [item] or type(message) in WRITTEN_OTHERWISE
+
+
+def test_the_retired_messages_of_the_frame_are_read_if_0_9_0_sends_them() -> None:
+    assert ITEMS.keys() - TAG_OF.values() == {15, 95, 100, 101}
+    assert unpack(pack_body([ITEMS[15], ITEMS[95]])) == [
+        m.JoinRequest(27, "test", PEERS[0], "host:1", "north", 1, 512, 3, False, "host:0", ""),
+        Reads(174, [0, 175], [1, 1], [0, 0]),
+    ]
+    for tag in (100, 101):
+        with pytest.raises(ValueError, match=f"tag {tag}"):
+            unpack(pack_body([ITEMS[tag]]))
 
 
 LEVEL_20 = {
     "Replicate": m.Replicate(1, 2, 3000, ROWS[:1], [b"record"], m.REPAIR),
     "Fetch": m.Fetch(1, 2, 56_332, ROWS, [], m.CALL),
     "Refused": m.Refused(1, m.RefusedReason.NOT_READY, "any words", m.Cause.CLOSING),
-    "Failed": m.Failed(1, m.FailedCode.OVERLOADED, 2, 1, ["a"], "b", m.NO_ROOM | m.Cause.INDEXED),
-    "JoinAnswer": m.JoinAnswer(1, m.JoinReason.REFUSED, "any words", m.Cause.TOO_OLD),
+    "Failed": m.Failed(1, m.FailedCode.OVERLOADED, 2, 1, ["a"], "b", m.NO_ROOM | m.Cause.HELD, 3),
+    "JoinAnswer": m.JoinAnswer(1, m.JoinReason.REFUSED, "any words", m.Cause.TOO_OLD, "a:1"),
+    "GetDone": m.GetDone(1, 2, 2, PEERS, [b"record"], [], sloppy=True, has_owner=False),
+    "ChangeRequest": m.ChangeRequest(1, PEERS[0], 1, m.Motive.AGAIN, 7),
+    "AtomicBatch": m.AtomicBatch(1, 2, 3, ATOMIC_NAMES, [CALL]),
+    "LeaseRequest": read_leases.LeaseRequest(1, 2, 3, 4),
+    "PartialLeaseRequest": read_leases.PartialLeaseRequest(1, 2, 3, 4, PEERS),
+    "WritesSettled": read_leases.WritesSettled(1, ROWS, [2, 3]),
     "PutRequest": m.PutRequest(1, 2, 3, 1, False, False, 0, [b"\0k"], [b"v"], [b"token"], 9, True),
 }
 
@@ -90,12 +136,11 @@ TAGS = [
     ),
     (9, "PutDone", "id epoch needed replicas sloppy hinted contexts errors"),
     (10, "GetRequest", "id version budget_ms level sealed names"),
-    (11, "GetDone", "id epoch needed replicas records seals"),
-    (12, "Failed", "id code needed got failed detail cause"),
+    (11, "GetDone", "id epoch needed replicas records seals sloppy has_owner"),
+    (12, "Failed", "id code needed got failed detail cause retry_after_us"),
     (13, "TopologyRequest", "id cluster"),
     (14, "TopologyReply", "id topology"),
-    (15, "JoinRequest", "id cluster node_id address zone weight partitions n durable replace"),
-    (16, "JoinAnswer", "id reason detail cause"),
+    (16, "JoinAnswer", "id reason detail cause address"),
     (17, "Announce", "topology"),
     (21, "WrongCluster", "cluster"),
     (22, "StatusRequest", "id version budget_ms"),
@@ -120,7 +165,7 @@ TAGS = [
     (42, "Siblings", "id contexts"),
     (43, "KnownEpoch", "epoch greet"),
     (44, "CopyReport", "id version partitions marks"),
-    (45, "ChangeRequest", "id node_id state"),
+    (45, "ChangeRequest", "id node_id state motive since"),
     (46, "CompareRoots", "id version partitions roots"),
     (47, "SameRoots", "id partitions"),
     (48, "RingPrepare", "epoch ballot"),
@@ -145,7 +190,7 @@ TAGS = [
     (63, "Promise", "id records"),
     (64, "Nack", "id ballot"),
     (65, "Accept", "id version budget_ms ballot keys records"),
-    (66, "AtomicBatch", "id version budget_ms names calls confirmed"),
+    (66, "AtomicBatch", "id version budget_ms names calls"),
     (67, "AtomicBatchDone", "id outcomes"),
     (68, "PrepareAll", "id version budget_ms ballots keys digests"),
     (69, "AcceptAll", "id version budget_ms ballots keys records"),
@@ -165,22 +210,19 @@ TAGS = [
     (83, "ChangesFetched", "id following keys records"),
     (84, "Mark", "run mark in_doubt"),
     (85, "Marked", "run mark epoch"),
-    (86, "LeaseRequest", "run number epoch stamp term_ms"),
+    (86, "LeaseRequest", "run number epoch term_ms"),
     (87, "LeaseGranted", "run number term_ms grantor_run generation"),
     (88, "LeaseRefused", "reason pause_ms"),
     (89, "LeaseReturned", "run number"),
     (90, "DropCopies", "id keys record_digests"),
     (91, "CopiesDropped", "id"),
-    (92, "WritesSettled", "run stamp keys record_digests"),
+    (92, "WritesSettled", "run keys record_digests"),
     (93, "BusyRound", "id epoch step time partitions roots keys"),
     (94, "AskUses", "id keys"),
-    (95, "Uses", "id ages_ms"),
     (96, "StopNotice", "for_good is_urgent is_guess"),
     (97, "CopyProgress", "steps"),
     (98, "Vitals", "time_ms full"),
     (99, "ClockLead", "ahead_ms"),
-    (100, "Rival", "is_answer cluster partitions n durable cluster_id address stays"),
-    (101, "Yield", "attempt step address"),
     (102, "Absence", "member away_ms"),
     (103, "Invalidate", "id version budget_ms keys records"),
     (104, "Reads", "id ages_ms counts spans_ms"),
@@ -191,7 +233,7 @@ TAGS = [
     (115, "AskVersion", "id epoch"),
     (116, "StoredVersion", "id version"),
     (117, "Swept", "epoch is_clean"),
-    (118, "PartialLeaseRequest", "run number epoch stamp term_ms without"),
+    (118, "PartialLeaseRequest", "run number epoch term_ms without"),
     (119, "AskSummary", "id epoch partitions"),
     (120, "StoreSummary", "id branches busy decided ballots promised"),
     (121, "TakeBallots", "epoch partitions ballots"),
@@ -217,7 +259,7 @@ TAGS = [
     (136, "SubmittedAccept", "id version budget_ms caller ballots keys records outcomes"),
     (
         137,
-        "JoinInRegion",
+        "JoinRequest",
         "id cluster node_id address zone weight partitions n durable replace region",
     ),
     (138, "Relay", "id version budget_ms coordinator onward keys records is_regional"),
@@ -281,7 +323,6 @@ def test_every_message_has_one_tag() -> None:
                 "NOT_READY": 3,
                 "EXPIRED": 4,
                 "OUTDATED": 5,
-                "LATER": 6,
                 "DIFFERS": 7,
             },
         ),
@@ -292,13 +333,11 @@ def test_every_message_has_one_tag() -> None:
                 "BUSY": 2,
                 "ASK": 3,
                 "MISMATCH": 4,
-                "FULL": 5,
                 "DUPLICATE": 6,
                 "REPLACED": 7,
                 "WAITING": 8,
                 "REFUSED": 9,
                 "ELECTED": 10,
-                "REGIONS": 11,
             },
         ),
         (
@@ -324,18 +363,16 @@ def test_every_message_has_one_tag() -> None:
                 "LEAVE": 1,
                 "REMOVE": 2,
                 "RECOVER": 3,
-                "PLAN": 4,
                 "LIMIT": 5,
                 "LEAVE_IF_SPARE": 6,
                 "HAND_OVER": 7,
                 "STEP_ASIDE": 8,
                 "HAND_OVER_ON_GUESS": 9,
                 "DROP_REGION": 10,
-                "PLAN_IN_REGION": 11,
                 "REGROUP": 12,
                 "CHANGE_N": 13,
                 "STAY": 14,
-                "PLAN_WITH_OPTIONS": 15,
+                "PLAN": 15,
             },
         ),
         (
@@ -354,6 +391,7 @@ def test_every_message_has_one_tag() -> None:
         (introductions.Reach, {"MINORITY": 0, "MAJORITY": 1, "SERVING": 2}),
         (introductions.Stake, {"NOTHING": 0, "INDEPENDENCE": 1, "WRITES": 2}),
         (introductions.Intent, {"ANSWER": 0, "QUESTION": 1, "RELAY": 2}),
+        (m.Motive, {"NONE": 0, "IF_SPARE": 1, "STAY": 2, "AGAIN": 3}),
         (m.Purpose, {"CALL": 1, "REPAIR": 2, "REGIONAL": 3, "EXPIRY": 4}),
         (
             m.Cause,
@@ -397,7 +435,7 @@ def test_numbers_on_the_wire_are_append_only(enum: type[IntEnum], numbers: dict[
 
 def test_only_these_travel_before_the_ring_is_known() -> None:
     assert {cls.__name__ for cls in m.BEFORE_THE_RING} == {
-        "Introduction", "Rival",
+        "Introduction",
         "TopologyRequest", "TopologyReply", "Features", "JoinRequest", "JoinAnswer", "WrongCluster",
-        "Identify", "Identified", "JoinInRegion",
+        "Identify", "Identified",
     }  # fmt: skip

@@ -118,19 +118,22 @@ def test_no_field_takes_another_type(message: Message) -> None:
 def test_no_message_has_a_field_more_or_less(message: Message) -> None:
     good = fields_of(message)
     appended = len(type(message)._field_defaults)
-    for at in range(len(good) - appended):
-        refuse(good[:at] + good[at + 1 :])
+    required = good[: len(good) - appended]
+    for at in range(len(required)):
+        refuse(required[:at] + required[at + 1 :])
         refuse(good[:at])
     extra: list[Any] = [0, None, b"", [], good[-1]]
     for more in extra:
-        refuse([*good, more])
+        refuse([*good, more, more])
+        with pytest.raises(ValueError, match=REFUSED):  # a frame may have the form of 0.9.0
+            check_all([[*good, more]])
 
 
 def test_a_join_without_the_fields_of_an_elastic_ring_is_read() -> None:
     """An earlier release asks. It is told why it cannot join, and not cut off."""
     join = BY_NAME["JoinRequest"]
     assert isinstance(join, m.JoinRequest)
-    assert deliver(fields_of(join)[:-2]) == join._replace(durable=True, replace="")
+    assert deliver([15, *join[:-3]]) == join._replace(durable=True, replace="", region="")
 
 
 def test_a_put_of_a_sender_that_does_not_know_its_last_fields_is_read() -> None:
@@ -359,8 +362,6 @@ PARALLEL: list[tuple[str, dict[str, Any], bool]] = [
     ("Prepare", {"digests": []}, True),
     ("Accept", {"records": []}, False),
     ("AtomicBatch", {"calls": [CALL]}, False),
-    ("AtomicBatch", {"confirmed": []}, True),
-    ("AtomicBatch", {"confirmed": [1]}, False),
     ("PrepareAll", {"ballots": [BALLOT] * 2}, False),
     ("PrepareAll", {"digests": []}, True),
     ("AcceptAll", {"records": []}, False),
@@ -398,12 +399,17 @@ def test_lists_that_belong_together(name: str, values: dict[str, Any], good: boo
 
 
 def test_only_the_reserved_tags_are_skipped() -> None:
+    """Some belonged to messages that are deleted. No new message may take one."""
     tags = sorted(TAG_OF.values())
     assert set(range(1, tags[-1] + 1)) - set(tags) == {
+        15,
         18,
         19,
         20,
         39,
+        95,
+        100,
+        101,
         *range(105, 108),
         109,
         110,
@@ -457,7 +463,7 @@ def atomic(action, name=COUNTER, expected=ANY_VERSION, *, again=False):
 
 def batch(*calls):
     names = [call.names[0] for call in calls]
-    return m.AtomicBatch(0, 0, 1000, names, [encode_call(call) for call in calls], [])
+    return m.AtomicBatch(0, 0, 1000, names, [encode_call(call) for call in calls])
 
 
 GET = m.GetRequest(0, 0, 1000, 0, False, [b"\0k"])

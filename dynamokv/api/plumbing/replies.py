@@ -26,8 +26,7 @@ def _error_by_code(failed: m.Failed) -> errors.DynamoKVError:
     if failed.code == m.FailedCode.OVERLOADED:
         return errors.Overloaded(failed.detail)
     if failed.code == m.FailedCode.RATE_LIMITED:
-        # The text of this refusal is the seconds until the call is allowed.
-        return errors.RateLimited(float(failed.detail))
+        return errors.RateLimited(failed.retry_after_seconds)
     if failed.code == m.FailedCode.USAGE:
         return errors.UsageError(failed.detail)
     if failed.code == m.FailedCode.UNSUPPORTED:

@@ -17,7 +17,6 @@ from typing import Any, Final, get_args
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import Purpose, Replicate
 from dynamokv.wire.messages.regions import AnyRelay, Replicating, relay_of
 
 RELAYS: Final = frozenset(get_args(AnyRelay))
@@ -34,15 +33,17 @@ def through_relays(state: ProcessState, effects: list[Effect], now: float) -> li
     crossing: dict[tuple[int, str], list[NodeId]] = defaultdict(list)
     writes: dict[int, Any] = {}
     for effect in effects:
-        if type(effect) is not Send:
-            kept.append(effect)
-        elif effect.peer in state.ring.abroad and _may_be_relayed(effect.message):
+        if (
+            type(effect) is Send
+            and effect.peer in state.ring.abroad
+            and _may_be_relayed(effect.message)
+        ):
             # The sends of one write share their message object.
             writes[id(effect.message)] = effect.message
             peer = NodeId(effect.peer)
             crossing[id(effect.message), region_of[peer]].append(peer)
         else:
-            kept.append(directly(state, *effect))
+            kept.append(effect)
     for (identity, _), owners in crossing.items():
         write = writes[identity]
         # The relay is the owner that a read would ask first, so a slow or silent one is avoided.
@@ -59,14 +60,6 @@ def note_writes(state: ProcessState, effects: list[Effect], now: float) -> None:
         if type(effect) is Send and _is_awaited(effect.message):
             write: Any = effect.message
             state.unacknowledged.on_sent(effect.peer, write.id, write.keys, now)
-
-
-def directly(state: ProcessState, peer: bytes, message: Any) -> Send:
-    """Send a message to its receiver without a relay."""
-    # On the wire, a ``Replicate`` cannot say that its level is ``LOCAL_QUORUM``. So such a write
-    # travels as a relay message with nobody to pass it on to.
-    is_regional = type(message) is Replicate and message.purpose is Purpose.REGIONAL
-    return Send(peer, relay_of(message, state.node_id, onward=[]) if is_regional else message)
 
 
 def _is_awaited(message: Any) -> bool:

@@ -17,7 +17,6 @@ from typing import Any, Final
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.coordinator.relay import directly
 from dynamokv.protocol.node_state import MemberState
 from dynamokv.types import NodeId
 from dynamokv.wire.schema import Trait, having, is_write
@@ -84,7 +83,7 @@ class Retransmission(Mechanism):
         operation.sent = [it for it in unanswered if it.peer not in healthy]
         due = [it for it in unanswered if it.peer in healthy]
         # They go past any relay in the peer's region.
-        return [directly(state, peer, it._replace(budget_ms=budget_ms)) for peer, it in due]
+        return [Send(peer, it._replace(budget_ms=budget_ms)) for peer, it in due]
 
 
 def _may_repeat(message: Any, id: int) -> bool:

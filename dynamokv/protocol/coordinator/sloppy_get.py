@@ -191,14 +191,14 @@ class SloppyGet(GetOp):
         # The next owners of a moving key may lack it still, so they count as fallback members.
         from_owners = [it for it in quorum.yes if it in self.key_owners]
         from_others = [it for it in quorum.yes if it not in self.key_owners]
-        # In ``replicas``, the placeholder id ``FALLBACKS_FOLLOW`` separates the two groups, and
-        # tells the caller that the read was sloppy.
         done = m.GetDone(
             id=self.origin.id,
             epoch=self.epoch,
             needed=quorum.needed,
-            replicas=[*from_owners, m.FALLBACKS_FOLLOW, *from_others],
+            replicas=[*from_owners, *from_others],
             records=merged,
             seals=seals,
+            sloppy=True,
+            has_owner=bool(from_owners),
         )
         return [answer(self.origin, done)]

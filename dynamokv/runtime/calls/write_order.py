@@ -210,7 +210,6 @@ class WriteOrder:
                 budget_ms=budget_ms,
                 names=first.names * len(calls),
                 calls=calls,
-                confirmed=[],
             )
         sent = _SentWrites(writes, now, self._on_end)
         sent.ticket = self._submit(request, sent)

@@ -277,8 +277,8 @@ def _names_of(message: Any) -> Sequence[bytes]:
 
 
 def _refusal(id: int, wait: float) -> m.Failed:
-    # The text is the seconds to wait, which the caller parses for ``retry_after``.
-    return m.Failed.because(id, m.FailedCode.RATE_LIMITED, f"{wait + _UNIT_SECONDS:.6f}")
+    refusal = m.Failed.because(id, m.FailedCode.RATE_LIMITED, "a rate limit is reached")
+    return refusal._replace(retry_after_us=round((wait + _UNIT_SECONDS) * 1_000_000))
 
 
 def changed(

@@ -15,7 +15,6 @@ from enum import IntEnum
 from typing import Annotated, Final, TypeAlias
 
 from dynamokv.records.keys import partition_of
-from dynamokv.types import NODE_ID_BYTES
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, Parallel, ParallelOrEmpty, Trait, message
 from dynamokv.wire.fields import (
@@ -143,11 +142,6 @@ class GetRequest(NamedTuple):
     names: Names
 
 
-FALLBACKS_FOLLOW: Final = bytes(NODE_ID_BYTES)
-"""In the ``replicas`` of a sloppy read, between the owners and the fallback members. It is no field
-of its own, because clients of earlier releases would refuse every answer with one."""
-
-
 @message(11, Trait.CALL_ANSWER | Trait.HEAVY)
 class GetDone(NamedTuple):
     """The read has reached its consistency level.
@@ -155,10 +149,12 @@ class GetDone(NamedTuple):
     Attributes:
         epoch: that of the coordinator's topology.
         needed: the number of answers that the level required.
-        replicas: the members that have answered, and perhaps the marker ``FALLBACKS_FOLLOW``.
+        replicas: the members that have answered.
         records: the merged record of each name, ``b""`` for none. If they do not fit in one answer,
             only the first ones; the client asks again for the rest.
         seals: the keyed checksum of each record's context, if the request was ``sealed``.
+        sloppy: too few owners have answered for a strict quorum.
+        has_owner: an owner has answered. If not, the records hold only what hints know.
     """
 
     id: int
@@ -167,21 +163,8 @@ class GetDone(NamedTuple):
     replicas: list[MemberId]
     records: list[bytes]
     seals: ParallelOrEmpty[list[bytes]]
-
-    @property
-    def sloppy(self) -> bool:
-        """Whether too few owners have answered for a strict quorum."""
-        return FALLBACKS_FOLLOW in self.replicas
-
-    @property
-    def has_owner(self) -> bool:
-        """Whether an owner has answered. If not, the records hold only what hints know."""
-        return self.replicas[:1] != [FALLBACKS_FOLLOW]
-
-    @property
-    def members(self) -> list[bytes]:
-        """The ids of the members that have answered."""
-        return [it for it in self.replicas if it != FALLBACKS_FOLLOW]
+    sloppy: bool = False
+    has_owner: bool = True
 
 
 class FailedCode(IntEnum):
@@ -200,7 +183,7 @@ class FailedCode(IntEnum):
     REPEAT = 7
     """Perhaps applied. Sent again, the request is recognised by its token."""
     RATE_LIMITED = 8
-    """Not applied. ``detail`` is the time after which to try again, in seconds."""
+    """Not applied. ``retry_after_us`` says when to try again."""
     UNSUPPORTED = 9
     """Not applied: a member of the ring is of a release that does not know the request."""
     NO_COPY = 10
@@ -224,6 +207,7 @@ class Failed(NamedTuple):
         needed, got: the answers that the level required, and those that were counted.
         failed: a text for each member that has failed, with its address and the reason.
         detail, cause: what went wrong: a text for people, and flags for code.
+        retry_after_us: with ``RATE_LIMITED``, the microseconds until the call is allowed.
     """
 
     id: int
@@ -233,11 +217,16 @@ class Failed(NamedTuple):
     failed: list[str]
     detail: str
     cause: Cause = NO_CAUSE
+    retry_after_us: int = 0
 
     @classmethod
     def because(cls, id: int, code: int, detail: str, cause: Cause = NO_CAUSE) -> Failed:
         """The failure of a request for which no replica was counted."""
         return cls(id, code, needed=0, got=0, failed=[], detail=detail, cause=cause)
+
+    @property
+    def retry_after_seconds(self) -> float:
+        return self.retry_after_us / 1_000_000
 
     @property
     def no_room(self) -> bool:

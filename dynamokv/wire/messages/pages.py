@@ -5,9 +5,6 @@ times, and its tombstones. It is a keyed hash of the root of the partition's Mer
 
 A caller sends a ``ReadPage`` to a member, which coordinates the read. Rows are ordered by
 partition, and then by name. Each answer says where the next page begins.
-
-A member without ``Feature.PAGES`` gets a ``Scan`` in place of a ``ReadPage``. That is the request
-of key listings, whose answer, ``Scanned``, has neither values nor fingerprints.
 """
 
 from __future__ import annotations

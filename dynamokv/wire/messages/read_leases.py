@@ -26,13 +26,11 @@ from dynamokv.wire.messages.atomic import Ballots
 @message(86)
 class LeaseRequest(NamedTuple):
     """From a holder: grant or renew a lease for ``term_ms``, under the topology of this epoch.
-    Answered by ``LeaseGranted`` or ``LeaseRefused``. ``stamp`` is always 0. An earlier release
-    sends another value, and the grantor then sends it no ``WritesSettled``."""
+    Answered by ``LeaseGranted`` or ``LeaseRefused``."""
 
     run: int
     number: int
     epoch: int
-    stamp: int
     term_ms: Duration
 
 
@@ -45,7 +43,6 @@ class PartialLeaseRequest(NamedTuple):
     run: int
     number: int
     epoch: int
-    stamp: int
     term_ms: Duration
     without: list[MemberId]
 
@@ -125,11 +122,9 @@ class Invalidate(NamedTuple):
 @message(92)
 class WritesSettled(NamedTuple):
     """From a grantor to a holder: the atomic writes of these records have ended, and were
-    acknowledged to their writers. So the holder may read the keys locally again. ``stamp`` is
-    always 0, as in the lease's request."""
+    acknowledged to their writers. So the holder may read the keys locally again."""
 
     run: int
-    stamp: int
     keys: RowKeys
     record_digests: Parallel[list[int]]
 

@@ -101,7 +101,7 @@ class DigestMatch(NamedTuple):
 
 
 class RefusedReason(IntEnum):
-    """Why a replica refused a request. Append only."""
+    """Why a replica refused a request. Append only; 6 is retired."""
 
     STORAGE = 1
     """Its store is full or cannot be read or written, or a record is damaged."""
@@ -113,8 +113,6 @@ class RefusedReason(IntEnum):
     """The request's budget was spent before its turn came."""
     OUTDATED = 5
     """A version is older than the horizon, so it may have been deleted and collected."""
-    LATER = 6
-    """This release does not send it."""
     DIFFERS = 7
     """A ``PrepareAll`` or ``AcceptAll`` does not match what the replica has promised or stored."""
 

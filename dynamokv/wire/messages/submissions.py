@@ -60,8 +60,7 @@ def submit_of(id: int, version: int, request: Any) -> Submit:
 def request_of(submit: Submit) -> AtomicRequest | AtomicBatch:
     id, version, budget_ms, names, calls = submit
     if len(names) > 1:
-        # Only earlier releases fill ``confirmed``, and it is ignored.
-        return AtomicBatch(id, version, budget_ms, names, calls, confirmed=[])
+        return AtomicBatch(id, version, budget_ms, names, calls)
     return atomic.decode_call(names[0], calls[0], id, version, budget_ms)
 
 

@@ -31,30 +31,16 @@ UNUSED_MS: Final = STAMP_MASK - 3_600_000
 @message(94)
 class AskUses(NamedTuple):
     """Asks an owner when these keys were last read, and to note all reads from now on. Answered by
-    ``Reads`` or ``Uses``, whose lists have one item for each of these keys."""
+    ``Reads``, whose lists have one item for each of these keys."""
 
     id: int
     keys: RowKeys
 
 
-@message(95)
-class Uses(NamedTuple):
-    """The milliseconds since each key was last read."""
-
-    id: int
-    ages_ms: list[int]
-
-    def as_reads(self) -> Reads:
-        """The least that this answer shows: one read of each key."""
-        return Reads(
-            self.id, self.ages_ms, counts=[1] * len(self.ages_ms), spans_ms=[0] * len(self.ages_ms)
-        )
-
-
 @message(104)
 class Reads(NamedTuple):
-    """``Uses`` for a member with ``Feature.READ_COUNTS``. It adds the number of each key's recent
-    reads (``counts``), and the time from the first to the last of them (``spans_ms``)."""
+    """For each key, the time since its last read (``ages_ms``), the number of its recent reads
+    (``counts``), and the time from the first to the last of them (``spans_ms``)."""
 
     id: int
     ages_ms: list[int]

@@ -115,7 +115,7 @@ def regional_sends(ring, call, is_lost):
 
     def watch(process, event, effects):
         for effect in [*effects] if process is coordinator else ():
-            is_write = type(effect) is e.Send and type(effect.message) in (Relay, m.Replicate)
+            is_write = type(effect) is e.Send and type(effect.message) is m.Replicate
             if is_write and effect.message.id and effect.peer not in process.state.ring.abroad:
                 found.append(effect.message)
                 if is_lost(len(found)):
@@ -123,7 +123,7 @@ def regional_sends(ring, call, is_lost):
 
     ring.cluster.watchers.append(watch)
     call()
-    return [type(it) is Relay and it.is_regional for it in found]
+    return [it.purpose is m.Purpose.REGIONAL for it in found]
 
 
 @pytest.mark.slow

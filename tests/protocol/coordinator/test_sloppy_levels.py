@@ -104,7 +104,7 @@ def test_with_healthy_owners_both_calls_are_strict(fast_path):
     assert not reply(lone.answer(1)).sloppy
     (asked,) = lone.places(sent(m.Fetch, lone.get(level=SLOPPY)))
     done = reply(lone.answer(asked, m.DigestMatch))
-    assert (done.sloppy, done.has_owner, lone.places(done.members)) == (False, True, [0, asked])
+    assert (done.sloppy, done.has_owner, lone.places(done.replicas)) == (False, True, [0, asked])
     assert sorted(lone.questions) == [1, 2]
 
 
@@ -372,7 +372,7 @@ def test_a_get_waits_for_the_owner_merges_the_hints_and_repairs_only_the_owner()
     effects = lone.shows(0, OLD)
     done = reply(effects)
     assert values(records.decode(done.records[0])) == [b"n", b"o"]
-    assert (done.sloppy, done.has_owner, lone.places(done.members)) == (True, True, [0, 3, 4])
+    assert (done.sloppy, done.has_owner, lone.places(done.replicas)) == (True, True, [0, 3, 4])
     assert lone.places(sent(m.Replicate, effects)) == [0]
 
 

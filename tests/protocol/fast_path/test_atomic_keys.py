@@ -84,7 +84,7 @@ class AtomicTwins(Twins):
 
     def grant(self):
         self.tickets += 1
-        request = LeaseRequest(7, self.tickets, self.fast.state.ring.epoch, 1, 500)
+        request = LeaseRequest(7, self.tickets, self.fast.state.ring.epoch, 500)
         for peer in self.fast.peers:
             self.do(lambda lone, peer=peer: lone.receive(peer, request))
 

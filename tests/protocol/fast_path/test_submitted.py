@@ -121,7 +121,7 @@ class Trio:
 
 
 def batch_of(*calls):
-    return AtomicBatch(0, 0, 5000, [it.names[0] for it in calls], [*map(encode_call, calls)], [])
+    return AtomicBatch(0, 0, 5000, [it.names[0] for it in calls], [*map(encode_call, calls)])
 
 
 def test_the_answer_does_not_return_through_the_coordinator():
@@ -493,7 +493,7 @@ def test_a_call_that_was_cancelled_is_still_stored():
 
 
 def grant(grantor, holder, kind=LeaseRequest, *more):
-    grantor.receive(holder.me, kind(7, 1, grantor.state.ring.epoch, 0, 500, *more))
+    grantor.receive(holder.me, kind(7, 1, grantor.state.ring.epoch, 500, *more))
     grantor.durable()
 
 

@@ -84,7 +84,7 @@ def test_a_leave_names_the_last_epoch_until_which_no_stay_can_have_come():
     restarted = leaving.marked(other, MemberState.UP)
     for record, since in (restarted, restarted.epoch), (restarted.batched(), RING.epoch):
         lone.learn(record)
-        assert only(m.ChangeRequest, lone.after(UPKEEP_SECONDS)).state == m.LEAVING_SINCE + since
+        assert only(m.ChangeRequest, lone.after(UPKEEP_SECONDS)).since == since
     lone.step(e.Forget(TICKET))
     assert not sent(m.ChangeRequest, lone.after(UPKEEP_SECONDS))
 
@@ -96,7 +96,7 @@ def test_a_repeated_stay_needs_no_further_record():
     asker = next(it for it in ring.members if it is not leader).state.node_id
     epoch = record_of(leader).epoch
     for _ in range(2):
-        leader.feed(e.Received(asker, m.ChangeRequest(7, asker, m.STAYING)))
+        leader.feed(e.Received(asker, m.ChangeRequest(7, asker, MemberState.UP, m.Motive.STAY)))
         ring.cluster.run(2)
         assert record_of(leader).epoch == epoch + 1
 
@@ -104,7 +104,7 @@ def test_a_repeated_stay_needs_no_further_record():
 def test_a_stay_waits_for_the_leaders_record_because_a_leave_may_be_under_way():
     lone = follower()
     asked = only(m.ChangeRequest, manage(lone, Management.STAY, lone.me.hex()))
-    assert asked.state == m.STAYING
+    assert (asked.state, asked.motive) == (MemberState.UP, m.Motive.STAY)
     leaving = (outdated := RING.batched()).marked(lone.me, MemberState.LEAVING)
     for record in outdated, leaving:
         assert no_reply(lone.learn(record) + lone.after(UPKEEP_SECONDS))
@@ -135,7 +135,8 @@ def test_a_leave_that_a_client_repeats_is_not_taken_for_a_new_one():
         lone.learn(leaving := RING.marked(lone.me, MemberState.LEAVING))
         lone.learn(leaving.marked(lone.me, MemberState.UP).batched())
         request = m.ManageRequest(7, 1, 9000, Management.LEAVE, [lone.me.hex()], since)
-        return only(m.ChangeRequest, lone.receive(b"client", request)).state
+        change = only(m.ChangeRequest, lone.receive(b"client", request))
+        return change.motive, change.since
 
-    assert asked(RING.epoch) == m.LEAVING_SINCE + RING.epoch
-    assert asked(RING.epoch + 3) == asked(0) == m.LEAVING_SINCE + RING.epoch + 3
+    assert asked(RING.epoch) == (m.Motive.NONE, RING.epoch)
+    assert asked(RING.epoch + 3) == asked(0) == (m.Motive.NONE, RING.epoch + 3)

@@ -194,7 +194,7 @@ def test_a_raise_or_a_leave_that_cannot_fit_is_refused_and_planned_so():
     fill(lone := member())
     assert "lacks about" in reply(call(lone, 5)).detail
     assert "lacks about" in reply(manage(m.Management.LEAVE, lone.me.hex())).detail
-    plan = codec.decode(reply(manage(m.Management.PLAN_WITH_OPTIONS, "", "", "=5")).document)
+    plan = codec.decode(reply(manage(m.Management.PLAN, "", "", "=5")).document)
     assert (plan["bytes"], plan["fits"], len(plan["lacking_bytes"])) == (16_000, False, 5)
     assert sent(m.WantN, call(lone, 2))
     assert sent(m.ChangeRequest, manage(m.Management.LEAVE_IF_SPARE, lone.me.hex()))

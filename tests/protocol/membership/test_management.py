@@ -33,7 +33,8 @@ TICKET = 5
 def manage(
     bench: Bench, action: Management, *members: str, newcomers: int = 0, ticket: int = TICKET
 ) -> list[Effect]:
-    request = m.ManageRequest(0, 0, 0, action, list(members), newcomers)
+    options = m.PlanOptions().words() if action is Management.PLAN else []
+    request = m.ManageRequest(0, 0, 0, action, [*members, *options], newcomers)
     return bench.step(e.Manage(ticket, request))
 
 
@@ -84,15 +85,15 @@ def test_a_leave_names_the_epoch_of_its_call_on_a_new_link_too() -> None:
     lone.state.features.on_peer_down(leader)
     lone.state.features.on_peer_up(leader)
     asked = sent(m.ChangeRequest, manage(lone, Management.LEAVE, lone.me.hex()))
-    assert asked[leader].state == m.LEAVING_SINCE + RING.epoch
+    assert asked[leader].since == RING.epoch
 
 
 def test_a_request_is_repeated_until_the_topology_has_it() -> None:
     lone = follower()
     leader = RING.voters[0]
     asked = sent(m.ChangeRequest, manage(lone, Management.LEAVE, lone.me.hex()[:8]))
-    assert {(to, x.node_id, x.state) for to, x in asked.items()} == {
-        (leader, lone.me, m.LEAVING_SINCE + RING.epoch)
+    assert {(to, x.node_id, x.state, x.since) for to, x in asked.items()} == {
+        (leader, lone.me, MemberState.LEAVING, RING.epoch)
     }
     again = sent(m.ChangeRequest, lone.after(UPKEEP_SECONDS))
     assert again == asked

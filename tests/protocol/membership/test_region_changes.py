@@ -310,7 +310,7 @@ def test_what_cannot_be_dropped_says_why():
 @pytest.mark.slow
 def test_a_plan_counts_the_copies_of_a_new_region():
     site = Site("eu")
-    request = m.ManageRequest(0, 0, 5000, m.Management.PLAN_IN_REGION, ["us"], 2)
+    request = m.ManageRequest(0, 0, 5000, m.Management.PLAN, m.PlanOptions("us").words(), 2)
     plan = codec.decode(site.manage(site.members[0], request).document)
     assert plan["copies"] == {"newcomer 1": 2, "newcomer 2": 2}
 

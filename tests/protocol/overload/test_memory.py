@@ -183,7 +183,7 @@ def test_of_atomic_calls_deletes_and_locks_pass(name, content, is_refused):
 @pytest.mark.parametrize("content", [b"", b"value"])
 def test_an_atomic_batch_is_taken_apart_if_it_adds_data(content):
     member, calls = full(), [encode_call(atomic(KEY, content))]
-    effects = member.receive(member.peers[0], AtomicBatch(7, 1, 5000, [KEY], calls, []))
+    effects = member.receive(member.peers[0], AtomicBatch(7, 1, 5000, [KEY], calls))
     failure = only(m.Failed, effects)
     assert failure.code == m.FailedCode.REGROUP
     assert failure.no_room == bool(content)

@@ -53,7 +53,7 @@ class Limited:
             [effect] = self.limits.receive(peer, request)
         message = effect.message
         assert message.id == request.id
-        return float(message.detail) if type(message) is m.Failed else 0.0
+        return message.retry_after_seconds if type(message) is m.Failed else 0.0
 
 
 def test_so_many_calls_a_second() -> None:
@@ -75,7 +75,7 @@ ONE_CALL = RateLimit(calls=1, burst=1)
 
 def batch(*calls: m.AtomicRequest) -> m.AtomicBatch:
     names = [call.names[0] for call in calls]
-    return m.AtomicBatch(7, 1, 1000, names, [encode_call(call) for call in calls], [])
+    return m.AtomicBatch(7, 1, 1000, names, [encode_call(call) for call in calls])
 
 
 @pytest.mark.parametrize(

@@ -77,10 +77,6 @@ def _told(plan: Plan, until_ns: float = inf) -> tuple[list[str], list[Finding]]:
     return list(lines), findings
 
 
-_ASKED_STATES = {it.value: it.name.lower() for it in MemberState}
-_ASKED_STATES |= {m.STAYING: "staying", m.LEAVING_SINCE: "leaving"}
-
-
 class Trace:
     """A ``Cluster`` watcher that writes lines.
 
@@ -372,8 +368,8 @@ class Trace:
                 pairs = zip(message.partitions, message.marks, strict=True)
                 yield " ".join(f"{partition}:{mark}" for partition, mark in pairs)
             case m.ChangeRequest():
-                state = min(message.state, m.LEAVING_SINCE)
-                yield f"{self.name(message.node_id)} {_ASKED_STATES.get(state, state)}"
+                asked = message.motive or MemberState(message.state)
+                yield f"{self.name(message.node_id)} {asked.name.lower()}"
             case m.ManageRequest():
                 yield f"{m.Management(message.action).name} {' '.join(message.members)}"
         if isinstance(message, (m.PutDone, m.GetDone)):

@@ -16,7 +16,7 @@ from tests.protocol.extensions.paxos import requests
 
 CALLS = [requests.write(b"\0new"), requests.increment(1), requests.write(b"\0other", expected=3)]
 OUTCOMES = [(True, 7, b"\0new", 9), (True, 8, atomic.integer(1), 0), (False, 8, b"\0held", 0)]
-BATCH = AtomicBatch(0, 0, 5000, [requests.NAME] * 3, [*map(encode_call, CALLS)], [])
+BATCH = AtomicBatch(0, 0, 5000, [requests.NAME] * 3, [*map(encode_call, CALLS)])
 
 
 def proposal_of(keys, outcomes=()):

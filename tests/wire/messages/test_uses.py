@@ -4,7 +4,6 @@ from dynamokv.wire.messages.uses import (
     COUNT_MASK,
     STAMP_MASK,
     UNUSED_MS,
-    Uses,
     age_of,
     counted,
     slot_of,
@@ -34,7 +33,3 @@ def test_a_stamp_counts_one_read_a_tick_up_to_its_limit():
 
 def test_names_are_spread_over_the_slots():
     assert {slot_of(b"%d" % number, 8) for number in range(100)} == set(range(8))
-
-
-def test_the_answer_of_an_earlier_release_shows_one_read_of_each_key():
-    assert Uses(7, [5, 9]).as_reads() == (7, [5, 9], [1, 1], [0, 0])

@@ -255,7 +255,7 @@ class Subscriptions:
             if any(handle in self._all for handle in poll.handles):
                 is_limited = isinstance(error, RateLimited)
                 # The text of a rate limit's refusal is the seconds to wait.
-                self._poll_after(float(failed.detail) if is_limited else BACKOFF_SECONDS[1])
+                self._poll_after(failed.retry_after_seconds if is_limited else BACKOFF_SECONDS[1])
             else:
                 self._poll_after(0.0)
         else:

@@ -92,7 +92,6 @@ def batch_of(requests: list[AtomicRequest]) -> AtomicBatch:
         budget_ms=BUDGET_MS,
         names=[it.names[0] for it in requests],
         calls=[*map(atomic.encode_call, requests)],
-        confirmed=[],
     )
 
 

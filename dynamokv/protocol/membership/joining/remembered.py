@@ -43,7 +43,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.records import keys as row_keys
 from dynamokv.ring.record import RingRecord, addresses_of, named, withheld
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import AnyJoinRequest
+from dynamokv.wire.messages import JoinRequest
 from dynamokv.wire.messages.introductions import Introduction
 
 
@@ -109,7 +109,7 @@ class RememberedAddresses:
         ]
         return replace(record, members=tuple(members))
 
-    def why_not_admitted(self, request: AnyJoinRequest) -> str:
+    def why_not_admitted(self, request: JoinRequest) -> str:
         """Why a new member may not have the record yet; empty if it may."""
         record = self._state.ring.topology
         if record is None or record.member(NodeId(request.node_id)):

@@ -66,7 +66,7 @@ def test_the_last_room_is_for_unmarked_values(is_atomic):
 def test_a_batch_with_a_marked_value_is_taken_apart_if_there_is_no_room():
     cache = filled_with_sessions(bounds=(BYTES_MAX,), n=1)
     call = cache.writing("page")
-    batch = AtomicBatch(0, 0, 5000, call.names, [encode_call(call)], [])
+    batch = AtomicBatch(0, 0, 5000, call.names, [encode_call(call)])
     assert cache.cluster.ask(cache.first, batch).code == m.FailedCode.REGROUP
 
 

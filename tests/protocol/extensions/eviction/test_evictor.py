@@ -4,7 +4,7 @@ import pytest
 
 from dynamokv.protocol.base.effects import Received
 from dynamokv.protocol.extensions.eviction import dispatch, evictor
-from dynamokv.wire.messages.uses import AskUses, Uses
+from dynamokv.wire.messages.uses import AskUses, Reads
 from tests.protocol.extensions.eviction.caching import BYTES_MAX, FITTING, PAGE_BYTES, Cache
 from tests.protocol.extensions.paxos.requests import commit, hold
 
@@ -109,7 +109,8 @@ def test_reads_of_all_values_do_not_keep_a_store_full():
 
 
 def _reading_all(peer, question):
-    return [dispatch.Send(peer, Uses(question.id, [0] * len(question.keys)))]
+    count = len(question.keys)
+    return [dispatch.Send(peer, Reads(question.id, [0] * count, [1] * count, [0] * count))]
 
 
 @pytest.mark.slow
@@ -127,7 +128,7 @@ def test_an_owner_that_does_not_answer_delays_no_write_for_long():
 def test_an_answer_that_nobody_waits_for_is_ignored():
     cache = Cache(bounds=(BYTES_MAX, None, None))
     for member in cache.members[:2]:
-        member.feed(Received(cache.members[2].state.node_id, Uses(1, [0])))
+        member.feed(Received(cache.members[2].state.node_id, Reads(1, [0], [1], [0])))
     assert not cache.count("unexpected_messages")
 
 

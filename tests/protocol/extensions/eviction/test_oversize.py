@@ -92,7 +92,7 @@ def test_the_earlier_parts_of_an_unmarked_entry_count_once():
 def test_a_batch_is_taken_apart_so_that_its_other_values_are_stored():
     cache = with_pages()
     calls = [cache.writing("small"), cache.writing("large", BYTES_MAX)]
-    batch = AtomicBatch(0, 0, 5000, [it.names[0] for it in calls], [*map(encode_call, calls)], [])
+    batch = AtomicBatch(0, 0, 5000, [it.names[0] for it in calls], [*map(encode_call, calls)])
     assert cache.cluster.ask(cache.first, batch).code == m.FailedCode.REGROUP
 
 

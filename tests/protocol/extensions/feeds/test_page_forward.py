@@ -31,6 +31,5 @@ def test_an_owner_of_the_first_partition_is_asked_first():
         assert list(sent(m.Scan, asking.step(e.Request(ticket, m.scan_of(PAGE))))) == list(ids(1))
 
 
-def test_a_worker_asks_for_pages_if_its_member_knows_them():
-    for level, kind in ((1, m.ReadPage), (0, m.Scan)):
-        assert [type(it.message) for it in Worker(level=level).ask(PAGE)] == [kind]
+def test_a_worker_asks_for_pages():
+    assert [type(it.message) for it in Worker().ask(PAGE)] == [m.ReadPage]

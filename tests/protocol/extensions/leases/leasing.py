@@ -49,7 +49,7 @@ class Leasing(Coordinator):
 
     def lease_to(self, peer, without=(), **fields):
         """A peer asks for a lease."""
-        request = LeaseRequest(RUN, next(self._numbers), self.state.ring.epoch, 0, 500)
+        request = LeaseRequest(RUN, next(self._numbers), self.state.ring.epoch, 500)
         if without:
             request = PartialLeaseRequest(*request, without)
         effects = self.receive(peer, request._replace(**fields))

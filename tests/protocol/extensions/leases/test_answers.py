@@ -178,7 +178,7 @@ def test_the_notice_of_a_key_in_use_goes_with_the_next_write(is_read_here):
     holder = lone.holder_id = lone.peers[0]
     lone.lease_to(holder)
     lone.put()
-    notice = {holder: WritesSettled(RUN, 0, [lone.key], digests(lone.store.rows[lone.key]))}
+    notice = {holder: WritesSettled(RUN, [lone.key], digests(lone.store.rows[lone.key]))}
     with_write = sent(WritesSettled, lone.receive(CLIENT, put_request(id=9)))
     assert (with_write, notices(lone)) == ((notice, {}) if is_read_here else ({}, notice))
 
@@ -253,9 +253,7 @@ def test_a_proposal_does_not_confirm_the_reads_of_its_batch(written):
     here = partition_of(written.key)
     second = next(it for it in names if partition_of(written.state.ring.locate(it)[0]) == here)
     calls = [encode_call(read()), encode_call(write())]
-    effects = written.step(
-        e.Request(1, m.AtomicBatch(0, 0, 5000, [written.name_, second], calls, []))
-    )
+    effects = written.step(e.Request(1, m.AtomicBatch(0, 0, 5000, [written.name_, second], calls)))
     ((peer, prepare),) = sent(PrepareAll, effects).items()
     id = sent(AcceptAll, written.receive(peer, m.DigestMatch(prepare.id)))[peer].id
     written.durable()

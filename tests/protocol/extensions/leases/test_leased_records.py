@@ -191,9 +191,7 @@ def test_reads_make_few_copies_until_hits_have_earned_more():
 
 
 def notice(lone, found=NEW, key=None, **changes):
-    message = WritesSettled(
-        lone.state.load.queue_delay.run_id, 0, [key or lone.row], digests(found)
-    )
+    message = WritesSettled(lone.state.load.queue_delay.run_id, [key or lone.row], digests(found))
     lone.receive(lone.peers[0], message._replace(**changes))
 
 
@@ -239,7 +237,7 @@ def test_an_atomic_key_is_read_from_its_copy_with_its_version():
     (effect,) = lone.step(e.Request(1, read(names=[lone.name_])))
     assert effect.message == written
     lone.put(delete())
-    batch = m.AtomicBatch(0, 0, 5000, [lone.name_], [encode_call(read())], [])
+    batch = m.AtomicBatch(0, 0, 5000, [lone.name_], [encode_call(read())])
     (outcome,) = reply(lone.step(e.Request(1, batch))).outcomes
     assert decode_outcome(1, outcome) == m.AtomicDone(1, False, 0, b"", 0)
 
@@ -256,7 +254,7 @@ def test_a_write_is_never_answered_from_a_copy():
     lone = holding()
     lone.put()
     lone.read_atomic()
-    batch = m.AtomicBatch(0, 0, 5000, [lone.name_], [encode_call(write())], [])
+    batch = m.AtomicBatch(0, 0, 5000, [lone.name_], [encode_call(write())])
     assert not replies(lone.step(e.Request(1, batch)))
 
 

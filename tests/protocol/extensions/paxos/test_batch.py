@@ -40,7 +40,7 @@ class Together(Coordinator):
     def ask_all(self, *requests: AtomicRequest, names: list[bytes] | None = None) -> list[Effect]:
         """The application asks all of this in one round."""
         names = names or [self.name_] * len(requests)
-        batch = AtomicBatch(0, 0, 1_000, names, list(map(encode_call, requests)), [])
+        batch = AtomicBatch(0, 0, 1_000, names, list(map(encode_call, requests)))
         return self.step(e.Request(1, batch))
 
 
@@ -148,7 +148,7 @@ def test_alone_a_node_decides() -> None:
 
 def test_a_key_without_a_promised_ballot_is_left_to_a_single_request() -> None:
     one = Coordinator()
-    batch = AtomicBatch(0, 0, 1_000, [one.name_], [encode_call(write())], [])
+    batch = AtomicBatch(0, 0, 1_000, [one.name_], [encode_call(write())])
     assert failed(one.step(e.Request(1, batch))) == FailedCode.REGROUP
 
 
@@ -257,7 +257,7 @@ def test_the_keys_move_meanwhile() -> None:
 def test_a_node_that_owns_no_copy() -> None:
     one = Together()
     one.learn(owned_by(one.topology, *one.peers))
-    message = AtomicBatch(5, one.state.ring.version, 1_000, [one.name_], [encode_call(read())], [])
+    message = AtomicBatch(5, one.state.ring.version, 1_000, [one.name_], [encode_call(read())])
     answered = only(m.Failed, one.receive(b"client", message))
     assert answered.code == FailedCode.REGROUP
 
@@ -270,7 +270,7 @@ def test_a_forwarded_batch_whose_coordinator_is_lost() -> None:
     name = next(
         n for n in names if lone.me not in owners[partition_of(lone.state.ring.locate(n)[0])]
     )
-    batch = AtomicBatch(0, 0, 1_000, [name, name], [encode_call(increment(1))] * 2, [])
+    batch = AtomicBatch(0, 0, 1_000, [name, name], [encode_call(increment(1))] * 2)
     ((owner, _),) = sent(AtomicBatch, lone.step(e.Request(1, batch))).items()
     assert failed(lone.step(e.PeerDown(owner))) == FailedCode.REPEAT
 

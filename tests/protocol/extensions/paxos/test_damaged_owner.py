@@ -61,7 +61,7 @@ def test_it_passes_its_own_calls_on() -> None:
 def test_it_coordinates_nothing_for_others() -> None:
     one = damaged()
     single = write(names=[one.name_])._replace(id=7, version=one.state.ring.version)
-    batch = AtomicBatch(8, one.state.ring.version, 1_000, [one.name_], [encode_call(single)], [])
+    batch = AtomicBatch(8, one.state.ring.version, 1_000, [one.name_], [encode_call(single)])
     codes = [only(m.Failed, one.receive(one.peers[0], it)).code for it in (single, batch)]
     assert codes == [m.FailedCode.UNAVAILABLE, m.FailedCode.REGROUP]
 

@@ -145,7 +145,7 @@ def test_every_path_refuses_but_a_retry_gets_its_first_answer():
         for again in (False, True):
             refused = ring.ask(member, write(b"\0second", again=again))
             assert (refused.code, refused.cause) == (FailedCode.USAGE, Cause.INDEXED)
-    batch = AtomicBatch(0, 0, 5000, first.names * 2, [*map(encode_call, (write(), touch()))], [])
+    batch = AtomicBatch(0, 0, 5000, first.names * 2, [*map(encode_call, (write(), touch()))])
     assert ring.ask(ring.coordinator, batch).outcomes == [ALONE, ALONE]
     assert ring.value(ring.coordinator) == b"\0first"
 

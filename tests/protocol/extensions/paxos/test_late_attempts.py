@@ -72,7 +72,7 @@ def test_a_repetition_ends_the_trust_in_the_next_copy():
 @pytest.mark.slow
 def test_a_batch_leaves_a_suspect_call_to_its_sender():
     one = after_a_crowded_out_repetition()
-    batch = AtomicBatch(0, 0, 5_000, [one.name_] * 2, [encode_call(dated(0))] * 2, [])
+    batch = AtomicBatch(0, 0, 5_000, [one.name_] * 2, [encode_call(dated(0))] * 2)
     assert reply(one.step(e.Request(2, batch))).outcomes == [ALONE, ALONE]
 
 

@@ -85,7 +85,7 @@ class PartitionPreparer(Coordinator):
     def ask_all(self, *requests):
         """Each request is for the next key."""
         names = [self.name_, *(next(self.names) for _ in requests[1:])]
-        batch = AtomicBatch(0, 0, 1_000, names, list(map(encode_call, requests)), [])
+        batch = AtomicBatch(0, 0, 1_000, names, list(map(encode_call, requests)))
         return self.step(e.Request(1, batch))
 
 

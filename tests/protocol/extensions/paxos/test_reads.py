@@ -58,9 +58,7 @@ class Reader(Coordinator):
 
     def read(self) -> list[Effect]:
         names = [self.name_] * 2
-        return self.step(
-            e.Request(1, AtomicBatch(0, 0, 1_000, names, [encode_call(read())] * 2, []))
-        )
+        return self.step(e.Request(1, AtomicBatch(0, 0, 1_000, names, [encode_call(read())] * 2)))
 
     def read_alone(self) -> list[Effect]:
         return self.step(e.Request(1, read(names=[self.name_])))
@@ -207,7 +205,7 @@ def test_a_proposal_that_the_own_disk_refused_ends_the_ballot(together: bool, ho
     one.put(increment(1))
     if together:
         calls = [encode_call(increment(1))]
-        one.step(e.Request(1, AtomicBatch(0, 0, 1_000, [one.name_], calls, [])))
+        one.step(e.Request(1, AtomicBatch(0, 0, 1_000, [one.name_], calls)))
     else:
         one.ask(increment(1))
     if how == "is cancelled":

@@ -334,7 +334,9 @@ def test_a_leave_goes_around_small_members_as_planned(ring_of, small):
     ring.load(evenly())
     *staying, leaver = in_order(ring)
     ring.fill_to(0.92, staying[:small])
-    plan = ring.result(staying[0], ring.call(staying[0], Management.PLAN, leaver.address))
+    plan = ring.result(
+        staying[0], ring.call(staying[0], Management.PLAN, leaver.address, "", "", "")
+    )
     assert (plan["fits"], plan["lacking_bytes"]) == (True, {})
     leave(ring, leaver)
     assert record_of(staying[0]).replicas == 3
@@ -362,4 +364,9 @@ def test_a_plan_looks_ahead_for_a_bounded_number_of_steps(ring_of, monkeypatch):
     small, *_, leaver = ring.members
     for share, fits in [(0.5, True), (0.92, False)]:
         ring.fill_to(share, [small])
-        assert ring.result(small, ring.call(small, Management.PLAN, leaver.address))["fits"] is fits
+        assert (
+            ring.result(small, ring.call(small, Management.PLAN, leaver.address, "", "", ""))[
+                "fits"
+            ]
+            is fits
+        )

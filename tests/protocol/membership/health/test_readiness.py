@@ -56,7 +56,7 @@ def test_whoever_looks_for_the_founder() -> None:
 def test_who_decides_and_what_it_says() -> None:
     bench = seeking()
     decider = rings.member(2).address
-    bench.receive(LINK, m.JoinAnswer(0, JoinReason.ASK, decider))
+    bench.receive(LINK, m.JoinAnswer(0, JoinReason.ASK, "", address=decider))
     assert f"{THERE} (the leader is {decider})" in bench.node.why_not_ready()
     assert f"{decider} (no answer)" in bench.node.why_not_ready()
     bench.receive(decider.encode(), m.JoinAnswer(0, JoinReason.BUSY, "asking who is there"))

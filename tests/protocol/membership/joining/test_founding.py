@@ -277,7 +277,7 @@ def test_a_winner_that_has_restarted_is_told_that_it_has_won():
 
 def test_only_the_winner_takes_the_news_of_an_election():
     bench = seeking(founder=False)
-    bench.receive(LINK, m.JoinAnswer(0, JoinReason.ELECTED, "n7:1"))
+    bench.receive(LINK, m.JoinAnswer(0, JoinReason.ELECTED, "", address="n7:1"))
     assert decided(bench.after(60.0)) is None
     assert answered(bench.receive(ROUTE, QUESTION))[0] == JoinReason.NO_RING
     assert "n7:1 was elected" in bench.node.why_not_ready()

@@ -241,10 +241,10 @@ def test_a_founder_that_learns_of_a_ring_asks_its_voters_for_a_place() -> None:
 
 def test_a_seed_that_names_the_driver_is_followed_once() -> None:
     bench = seeking(founder=False)
-    ask = m.JoinAnswer(0, JoinReason.ASK, "driver:1")
+    ask = m.JoinAnswer(0, JoinReason.ASK, "", address="driver:1")
     assert bench.receive(LINK, ask)[1:] == [e.Connect(b"driver:1", "driver:1")]
     assert bench.receive(LINK, ask) == []
-    assert bench.receive(LINK, m.JoinAnswer(0, JoinReason.ASK, THERE)) == []
+    assert bench.receive(LINK, m.JoinAnswer(0, JoinReason.ASK, "", address=THERE)) == []
 
 
 @pytest.mark.parametrize("reason", [JoinReason.REFUSED, JoinReason.DUPLICATE])

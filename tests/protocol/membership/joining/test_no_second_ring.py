@@ -91,7 +91,7 @@ def test_a_ring_that_the_name_lists_no_more_is_given_up(is_disposable):
     """All pods were deleted at once, and a new one had still heard an old one."""
     host = seeking(**SAME, leave_on_exit=is_disposable)
     host.step(e.SeedResolved(SERVICE, (HERE, THERE)))
-    host.receive(LINK, m.JoinAnswer(0, m.JoinReason.ASK, "leader:1"))
+    host.receive(LINK, m.JoinAnswer(0, m.JoinReason.ASK, "", address="leader:1"))
     host.step(e.SeedResolved(SERVICE, (HERE,)))
     assert not decided(host.after(GONE_SECONDS - 1))
     assert bool(decided(host.after(HEARSAY_SECONDS))) == is_disposable

@@ -131,7 +131,7 @@ def test_a_process_told_to_wait_for_a_place_answers_that_there_is_a_ring(
     reason: JoinReason, founder: bool
 ) -> None:
     seeker = seeking(founder=founder)
-    seeker.receive(LINK, m.JoinAnswer(0, reason, "n7:1"))
+    seeker.receive(LINK, m.JoinAnswer(0, reason, "", address="n7:1"))
     for question in (QUESTION, request()):
         assert answered(seeker.receive(ROUTE, question))[0] == JoinReason.WAITING
     assert decided(seeker.after(60.0)) is None

@@ -127,7 +127,7 @@ class MembersAgree(Checker):
             return
         partition = row_keys.partition_of(key)
         owners, move = record.owners[partition], record.moves[partition]
-        counted = {*done.replicas} - {m.FALLBACKS_FOLLOW}
+        counted = {*done.replicas}
         in_memory = {it.node_id for it in record.members if not it.durable}
         if in_memory.isdisjoint((*owners, *(move.next_owners if move else ()))):
             counted -= in_memory

@@ -24,7 +24,7 @@ class QuorumsMeet(Checker):
 
     def on_read(self, read: Read, history: KeyHistory, seen: Seen, done: GetDone) -> None:
         """As many different replicas, and all that was acknowledged before the read began."""
-        self._count(read.key, "read", done.members, done.needed)
+        self._count(read.key, "read", done.replicas, done.needed)
         if not self.durable:
             return
         # The only copy of a write at ONE may have been removed while the read waited.

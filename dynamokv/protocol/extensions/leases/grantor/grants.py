@@ -209,7 +209,7 @@ class Grants:
             lease = self.leases[peer]
             digests = self.untold.pop(peer)
             notice = wire.WritesSettled(
-                run=lease.run, stamp=0, keys=[*digests], record_digests=[*digests.values()]
+                run=lease.run, keys=[*digests], record_digests=[*digests.values()]
             )
             effects.append(Send(peer, notice))
         return effects
