@@ -7,7 +7,7 @@ until it is the first in all their lines.
 
 ``Calls`` passes each write to ``add``, with its *ticket* (the number of the call) and its *waiter*
 (the future for its reply). Usually its keys are free. Then ``Calls`` sends it, and reports its end
-to ``on_end``. Otherwise it becomes a ``_Put``, which is sent from here when its turn comes.
+to ``on_end``. Otherwise it becomes a ``_OrderedPut``, which is sent from here when its turn comes.
 
 Rules:
     - The writes that have waited for one key share the next request. So a busy key does not take a
@@ -36,7 +36,7 @@ from dynamokv.runtime.calls.call_queue import coarse_ms
 from dynamokv.runtime.calls.pacing import UNCOUNTED_SHARE
 from dynamokv.runtime.calls.reply_future import ReplyFuture
 from dynamokv.runtime.calls.shared_put import PUT_OPTIONS, SharedPut, may_succeed_alone
-from dynamokv.runtime.calls.waiting_writes import WaitingWrite, WaitingWrites
+from dynamokv.runtime.calls.waiting_writes import WaitingWrite, WriteWaits
 from dynamokv.wire import messages as m
 
 ORDERED: Final = frozenset({m.PutRequest, m.Touch})
@@ -48,7 +48,7 @@ _TOUCH_OPTIONS: Final[attrgetter[Any]] = attrgetter("level", "ttl_ms")
 _QUORUM_OPTIONS: Final[attrgetter[Any]] = attrgetter("level", "sloppy")
 
 
-class _Put(WaitingWrite):
+class _OrderedPut(WaitingWrite):
     """A call that has had to wait. ``sent`` is the request in flight that it is a part of."""
 
     sent: _SentPuts | None = None
@@ -70,7 +70,7 @@ class _SentPuts:
     ticket = 0
     shared: SharedPut | None = None
 
-    def __init__(self, puts: list[_Put], on_reply: Callable[[_SentPuts, Any], None]) -> None:
+    def __init__(self, puts: list[_OrderedPut], on_reply: Callable[[_SentPuts, Any], None]) -> None:
         self.puts = puts
         self._on_reply = on_reply
         for put in puts:
@@ -113,11 +113,11 @@ class PutOrder:
         self._is_unsent = is_unsent
         self._drop = drop
         self._hurry = hurry
-        self._waiting = WaitingWrites(loop, state, self._leave_line)
+        self._waiting = WriteWaits(loop, state, self._leave_line)
         self.unwaited: dict[int, list[bytes]] = {}
-        self._puts: dict[int, _Put] = {}  # by ticket, unless they are cancelled
+        self._puts: dict[int, _OrderedPut] = {}  # by ticket, unless they are cancelled
         self._in_flight: dict[bytes, int] = {}  # by name, the ticket of its request
-        self._lines: dict[bytes, deque[_Put]] = {}
+        self._lines: dict[bytes, deque[_OrderedPut]] = {}
         self._claims: dict[bytes, tuple[int, float]] = {}  # each with its thread, and its end
 
     def add(self, ticket: int, request: Any, waiter: ReplyFuture) -> bool:
@@ -207,7 +207,7 @@ class PutOrder:
 
     def _wait(self, ticket: int, request: Any, names: list[bytes], waiter: ReplyFuture) -> None:
         now = self._now()
-        self._puts[ticket] = put = _Put(ticket, request, names, waiter, now)
+        self._puts[ticket] = put = _OrderedPut(ticket, request, names, waiter, now)
         if not self._waiting.admit(put, now):
             return
         for name in names:
@@ -219,11 +219,11 @@ class PutOrder:
         if name not in self._in_flight and self._lines[name][0] is put:
             self._advance_soon(names)  # A thread may have ended its claim before it saw this line.
 
-    def _leave_line(self, put: _Put, refusal: m.Failed) -> None:
+    def _leave_line(self, put: _OrderedPut, refusal: m.Failed) -> None:
         self._answer(put, refusal)
         self._advance_soon(put.names)
 
-    def _first(self, name: bytes) -> _Put | None:
+    def _first(self, name: bytes) -> _OrderedPut | None:
         """The first write that waits for a key. Those that have ended meanwhile are skipped."""
         line = self._lines.get(name)
         while line and line[0].timer is None:
@@ -233,7 +233,7 @@ class PutOrder:
         self._lines.pop(name, None)
         return None
 
-    def _has_turn(self, put: _Put) -> bool:
+    def _has_turn(self, put: _OrderedPut) -> bool:
         for name in put.names:
             if name in self._in_flight or self._first(name) is not put:
                 return False
@@ -257,7 +257,7 @@ class PutOrder:
             if not self._waiting.refuse_if_late(first, now, LAST_ATTEMPT_SECONDS):
                 self._send(self._take(first, now), now)
 
-    def _take(self, first: _Put, now: float) -> list[_Put]:
+    def _take(self, first: _OrderedPut, now: float) -> list[_OrderedPut]:
         """Remove a write from its lines, and the next ones that can share its request."""
         # First this, or a thread would find the keys free for a moment.
         self._in_flight.update(dict.fromkeys(first.names, 0))
@@ -278,7 +278,7 @@ class PutOrder:
             later = self._first(first.names[0])
         return puts
 
-    def _send(self, puts: list[_Put], now: float) -> None:
+    def _send(self, puts: list[_OrderedPut], now: float) -> None:
         sent = _SentPuts(puts, self._on_reply)
         request = puts[0].request
         if puts[1:] and type(request) is m.PutRequest:
@@ -320,10 +320,10 @@ class PutOrder:
         if not self._lines.keys().isdisjoint(names):
             self._advance_soon(names)
 
-    def _is_wanted(self, put: _Put) -> bool:
+    def _is_wanted(self, put: _OrderedPut) -> bool:
         return put.ticket in self._puts
 
-    def _answer(self, put: _Put, reply: Any) -> None:
+    def _answer(self, put: _OrderedPut, reply: Any) -> None:
         if self._puts.pop(put.ticket, None) is None or put.waiter.done():
             return
         if isinstance(reply, Exception):
@@ -332,7 +332,7 @@ class PutOrder:
             put.waiter.set_result(reply)
 
 
-def _may_share(first: _Put, later: _Put, now: float) -> bool:
+def _may_share(first: _OrderedPut, later: _OrderedPut, now: float) -> bool:
     """Whether a later write of one key may be in the request of the first."""
     one, other = first.request, later.request
     if first.is_alone or later.is_alone or later.names[1:] or type(one) is not type(other):

@@ -55,7 +55,7 @@ class WaitingWrite:
 W = TypeVar("W", bound=WaitingWrite)
 
 
-class WaitingWrites(Generic[W]):
+class WriteWaits(Generic[W]):
     """The writes of one order that wait. ``fail`` gets each that is refused, with its reply."""
 
     def __init__(

@@ -31,7 +31,7 @@ from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.runtime.calls.call_queue import coarse_ms
 from dynamokv.runtime.calls.reply_future import ReplyFuture
-from dynamokv.runtime.calls.waiting_writes import WaitingWrite, WaitingWrites
+from dynamokv.runtime.calls.waiting_writes import WaitingWrite, WriteWaits
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 
@@ -121,7 +121,7 @@ class WriteOrder:
         self._forget = forget
         self._lines: dict[bytes, _KeyLine] = {}
         self._writes: dict[int, _OrderedWrite] = {}
-        self._waiting = WaitingWrites(loop, state, self._answer)
+        self._waiting = WriteWaits(loop, state, self._answer)
 
     def add(self, ticket: int, request: m.AtomicRequest, waiter: ReplyFuture) -> None:
         """Send a write, or let it wait for the earlier ones of its key."""

@@ -299,6 +299,8 @@ class Writes:
         if type(asked) is m.Hint:
             return  # a page of hints, for which no put waits
         assert isinstance(asked, (m.Replicate, AcceptAll))
+        if getattr(asked, "purpose", None) is m.EXPIRY:
+            return  # It reports expiries, for which no version is made again.
         assert type(answer.message) is m.Siblings
         rows = dict(write.rows)
         for key, sent, context in zip(
