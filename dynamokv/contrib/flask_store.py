@@ -33,6 +33,7 @@ from typing import Any, Final, TypeAlias
 from dynamokv import errors
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing.atomic_request import RetryToken
 from dynamokv.api.plumbing.tracing import traced
 from dynamokv.util.logs import get_logger
 
@@ -356,7 +357,7 @@ class SessionStore:
             Whether the first attempt was confirmed promptly.
         """
         arguments = (record.id, {"format": FORMAT, **fields}, record.version)
-        options: Any = {"ttl": ttl, "request": secrets.token_bytes(16)}
+        options: Any = {"ttl": ttl, "request": RetryToken(secrets.token_bytes(16))}
         started = self._now()
         try:
             written = self._records.compare_and_set(*arguments, **options)

@@ -52,7 +52,8 @@ setting_changed.connect(lambda **_: refuse_shared_cache_once.cache_clear(), weak
 
 def refuse_shared_layer(source: Any, prefix: str) -> None:
     """Raise ``ConfigError`` if several channel layers have this source's ring and this prefix."""
-    _refuse((source, prefix), _layers(), _about_layers)
+    if settings.configured:
+        _refuse((source, prefix), _layers(), _about_layers)
 
 
 def _refuse(
