@@ -65,8 +65,7 @@ PROGRAM: Final = """\
 kv_store = DistributedKVStore(nodes=["node1:7401", "node2:7401"])
 await kv_store.put("user:123", value, consistency="QUORUM")
 value = await kv_store.get("user:123", consistency="QUORUM")
-result = await kv_store.batch_put([("key1", "value1"), ("key2", "value2")])
-result.raise_for_errors()  # each key may fail alone
+await kv_store.batch_put([("key1", "value1"), ("key2", "value2")])
 """
 
 

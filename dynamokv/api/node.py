@@ -278,6 +278,7 @@ def join(
             the member finds its own address. Or the URL of a shared member, as for ``from_url``.
         seeds: addresses of members to contact. Give every member the same list.
         data_dir: the directory for this member's identity and data; None keeps both in memory.
+            A member with a secret, or on the network, must choose that with ``engine="memory"``.
         cluster: the ring's name.
         zone: this member's failure domain, such as a rack. Replicas go to different zones.
         weight: this member's share of the data, relative to the other members.

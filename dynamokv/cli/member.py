@@ -61,7 +61,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--data-dir",
         metavar="DIR",
-        help="directory for the member's identity and data (default: keep data in memory only)",
+        help="directory for the member's identity and data. Without it they are in memory, which a "
+        "member with a secret, or on the network, must choose with --engine memory",
     )
     parser.add_argument(
         "--shared",
@@ -98,7 +99,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--insecure",
         action="store_true",
         default=None,
-        help="allow listening on a non-loopback address without a secret",
+        help="without a secret, admit other users of this machine, and allow a non-loopback address",
     )
     parser.add_argument(
         "--replace",
