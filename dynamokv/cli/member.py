@@ -99,7 +99,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--insecure",
         action="store_true",
         default=None,
-        help="without a secret, admit other users of this machine, and allow a non-loopback address",
+        help="without a secret, admit this machine's other users, and allow a network address",
     )
     parser.add_argument(
         "--replace",

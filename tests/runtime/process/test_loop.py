@@ -113,8 +113,8 @@ async def test_a_call_that_waits_is_refused_in_time_though_nothing_else_happens(
     begun: list[int] = []
     monkeypatch.setattr(runtime.executor, "request", lambda ticket, _: begun.append(ticket))
     monkeypatch.setattr(runtime.calls._batcher, "_begin", runtime.executor.request)
-    for _ in range(2):  # the window, and the lane's own call
-        submit(runtime, put_request())
+    for name in (b"a", b"b"):  # the window, and the lane's own call
+        submit(runtime, put_request(name))
     async with asyncio.timeout(20.0):
         reply = await submit(runtime, put_request(budget_ms=50))
     assert isinstance(reply, m.Failed)
