@@ -163,7 +163,7 @@ INSTALLED_APPS = ["dynamokv.contrib.django"]
 SESSION_ENGINE, SESSION_CACHE_ALIAS = "django.contrib.sessions.backends.cache", "other"
 _ONE = {"BACKEND": "dynamokv.contrib.django.DynamoCache", "LOCATION": %r}
 CACHES = {"default": _ONE, "other": _ONE | {"KEY_PREFIX": "shop", "VERSION": 3}}
-CACHES["hashed"] = _ONE | {"KEY_FUNCTION": lambda key, *_: str(hash(key))}
+CACHES["hashed"] = _ONE | {"KEY_PREFIX": "hashed", "KEY_FUNCTION": lambda key, *_: str(hash(key))}
 """
 
 SITE = """
