@@ -15,7 +15,9 @@ if TYPE_CHECKING:
 
 def give_up_lost_ranges(world: World) -> bool:
     """Run ``abandon --accept-loss`` at one member that needs it. Returns whether there was one."""
-    member = next(filter(_waits_in_vain, world.members()), None)
+    # In a durable run, neither a power cut nor a single damaged log may need an operator.
+    needs_it = _waits_in_vain if world.plan.durable else _has_lost_data
+    member = next(filter(needs_it, world.members()), None)
     if member is None:
         return False
     world.happened["lost ranges given up"] += 1
@@ -26,11 +28,14 @@ def give_up_lost_ranges(world: World) -> bool:
     return True
 
 
+def _has_lost_data(member: Process) -> bool:
+    return _waits_in_vain(member) or "abandon" in why_in_doubt(member.state)
+
+
 def _waits_in_vain(member: Process) -> bool:
-    """Whether its status says that it is so, or all other owners have answered, and each may lack
-    some key that it has lost."""
+    """Whether all other owners have answered, and each may lack some key that it has lost."""
     state = member.state
-    return "abandon" in why_in_doubt(state) or any(
+    return any(
         damage.given.keys() == {*state.ring.other_owners(partition)} and all(damage.given.values())
         for partition, damage in state.trees.unreadable.items()
     )

@@ -1,4 +1,4 @@
-"""Verdicts: the ring records by which a later management call overrides an earlier one.
+"""The order of management calls: a delayed request never undoes a later call.
 
 The member that serves a call repeats its request until the leader grants it. Requests may be
 delayed, also beyond a restart or a change of the leader. So a request to leave may arrive after the
