@@ -17,6 +17,7 @@ from typing import Any, Final, get_args
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.types import NodeId
+from dynamokv.wire.messages import Purpose
 from dynamokv.wire.messages.regions import AnyRelay, Replicating, relay_of
 
 RELAYS: Final = frozenset(get_args(AnyRelay))
