@@ -27,7 +27,7 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
     ``dynamokv.from_url``, or an open ``store`` instead of the URL. ``CACHE_DYNAMOKV_EVICT = False``
     keeps the ring from evicting entries."""
 
-    _application: str | None = None
+    application_name: str | None = None
     """The name of the application for which ``factory`` has made this cache."""
 
     @classmethod
@@ -54,8 +54,8 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
                 f"entries under {DEFAULT_PREFIX!r}, remove that setting of Redis instead"
             )
         cache = cls(*args, **options)
-        cache._application = app.name
-        if is_default and (other := cache._other_application()):
+        cache.application_name = app.name
+        if is_default and (other := _other_application(cache)):
             cachelib.CACHES.discard(cache)
             raise dynamokv.ConfigError(
                 f"the applications {other!r} and {app.name!r} would serve each other's cached "
@@ -64,10 +64,11 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
             )
         return cache
 
-    def _other_application(self) -> str | None:
-        """The name of another application that has a cache with this ring and prefix."""
-        names = (getattr(it, "_application", None) for it in cachelib.CACHES.sharers(self))
-        return next((name for name in names if name not in (None, self._application)), None)
+
+def _other_application(cache: DynamoKVCache) -> str | None:
+    """The name of another application that has a cache with this one's ring and prefix."""
+    names = (getattr(it, "application_name", None) for it in cachelib.CACHES.sharers(cache))
+    return next((name for name in names if name not in (None, cache.application_name)), None)
 
 
 def _had_own_database(config: dict[str, Any]) -> bool:

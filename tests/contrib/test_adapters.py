@@ -39,7 +39,10 @@ SHARED |= {f"dynamokv.contrib.{name}" for name in (*PARTS, "extras", "sharing")}
 """What adapters may import besides. None of it reads or writes a store."""
 
 SHARED |= {"dynamokv.api.large.bucket"}
-"""The one exception: an atomic bucket with large entries, whose format all adapters share."""
+"""An atomic bucket with large entries, whose format all adapters share."""
+
+SHARED |= {"dynamokv.api.for_adapters.internals", "dynamokv.api.plumbing.atomic_request"}
+"""For the retries of a chord: a transaction within the application's own, and ``RetryToken``."""
 
 OF_CELERY = {"_cache", "_maybe_set_cache"}
 """How each of Celery's backends fills its result objects."""

@@ -324,10 +324,13 @@ def test_the_settings_of_django_redis_ignore_and_log_errors(closed, cache, caplo
         down.sismember("blocked", 7)
 
 
-def test_migrate_goes_on_without_a_ring(closed, monkeypatch):
+def test_only_the_first_migrate_goes_on_without_a_ring(closed, monkeypatch):
     monkeypatch.setattr(process, "migrates", lambda: True)
     monkeypatch.setattr(plain, "_next_warning", {})
     cache = DjangoRedisCache("", {"OPTIONS": {"store": closed}})
+    with pytest.raises(dynamokv.ClosedError):
+        cache.sadd("a", 1)
+    monkeypatch.setattr(cache._source, "is_before_first_start", lambda: True)
     assert (cache.sadd("a", 1), cache.smembers("a"), cache.sunionstore("a", "b")) == (1, set(), 0)
 
 

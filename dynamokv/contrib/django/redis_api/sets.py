@@ -275,7 +275,7 @@ class SetMethods(CollectionCache):
                 members |= dict.fromkeys(it for other in found.values() for it in other)
             return packed(SET, members), len(members)
 
-        # During Django's ``migrate``, an error of the ring only ends this block, and is logged.
+        # In a first deploy's ``migrate``, an error of the ring only ends this block, and is logged.
         with self._migrating():
             return change_entry(self._bucket, target, replace, keeps_expiry=False)
         return 0

@@ -11,7 +11,7 @@ Rules:
     - A collection is never evicted. Its next change would begin a new one, and nobody could tell
       that members are missing.
     - ``IGNORE_EXCEPTIONS`` does not apply, as in django-redis. Otherwise a list of blocked users
-      would look empty in an outage. Only ``migrate`` goes on as if the cache were empty.
+      would look empty in an outage. Only a first ``migrate`` goes on as if the cache were empty.
 """
 
 from __future__ import annotations
@@ -23,7 +23,6 @@ from typing import Any, TypeAlias, TypeVar
 
 from dynamokv.api.large.updates import NO_VALUE, UNCHANGED, change_entry
 from dynamokv.api.serializers.values import Unencoded
-from dynamokv.contrib.django import process
 from dynamokv.contrib.django.cache import DynamoCache
 from dynamokv.contrib.django.redis_api.errors import wrong_type
 from dynamokv.contrib.django.redis_api.members import HASH, SET, as_stored, merged
@@ -127,11 +126,11 @@ class CollectionCache(DynamoCache):
 
     @contextmanager
     def _migrating(self) -> Iterator[None]:
-        """Within ``migrate``, an error of the ring ends the block, and is logged."""
+        """Within a first deploy's ``migrate``, an error of the ring ends the block, and is logged."""
         try:
             yield
         except DynamoKVError as error:
-            is_ignored = process.migrates() and not isinstance(error, UsageError)
+            is_ignored = self._is_first_migrate() and not isinstance(error, UsageError)
             # Raising the error again inside the inherited ``_ignoring`` logs and swallows it.
             with self._ignoring() if is_ignored else nullcontext():
                 raise
