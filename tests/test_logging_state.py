@@ -7,14 +7,13 @@ from tests.documents import run_python
 
 TESTS = """
 import logging, pytest
-from dynamokv.util.logs import warn_once
 
 logging.getLogger("earlier").setLevel("INFO")
 
 @pytest.mark.parametrize("turn", range(2))
 def test_it(turn, caplog):
     logging.getLogger("earlier").info("one")
-    warn_once("later", "two")
+    logging.getLogger("later").warning("two")
     assert caplog.messages == ["one", "two"]
     for logger in map(logging.getLogger, ("", "earlier", "later")):
         assert logging.lastResort not in logger.handlers

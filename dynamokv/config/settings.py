@@ -54,7 +54,6 @@ from dynamokv.config.sources import (
     config_file,
     from_environment,
     from_file,
-    holds_ring,
     refuse_unknown,
 )
 from dynamokv.errors import ConfigError
@@ -205,9 +204,7 @@ class CommonConfig:
         }
         chosen = _overridden(values, explicit)
         config = cls(**chosen)
-        # A cluster, zone or region name from the environment may include a ``# comment`` by
-        # mistake. That is an error for a new member, and else a warning: the ring may use the name.
-        check_names(chosen, lambda: _is_new_member(config))
+        check_names(chosen)
         return config
 
 
@@ -265,8 +262,9 @@ class NodeConfig(CommonConfig):
     cron jobs.
 
     The member uses the settings of the process that runs it. A process with a different
-    ``cluster``, ``n`` or ``partitions`` raises ``ClusterMismatch``. If the member runs at a free
-    port, a process that asks for a fixed port takes it over.
+    ``cluster`` or ``partitions`` raises ``ClusterMismatch``, and one that asks for a safer
+    ``durability`` raises ``ConfigError``. If the member runs at a free port, a process that asks
+    for a fixed port takes it over.
 
     Blocking calls for single keys go straight to the member over a Unix socket. Calls under asyncio
     or gevent, large batches and writes over 64 KiB pass through the worker's event loop, and take a
@@ -561,13 +559,6 @@ class ClientConfig(CommonConfig):
             )
         for names, text in _secret_conflicts(self):
             raise ConfigError(_prefix(sources, names) + text)
-
-
-def _is_new_member(config: CommonConfig) -> bool:
-    """Whether these settings may start a member that has no stored data."""
-    if not isinstance(config, NodeConfig) or config.shared == "attach":
-        return False
-    return not holds_ring(config.data_dir)
 
 
 def _external_settings(source: str | Path | None) -> dict[str, Given]:

@@ -6,8 +6,7 @@
 - An empty variable counts as unset, because deployments often leave unused variables empty. An
   empty ``data_dir`` is an error instead, because a member without a directory loses its data.
 - A *remark*, a ``# comment`` that an env file has left in a variable, is refused. In the name of a
-  ring, zone or region, it would put a new member into another one. But an existing ring may have
-  that name, and must still open. So there it is only logged, unless this is a member without data.
+  ring, zone or region, it would put the process into another one. Quotes make it part of the name.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ import io
 import json
 import os
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -32,7 +31,6 @@ from dynamokv.errors import ConfigError
 from dynamokv.security.secret import masked
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.interrupts import raise_interrupt
-from dynamokv.util.logs import warn_once
 
 ENV_PREFIX: Final = "DYNAMOKV_"
 ENV_CONFIG_FILE: Final = "DYNAMOKV_CONFIG"
@@ -132,16 +130,14 @@ def from_environment(known: Collection[str]) -> dict[str, Given]:
     return found
 
 
-def check_names(values: Mapping[str, Any], is_new_member: Callable[[], bool]) -> None:
-    """Raise ``ConfigError``, or log a warning, for a name from the environment with a remark."""
+def check_names(values: Mapping[str, Any]) -> None:
+    """Raise ``ConfigError`` for a name from the environment with a remark."""
     for name in ("cluster", "zone", "region"):
         given = values.get(name)
         variable = f"{ENV_PREFIX}{name.upper()}"
         if type(given) is Given and given.source == variable and has_remark(given.value):
             text = masked(f"{variable}: {name} is {given.value!r}, including its remark")
-            if is_new_member():
-                raise ConfigError(f"{text}: {REMARK_ADVICE}, or put the whole name in quotes")
-            warn_once("dynamokv.runtime", f"{text}: unless the ring uses it, {REMARK_ADVICE}")
+            raise ConfigError(f"{text}: {REMARK_ADVICE}, or put the whole name in quotes")
 
 
 def holds_ring(directory: Path | None) -> bool:

@@ -9,8 +9,8 @@ Rules:
     - No error repeats the URL, because it may hold a secret.
     - A secret anywhere but in the parameter ``secret`` is refused. After a mistyped separator it
       would become part of another setting, which errors and logs show.
-    - If the path, taken literally, names a directory that holds a ring, that stays in use, with a
-      warning. The member must not start with an empty directory.
+    - A path that is read as relative is refused if, taken literally, it names a directory that
+      holds a ring. The member must not start with an empty directory instead.
 """
 
 from __future__ import annotations
@@ -30,7 +30,6 @@ from dynamokv.errors import ConfigError, repr_of
 from dynamokv.security.secret import SECRET_PREFIX
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.interrupts import raise_interrupt
-from dynamokv.util.logs import warn_once
 
 FORMS: Final = (
     "write dynamokv://host:port,host:port for a client, or dynamokv:///absolute/data/dir for the "
@@ -182,12 +181,10 @@ def _directory(path: str) -> str:
         return literal
     if path.startswith("/") and holds_ring(Path(literal)):
         cause = mistake or f"the URL means {literal[1:]}"
-        warn_once(
-            "dynamokv.runtime",
-            f"{cause}. But {Path(literal)} holds a ring, and stays in use: write its plain path "
-            "into the URL, or move the directory while the application is stopped",
+        raise ConfigError(
+            f"{cause}. But {Path(literal)} holds a ring: write its plain path into the URL, with "
+            "%-escapes, or move the directory while the application is stopped"
         )
-        return literal
     if mistake:
         raise ConfigError(mistake)
     try:
@@ -215,10 +212,10 @@ def _parameter(text: str) -> tuple[str, str]:
         _refuse_secret(value)
     # That setting has pairs of its own, as in ``carts=100/s; sessions=5MiB/s``.
     if name != "bucket_rate_limits" and _has_parameter(text.partition("=")[2]):
-        mistake = f"the URL has another parameter in the value of {name}: {_SEPARATORS}"
-        if name not in ("cluster", "zone"):
-            raise ConfigError(mistake)
-        warn_once("dynamokv.runtime", mistake)  # a ring may have been founded under that name
+        raise ConfigError(
+            f"the URL has another parameter in the value of {name}: {_SEPARATORS}. If it is part "
+            "of the value, write its '=' as %3D"
+        )
     return name, value
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 import subprocess
 import sys
 import threading
@@ -55,15 +56,20 @@ def test_a_path_may_begin_at_the_home_or_working_directory(form, tmp_path, monke
 
 
 @pytest.mark.parametrize(("start", "name"), [("/.", "ring"), ("", "ring&n=1")])
-def test_a_ring_at_the_literal_path_stays_in_use(start, name, tmp_path, caplog):
+def test_a_ring_at_the_literal_path_needs_its_plain_path(start, name, tmp_path):
+    """The parameters behind a mistyped separator, such as the seeds, had no effect."""
     dynamokv.join(data_dir=tmp_path / name, partitions=4).close()
-    assert from_url(f"dynamokv://{start}{tmp_path}/{name}").config.data_dir == tmp_path / name
-    assert f"{tmp_path / name} holds a ring" in caplog.text
+    with pytest.raises(ConfigError, match=re.escape(f"{tmp_path / name} holds a ring")):
+        from_url(f"dynamokv://{start}{tmp_path}/{name}")
+    assert from_url(f"dynamokv://{quote(str(tmp_path / name))}").config.data_dir == tmp_path / name
 
 
-def test_a_cluster_that_has_swallowed_a_parameter_keeps_its_name(caplog):
-    assert from_url("dynamokv:///a?cluster=b?n=1").config.cluster == "b?n=1"
-    assert "'&' between" in caplog.text
+@pytest.mark.parametrize("name", ["cluster", "zone"])
+def test_a_name_that_has_swallowed_a_parameter_is_refused(name):
+    """With the seeds in the name of the cluster, each host founded a ring of its own."""
+    with pytest.raises(ConfigError, match="%3D"):
+        from_url(f"dynamokv:///a?{name}=b?seeds=c")
+    assert getattr(from_url(f"dynamokv:///a?{name}=b?seeds%3Dc").config, name) == "b?seeds=c"
 
 
 def test_keywords_override_the_url_and_the_url_the_environment(monkeypatch):

@@ -64,14 +64,17 @@ def test_a_name_may_have_a_hash_in_quotes_or_in_code(monkeypatch: pytest.MonkeyP
     assert (found.cluster, found.zone, found.region) == ("shop # 1", "rack #3", "eu # west")
 
 
-def test_a_ring_that_has_a_remark_in_its_name_goes_on(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize("name", ["cluster", "zone", "region"])
+def test_a_remark_in_a_name_is_refused_beside_stored_data_too(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, name: str
 ) -> None:
+    """A remark moved a member to a zone of its own, so two copies could share a rack."""
     (tmp_path / "CURRENT").touch()
-    monkeypatch.setenv("DYNAMOKV_CLUSTER", "shop # live")
-    assert NodeConfig.load(data_dir=tmp_path).cluster == "shop # live"
-    assert ClientConfig.load(nodes="a:1").cluster == "shop # live"
-    assert [message.partition(":")[0] for message in caplog.messages] == ["DYNAMOKV_CLUSTER"]
+    monkeypatch.setenv(f"DYNAMOKV_{name.upper()}", "shop # live")
+    with pytest.raises(ConfigError, match="quotes"):
+        NodeConfig.load(data_dir=tmp_path)
+    with pytest.raises(ConfigError, match="quotes"):
+        ClientConfig.load(nodes="a:1")
 
 
 def test_a_byte_order_mark_does_not_hide_a_variable(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,8 +3,6 @@
 import logging
 from contextlib import contextmanager
 
-from dynamokv.util.logs import warn_once
-
 
 def _settings(logger):
     return logger.level, logger.disabled, logger.propagate, logger.handlers[:]
@@ -17,7 +15,7 @@ def _all_settings():
 
 @contextmanager
 def restored_logging():
-    """Undo the block's settings of all loggers, and forget which warnings were given once."""
+    """Undo the block's settings of all loggers."""
     before, disabled_level = _all_settings(), logging.root.manager.disable
     try:
         yield
@@ -29,4 +27,3 @@ def restored_logging():
                 logger.setLevel(level)
         if logging.root.manager.disable != disabled_level:
             logging.disable(disabled_level)
-        warn_once.cache_clear()
