@@ -89,16 +89,23 @@ def test_a_miss_names_the_option_for_what_the_bucket_has(kv, run):
 @needs.program("bash")
 @pytest.mark.parametrize("name", ["a\n", "-a", "it's $a\\", b"\xffa", "\xe9\xa0"])
 def test_the_names_in_hints_can_be_pasted_into_a_shell(kv, run, name):
-    def pasted(pattern, line):
-        hint = re.search(pattern, run(line).err)[1]
+    def pasted(pattern, line, status=0):
+        hint = re.search(pattern, run(line, status).err)[1]
         words = subprocess.check_output(["bash", "-c", rf"printf '%s\0' {hint}"])
         return shlex.join(map(os.fsdecode, words.split(b"\0")[:-1]))
 
     kv.bucket(name).ordered(name).put(name, 1)
     bucket = pasted("have keys: (.*)", "keys")
     keys = f"keys {bucket} " + pasted(r"as with (.*) \(see", f"keys {bucket}")
-    prefix = pasted("use the prefix (.*)", f"{keys} -- {shlex.quote(os.fsdecode(name))}*")
+    prefix = pasted("use the prefix (.*)", f"{keys} -- {shlex.quote(os.fsdecode(name))}*", 2)
     assert run(f"{keys} -- {prefix}").out.count("\n") == 1
+
+
+def test_a_plain_bound_among_sort_keys_is_refused_with_the_option(kv, run):
+    kv.bucket("days").ordered("ada")[dynamokv.sort_key(10)] = 1
+    keys = "keys --bucket days --ordered ada --stop 11"
+    assert "--sort-key" in run(keys, 2).err
+    assert run(f"{keys} --sort-key").out.count("\n") == 1
 
 
 def test_what_buckets_prints_can_be_pasted_after_explain(kv, run):

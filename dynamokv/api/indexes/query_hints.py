@@ -22,7 +22,7 @@ from itertools import islice
 from typing import Any, Final
 
 from dynamokv.api.indexes.index_entries import place_of_entries
-from dynamokv.api.ordered.plain_bounds import SAMPLE_BUDGET_MS, SAMPLE_KEYS, note_if_first
+from dynamokv.api.ordered.plain_bounds import SAMPLE_KEYS, note_if_first
 from dynamokv.api.ordered.sort_keys import is_sort_key, sort_key, sort_key_parts
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.util.interrupts import raise_interrupt
@@ -38,6 +38,9 @@ LOOKALIKES_MAX: Final = 6
 
 _TYPES: Final = {"s": "text", "b": "bytes", "t": "time", "d": "timedelta", "u": "UUID"}
 """By the first letter of an encoded part. All other letters are numbers."""
+
+SAMPLE_BUDGET_MS: Final = 500
+"""The caller's result is ready, and should not wait long for a hint."""
 
 _log: Final = get_logger("dynamokv.ranges")
 

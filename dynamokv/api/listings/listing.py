@@ -17,7 +17,6 @@ Rules:
 from __future__ import annotations
 
 import sys
-import warnings
 from collections.abc import Callable
 from functools import partial
 from itertools import compress, filterfalse
@@ -62,7 +61,7 @@ class Pages(Paged):
 
     Args:
         prefix: of the keys. If it is bytes, all keys are shown as bytes. Text with a ``*`` that
-            no key begins with gives a ``UserWarning``, because it was probably meant as a pattern.
+            no key begins with raises ``UsageError``: as a pattern, it would seem to match nothing.
         after: a key; those up to it are left out.
         with_hidden: also list the keys whose values only their expiry or a clear mark hides.
         of_items: list the items whose partition keys have the prefix, by their stored keys.
@@ -205,8 +204,10 @@ class Pages(Paged):
         if keys:
             self._pattern = None
         elif self.over and self._pattern:
-            # Not an error: an application may have keys with this character, and none just now.
-            warnings.warn(not_a_pattern(self._pattern), stacklevel=_depth_in_library())
+            raise UsageError(
+                f"{not_a_pattern(self._pattern)}. If the '*' is part of your keys, pass the prefix "
+                "as bytes"
+            )
         try:
             return list(map(bytes.decode, keys)) if self._text else keys
         except UnicodeDecodeError:
@@ -274,22 +275,12 @@ def _is_undecided(row: bytes, record: bytes) -> bool:
 
 
 def not_a_pattern(prefix: str, quoted: Callable[[str], str] = repr) -> str:
-    """The hint for a prefix with a wildcard that no key begins with."""
+    """The message for a prefix with a wildcard that no key begins with."""
     meant = prefix.partition(WILDCARD)[0]
     cure = f"use the prefix {quoted(meant)}" if meant else "leave it out to list all keys"
     if prefix.rstrip(WILDCARD) != meant:
         cure += ", and filter the result"
     return f"no key begins with {prefix!r}: this is a prefix, not a pattern; {cure}"
-
-
-def _depth_in_library() -> int:
-    """The ``stacklevel`` at which a warning of the caller names a line of the application."""
-    depth = 1
-    frame = sys._getframe(1)
-    while frame.f_back and frame.f_globals.get("__name__", "").startswith("dynamokv."):
-        depth += 1
-        frame = frame.f_back
-    return depth
 
 
 def buckets(session: Access, scope: Scope, atomic: bool) -> Call[list[Key]]:

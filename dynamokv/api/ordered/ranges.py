@@ -17,7 +17,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.api.batches import batches
 from dynamokv.api.listings.paged import Paged
-from dynamokv.api.ordered.plain_bounds import warn_of_plain_bounds
+from dynamokv.api.ordered.plain_bounds import refuse_plain_bounds
 from dynamokv.api.ordered.sort_keys import is_sort_key
 from dynamokv.api.plumbing.calls import Call, Key, Level, Scope, is_shown, writing
 from dynamokv.api.plumbing.key_errors import raise_for_page
@@ -92,7 +92,7 @@ class RangePages(Paged):
             self._narrow(stem, end_of_prefix(stem))
         if cursor := self._bound("after", after):
             self._pass(cursor)
-        # ``_bounds`` has the given bounds by argument. The first page passes them to
+        # ``_bounds`` has the bounds in text by argument. The first page passes them to
         # ``_check_bounds``.
         self._is_unchecked = bool(self._bounds)
 
@@ -158,8 +158,8 @@ class RangePages(Paged):
         if type(reply) is not RangeListed:
             raise error_of(reply)
         if self._is_unchecked:
-            self._is_unchecked = False
             yield from self._check_bounds(request, reply.sort_keys)
+            self._is_unchecked = False
         # Also with a limit: a stale owner may list thousands of deleted keys before the next item.
         self._page_items = max(self._page_items, 2 * len(reply.sort_keys))
         if reply.cursor:
@@ -169,8 +169,8 @@ class RangePages(Paged):
         return reply
 
     def _check_bounds(self, request: ListRange, keys: list[bytes]) -> Call[None]:
-        """Log a warning if a bound is plain text, although the keys come from ``sort_key``."""
-        return warn_of_plain_bounds(self._scope, self._bounds, request, keys)
+        """Raise if a bound is plain text, although the keys come from ``sort_key``."""
+        return refuse_plain_bounds(self._scope, self._bounds, request, keys)
 
     def _take(self, page: list[Any]) -> list[Any]:
         """Cut a page to what is left of the caller's limit, and count it against that."""
@@ -226,7 +226,9 @@ class RangePages(Paged):
             )
         if not key:
             return b""
-        bound = self._bounds[argument] = self._scope.name(key)[len(self._scope.prefix) :]
+        bound = self._scope.name(key)[len(self._scope.prefix) :]
+        if isinstance(key, str) and argument != "after":
+            self._bounds[argument] = bound
         return bound
 
 

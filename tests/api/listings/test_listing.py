@@ -179,14 +179,13 @@ def test_the_ring_may_grow_and_shrink_meanwhile() -> None:
 
 @pytest.mark.parametrize("method", ["keys", "items"])
 @pytest.mark.parametrize("kind", ["bucket", "atomic"])
-def test_a_pattern_warns_unless_keys_begin_with_it(node, kind, method):
+def test_a_pattern_is_refused_unless_keys_begin_with_it(node, kind, method):
     """``keys("user:*")``, as in Redis, was silently empty."""
     bucket = getattr(node, kind)(f"patterns of {method}")
     listing = getattr(bucket, method)
     bucket["user:1"] = 1
-    with pytest.warns(UserWarning, match="not a pattern; use the prefix 'user:'") as caught:
-        assert list(listing("user:*")) == []
-    assert [warning.filename for warning in caught] == [__file__]
+    with pytest.raises(dynamokv.UsageError, match="use the prefix 'user:'"):
+        list(listing("user:*"))
     assert list(listing(b"user:*")) == []
     bucket["user:*"] = 1
     assert len(list(listing("user:*"))) == 1
