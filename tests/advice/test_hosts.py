@@ -9,6 +9,7 @@ import os
 import pickle
 import shutil
 import signal
+from contextlib import ExitStack
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -256,11 +257,15 @@ def test_a_command_is_served_once_the_application_runs_on_a_seed(tmp_path):
         assert serves(member_of_host(config, SECONDS))
 
 
-def test_the_workers_of_a_server_share_a_member_with_the_named_settings(tmp_path, caplog):
+def test_the_workers_of_a_server_share_a_member_with_the_named_settings(tmp_path):
     def count_in_two_workers(**settings):
         def work(end):
-            with dynamokv.join(server="gunicorn", **settings) as kv:
-                end.send((kv.atomic().incr("visits"), caplog.text))
+            with ExitStack() as stack:
+                try:
+                    kv = stack.enter_context(dynamokv.join(server="gunicorn", **settings))
+                    end.send(kv.atomic().incr("visits"))
+                except dynamokv.ConfigError as error:
+                    end.send(str(error))
                 end.recv()
 
         pipes = [multiprocessing.Pipe() for _ in range(2)]
@@ -272,11 +277,19 @@ def test_the_workers_of_a_server_share_a_member_with_the_named_settings(tmp_path
         for worker, (here, _) in zip(workers, pipes, strict=True):
             here.send("stop")
             worker.join(SECONDS)
-        return told[-1]
+        return told
 
-    count, log = count_in_two_workers()
-    cure = named(said(log, "several processes.*"), shared=True, data_dir=tmp_path)
-    assert (count, count_in_two_workers(**cure)[0]) == (1, 2)
+    count, message = count_in_two_workers()
+    cure = named(message, shared=True, data_dir=tmp_path)
+    assert (count, count_in_two_workers(**cure)) == (1, [1, 2])
+
+
+def test_a_process_that_wants_a_sync_gets_in_with_the_named_setting(tmp_path):
+    """Its writes were acknowledged before they were on the disk, after one line in the log."""
+    with dynamokv.join(shared=True, data_dir=tmp_path, durability="os"):
+        message = refusal(dynamokv.join, shared=True, data_dir=tmp_path)
+        for cure in named(message, durability="os"), named(message, shared="attach"):
+            assert serves(dynamokv.join(**{"shared": True, **cure}, data_dir=tmp_path))
 
 
 def test_a_full_member_takes_writes_with_more_of_the_named_setting(tmp_path, capsys):

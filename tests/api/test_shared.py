@@ -357,11 +357,9 @@ if __name__ == "__main__":
 
 
 ALONE = """
-import os
 import dynamokv
 
 kv = dynamokv.join()
-os.write(2, b"joined\\n")
 
 def app(environ, start):
     start("200 OK", [])
@@ -437,10 +435,10 @@ def test_celery(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_server_whose_processes_do_not_share_is_warned_once(tmp_path: Path) -> None:
+def test_a_server_whose_processes_do_not_share_does_not_start(tmp_path: Path) -> None:
     (tmp_path / "web.py").write_text(ALONE)
     [address] = free_addresses(1)
-    command = [sys.executable, "-W", "ignore", "-m", "gunicorn", "web:app", "--workers=4"]
+    command = [sys.executable, "-W", "ignore", "-m", "gunicorn", "web:app", "--workers=2"]
     log = tmp_path / "log"
     with (
         log.open("wb") as opened,
@@ -449,11 +447,10 @@ def test_a_server_whose_processes_do_not_share_is_warned_once(tmp_path: Path) ->
         ) as server,
     ):
         try:
-            until(lambda: "pass shared=True and a data_dir" in log.read_text(), "the warning")
-            until(lambda: log.read_text().count("joined") == 4, "all processes")
+            until(lambda: server.poll() is not None, "it gives up")
         finally:
             server.terminate()
-    assert log.read_text().count("pass shared=True") == 1
+    assert "pass shared=True and a data_dir" in log.read_text()
 
 
 @pytest.mark.slow

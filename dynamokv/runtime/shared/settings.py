@@ -7,6 +7,8 @@ Rules:
     - A difference is a warning. With an error, the new workers of a rolling restart could never
       bring changed settings. ``startup.member.compare`` refuses settings that are fixed for the
       ring, and the directory refuses another engine.
+    - A member that syncs less often than this process asks for is refused too, because a power cut
+      would lose writes that the process takes for durable.
     - A process that attaches needs no settings, so its defaults are no difference. The exception is
       the serializer, with which it reads the values of the others.
     - Secrets are compared by a hash, and not even that is logged.
@@ -21,6 +23,8 @@ from types import ModuleType
 from typing import Any, Final
 
 from dynamokv.config import NodeConfig
+from dynamokv.errors import ConfigError
+from dynamokv.types import Durability
 from dynamokv.util.addresses import is_auto, split_address
 
 _NOT_COMPARED: Final = frozenset(
@@ -29,6 +33,8 @@ _NOT_COMPARED: Final = frozenset(
     | {"local_copies_max", "local_copies_bytes_max"}
 )
 """Settings of each single process, of the first start only, of the ring, and of the directory."""
+
+_SAFEST_FIRST: Final = (Durability.FSYNC.value, Durability.INTERVAL.value, Durability.OS.value)
 
 
 def described(config: NodeConfig) -> dict[str, str]:
@@ -51,6 +57,20 @@ def differences(config: NodeConfig, running: dict[str, str]) -> list[str]:
         for name, text in sorted(ours.items())
         if running.get(name, text) != text
     ]
+
+
+def refuse_lower_durability(config: NodeConfig, running: dict[str, str]) -> None:
+    """Raise ``ConfigError`` if the running member, as ``described``, syncs less often than this
+    process asks for. One that attaches asks for nothing."""
+    ours = described(config)["durability"]
+    theirs = running.get("durability", ours)
+    if config.shared != "attach" and _SAFEST_FIRST.index(theirs) > _SAFEST_FIRST.index(ours):
+        raise ConfigError(
+            f"the shared member runs with durability={theirs!r}, so writes would be less safe "
+            f"than with this process's {ours!r}: stop all processes of the member before you "
+            "raise it, or give this one the same value. In a shell or a cron job, pass "
+            "shared='attach'"
+        )
 
 
 def is_fixed(address: str) -> bool:

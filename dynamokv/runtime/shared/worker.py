@@ -39,7 +39,7 @@ from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.runtime.shared.host import POLL_SECONDS, Host
 from dynamokv.runtime.shared.leaving import SharedExit
 from dynamokv.runtime.shared.pool import NO_REPLY, NOT_SENT, UnixPool
-from dynamokv.runtime.shared.settings import differences, is_fixed
+from dynamokv.runtime.shared.settings import differences, is_fixed, refuse_lower_durability
 from dynamokv.runtime.shared.table_link import TableLink
 from dynamokv.runtime.shared.unix_stream import REQUESTS
 from dynamokv.runtime.shutdown import hand_over
@@ -166,6 +166,7 @@ class WorkerRuntime(DirectRuntime):
         # ``is_fixed``: the port is not random. A process that ``attaches`` never runs the member.
         if is_fixed(self._config.address) and not self._directory.attaches:
             await _until_at_fixed_address(self, timeout)
+        refuse_lower_durability(self._config, self.document.get("settings", {}))
         _warn_of_differences(self._directory, self)
 
     async def _after_failed_start(self, error: BaseException) -> None:

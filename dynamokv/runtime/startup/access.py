@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from dynamokv.config import NodeConfig, is_private
-from dynamokv.runtime.startup.unshared_warning import has_log
+from dynamokv.runtime.startup.alone import has_log
 from dynamokv.storage.files import owner_of
 from dynamokv.transport.socket_users import are_users_known
 from dynamokv.transport.zeromq import ZeroMQTransport

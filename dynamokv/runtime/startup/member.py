@@ -57,6 +57,7 @@ from dynamokv.runtime.startup import (
     own_address,
     seedless,
 )
+from dynamokv.runtime.startup.alone import refuse_second_store, tell_alone
 from dynamokv.runtime.startup.client import core_settings
 from dynamokv.runtime.startup.cold_reads import ColdReadSetup
 from dynamokv.runtime.startup.forwarding import forwarding_client
@@ -70,7 +71,6 @@ from dynamokv.runtime.startup.set_aside import (
     member_to_replace,
     set_aside,
 )
-from dynamokv.runtime.startup.unshared_warning import tell_alone, warn_of_others
 from dynamokv.runtime.system import forked
 from dynamokv.runtime.system.clocks import SystemRng
 from dynamokv.runtime.system.directory_guard import DirectoryGuard
@@ -113,6 +113,7 @@ async def open_node(
         ConfigError: the address cannot be bound on this machine, or ``data_dir`` is missing.
     """
     require_chosen_storage(config)
+    refuse_second_store(config)
     with resources.explained():
         # Check for the free file descriptors of a start. The event loop has its own already.
         resources.require(resources.START - resources.LOOP)
@@ -242,7 +243,6 @@ async def _build_member(
     _follow_space(runtime, is_new=known.topology is None)
     _start_disk_jobs(runtime, committer, config)
     apply_limits(runtime, config)
-    warn_of_others(config)  # if several workers of one server each have a ring of their own
     return runtime
 
 

@@ -5,7 +5,8 @@ import os
 import pytest
 
 import dynamokv
-from dynamokv.runtime.startup import unshared_warning
+from dynamokv.runtime.servers import processes
+from dynamokv.runtime.startup import alone
 
 
 @pytest.fixture(autouse=True)
@@ -35,7 +36,8 @@ def test_a_shared_member_in_memory_is_refused_with_both_cures():
 
 
 def test_the_unshared_member_of_a_server_needs_no_folder(monkeypatch):
-    monkeypatch.setattr(unshared_warning, "_locks", [])
+    monkeypatch.setattr(alone, "_locks", [])
+    monkeypatch.setattr(processes, "forked_from", os.getppid)
     with dynamokv.join(server="uvicorn", partitions=4) as kv:
         kv["key"] = 1
         assert kv["key"] == 1

@@ -1,0 +1,67 @@
+"""Rings of one member, in applications that have several processes or hosts.
+
+A member without seeds, without a data directory and not shared has a store that only its process
+sees. In the workers of a server, what one wrote would be missing in the others. So only one worker
+may have such a member. Other hosts cannot be seen from here, so for them there is only a notice.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+from dynamokv.config import NodeConfig
+from dynamokv.errors import ConfigError
+from dynamokv.runtime.servers.base import Role
+from dynamokv.runtime.servers.detection import detect
+from dynamokv.runtime.system.user_folder import IN_MEMORY, folder_of_user
+from dynamokv.util.addresses import FREE_PORT
+from dynamokv.util.logs import get_logger
+from dynamokv.util.system import fcntl
+
+log = get_logger("dynamokv.runtime")
+
+_locks: Final[list[int]] = []
+"""A file with locks, which last as long as it is open."""
+
+
+def has_log(config: NodeConfig) -> bool:
+    """Whether a warning goes to a log, and not to the user of a script."""
+    return log.hasHandlers() or detect(config.server).role is Role.SERVER
+
+
+def tell_alone(config: NodeConfig, notice: str) -> None:
+    """Log that a member is a ring of its own. That is a warning for the shared member of an
+    application, which may run on many hosts. A script without a log is not bothered."""
+    # ``FREE_PORT`` is any port on the loopback, at which no other host reaches the member.
+    is_of_application = config.shared and config.address == FREE_PORT
+    (log.warning if is_of_application and has_log(config) else log.info)(notice)
+
+
+def refuse_second_store(config: NodeConfig) -> None:
+    """Raise ``ConfigError`` if another worker of the same server has a ring of one, too."""
+    if config.seeds or config.shared or config.data_dir is not None:
+        return
+    server = detect(config.server)
+    if server.role is not Role.SERVER:
+        return
+    server.observe()
+    # All processes of mod_wsgi are children of Apache, which is no master that is observed.
+    master = os.getppid() if server.name == "mod_wsgi" else server.master
+    if master is None or master == os.getpid():  # uWSGI's master may load the application
+        return
+    try:
+        if not _locks:
+            path = folder_of_user(IN_MEMORY) / "alone"
+            _locks.append(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
+    except (OSError, ConfigError):
+        return  # the member itself needs no file
+    try:
+        # The workers of one master compete for one byte. A process may lock it again.
+        fcntl.lockf(_locks[0], fcntl.LOCK_EX | fcntl.LOCK_NB, 1, master)
+    except (BlockingIOError, PermissionError):
+        raise ConfigError(
+            f"another process of this {server.name} has a store of its own, so the two would not "
+            "see each other's writes: pass shared=True and a data_dir, so that they share one "
+            "member"
+        ) from None
