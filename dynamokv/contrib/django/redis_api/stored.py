@@ -126,7 +126,7 @@ class CollectionCache(DynamoCache):
 
     @contextmanager
     def _migrating(self) -> Iterator[None]:
-        """Within a first deploy's ``migrate``, an error of the ring ends the block, and is logged."""
+        """Within a first ``migrate``, an error of the ring ends the block, and is logged."""
         try:
             yield
         except DynamoKVError as error:
