@@ -12,6 +12,7 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.repair.recovery.forgetful_ring import NAME, ForgetfulRing, after_a_lost_log
+from tests.protocol.single_node import SingleNode
 
 
 @pytest.mark.slow
@@ -222,3 +223,19 @@ def test_an_owner_with_a_full_disk_does_not_prolong_the_doubt():
     ring.start("n2", "n1", seconds=10.0)
     assert ring["n1"].state.counters["exchange_keys_skipped"]
     assert ring.in_doubt() == []
+
+
+def test_a_loss_that_a_witness_shows_after_its_acceptance_needs_no_second_one():
+    doubt = SingleNode().state.health.doubt
+    doubt.begin([1], DoubtCause.OLDER_COPY)
+    doubt.accept_loss()
+    doubt.begin([2], DoubtCause.DAMAGE)
+    assert ([*doubt.partitions], doubt.is_damaged(2)) == ([1, 2], False)
+
+
+@pytest.mark.parametrize("cause", DoubtCause)
+def test_no_later_cause_hides_damage(cause):
+    doubt = SingleNode().state.health.doubt
+    doubt.begin([1], DoubtCause.DAMAGE)
+    doubt.begin([2], cause)
+    assert doubt.is_damaged(1)
