@@ -140,9 +140,8 @@ class WriteSet:
                 # Repair may have restored lost writes since. Note them as missed, just as if
                 # another owner had reported them as siblings. ``missed_by`` makes such a report.
                 held = merged or state.store.peek(key) or record
-                if self._token(at) != INCREMENT:
-                    held = state.store.missed_by(key, record, held, state.clock.wall_ms())
-                self._note(at, held)
+                missed = state.store.missed_by(key, record, held, state.clock.wall_ms())
+                self._note(at, held if self._token(at) == INCREMENT else missed)
         return rows
 
     # --- When a put without a context has missed earlier writes -----------------------------------
