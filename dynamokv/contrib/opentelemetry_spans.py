@@ -202,9 +202,7 @@ class TracedMethod:
                 may_await and inspect.iscoroutinefunction(function)
             )
             run: Function = CallSpan.await_back if awaits else CallSpan.call_back
-            callback = partial(run, traced_call.get(), function)
-            vars(callback)["__wrapped__"] = function  # warnings name the application's function
-            return callback
+            return partial(run, traced_call.get(), function)
 
         def wrapper(*args: Any, **kwargs: Any) -> Any:
             if callable(kwargs.get(name)):
