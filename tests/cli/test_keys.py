@@ -125,9 +125,9 @@ def test_on_a_terminal_a_listed_key_can_be_pasted_into_a_shell(kv, capsys, monke
     assert sorted(pasted.split(b"\0")[:-1]) == sorted(names)
 
 
-def test_a_pattern_gets_a_hint_unless_keys_begin_with_it(kv, capsys):
+def test_a_pattern_is_refused_unless_keys_begin_with_it(kv, capsys):
     words = ["keys", kv.address, "user:*", "--bucket", "patterns", "--atomic"]
-    assert main(words) == 0
+    assert main(words) == 2
     said = capsys.readouterr()
     assert (said.out, "use the prefix user:\n" in said.err) == ("", True)
     kv.atomic("patterns")["user:*:name"] = 1
