@@ -157,7 +157,7 @@ def test_every_write_of_an_atomic_bucket_is_marked_except_for_integers(ring, ser
     pages.put("put", "1")
     pages.add("add", "2")
     pages.compare_and_set("cas", "3", 0)
-    pages.update("update", lambda _: "4", resolver="latest")
+    pages.update("update", lambda _: "4")
     pages.batch_put({"batch": "5", "integer": 6})
     pages.incr("counter")
     kv.atomic("a", evict=True, type=Page).put("typed", Page("7"))

@@ -126,7 +126,8 @@ def test_a_full_member_refuses_nothing_that_frees_space(tmp_path, where):
             sets.delete("b")
             for bucket in (kv, atomic):
                 bucket.put("a", "less")
-                bucket.update("b", lambda value: value[:1], resolver="latest")
+                options = {"resolver": "latest"} if bucket is kv else {}
+                bucket.update("b", lambda value: value[:1], **options)
                 bucket.delete("c")
                 assert [bucket.get(key) for key in "abc"] == ["less", "a", None]
             assert atomic.incr("count") == 2

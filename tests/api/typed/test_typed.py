@@ -8,6 +8,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
+from functools import partial
 from ipaddress import IPv4Address
 from json import dumps, loads
 from pathlib import Path
@@ -20,7 +21,7 @@ import pytest
 from pydantic import BaseModel, ConfigDict, Field, HttpUrl, SecretStr
 
 import dynamokv
-from dynamokv import InvalidValue, UsageError
+from dynamokv import AtomicBucket, InvalidValue, UsageError
 from dynamokv.api.typed.value_type import value_type
 from dynamokv.bulk import plain_values
 from dynamokv.testing import Ring
@@ -213,12 +214,14 @@ def test_batches_and_listings(bucket, key):
 
 def test_update(bucket, key):
     users = bucket("b", type=User)
+    is_atomic = isinstance(users, AtomicBucket)
+    update = users.update if is_atomic else partial(users.update, resolver="latest")
     for _ in range(2):
-        users.update(key, lambda user: User(user.name + "!"), resolver="latest", default=BOB)
+        update(key, lambda user: User(user.name + "!"), default=BOB)
     with pytest.raises(UsageError, match="in place"):
-        users.update(key, lambda user: user.tags.add("x"), resolver="latest")
+        update(key, lambda user: user.tags.add("x"))
     with pytest.raises(InvalidValue):
-        users.update(key, lambda user: user.name, resolver="latest")
+        update(key, lambda user: user.name)
     assert users[key] == User("Bob!!")
 
 
