@@ -69,9 +69,12 @@ def test_update_finds_nothing_and_writes_over_all_siblings(kv: Face, key: str) -
 
 
 @pytest.mark.sampled
+@pytest.mark.parametrize("face", FACES)
 @pytest.mark.parametrize("resolver", ["union", "merge", "keep_all", lambda values: values[0]])
-def test_resolvers_that_merge_get_all_that_is_alive(kv: Face, key: str, resolver: object) -> None:
-    bucket = kv.bucket("b", resolver=resolver)
+def test_resolvers_that_merge_get_all_that_is_alive(
+    ring: Ring, face: str, key: str, resolver: object
+) -> None:
+    bucket = face_of(ring, face).bucket("b", resolver=resolver)
     for level in LEVELS:
         assert bucket.get(key, consistency=level) == ["old"]
         assert bucket.batch_get([key], consistency=level) == {key: ["old"]}

@@ -17,7 +17,7 @@ def watched(bucket):
 
 
 def batched(bucket):
-    found = bucket.batch_get(["ada"])
+    found = bucket.batch_get(["ada"], partial=True)
     found.raise_for_errors()
     return found["ada"]
 
