@@ -28,7 +28,7 @@ def make_previous(process: Process, on_new_form: Callable[[Message], None]) -> N
     previous release. ``on_new_form`` gets each message that this release could not read."""
     features, executor = process.state.features, process.executor
     features.topology_request = features.topology_request._replace(id=ASKS_FEATURES + BASE_LEVEL)
-    executor._writers = PeerWriters({})
+    executor._writers = PeerWriters({}, executor._sender)
     executor._on_level = lambda *_: None  # it greets no member, and notes no level of a client
     on_frame = executor.on_frame
 
