@@ -149,9 +149,9 @@ def complete(result: BatchResult[V], partial: bool) -> BatchResult[V]:
     kind = next((it for it in shared if issubclass(it, DynamoKVError)), DynamoKVError)
     error = batch_error(
         kind,
-        f"{len(failures):,} of the batch's {len(failures) + len(result):,} keys failed: "
-        f"{describe_errors(result.errors)}. This error's .result has the outcome of each key; "
-        "partial=True returns it instead",
+        f"{len(failures):,} of the batch's {len(failures) + len(result):,} keys failed, the "
+        f"first with {type(first).__name__}: {first}. This error's .result has the outcome of each "
+        "key; partial=True returns it instead",
     )
     if kind is not DynamoKVError:
         vars(error).update(it for it in vars(first).items() if it[0] != "__notes__")

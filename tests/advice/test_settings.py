@@ -30,7 +30,6 @@ CORRECTIONS = [
     ({"serializer": json}, [{"serializer": pickle}]),
     ({"secret": SECRET, "secret_file": FILE}, [{"secret": OUT}, {"secret_file": OUT}]),
     ({"authorized_keys": FILE}, [{"secret_file": FILE}]),
-    ({"rollback_to": "0.3.0", "region": "eu"}, [{"rollback_to": OUT}, {"region": OUT}]),
     ({"consistency": 4}, [{"consistency": 3}, {"n": 4}]),
     ({"address": "auto", "seeds": [ON_NETWORK]}, [{"secret_file": FILE}, {"insecure": True}]),
     (

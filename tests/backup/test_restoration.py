@@ -272,8 +272,8 @@ def test_backups_and_exports_contain_no_locks(locked, tmp_path):
 def test_locks_in_files_of_an_earlier_release_are_skipped(locked, tmp_path, form, overwrite):
     file, call = io.BytesIO(), session_of(locked).call
     with pytest.MonkeyPatch.context() as earlier_release:
-        earlier_release.setattr(ring_rows, "is_lock_row", lambda _: False)
-        earlier_release.setattr(snapshot_rows, "is_lock_row", lambda _: False)
+        earlier_release.setattr(ring_rows, "is_transient_row", lambda _: False)
+        earlier_release.setattr(snapshot_rows, "is_transient_row", lambda _: False)
         assert backup.create(locked, tmp_path, share=1).keys == 4
         if form in FORMATS:
             assert backup.export_to(locked, file, format=form, share=1) == 4

@@ -86,3 +86,10 @@ def test_a_key_with_faulty_siblings_is_not_written(kv, monkeypatch, changes, err
 def test_columns_of_csv_with_the_names_of_the_fields_stay_data(kv):
     load(kv, "key,sibling,deleted\nada,bob,no\n", format="csv")
     assert kv.get("ada") == {"sibling": "bob", "deleted": "no"}
+
+
+def test_a_value_that_is_newer_than_the_only_set_is_imported(kv):
+    a_set = {"bucket": "b", "sibling": [1, 2], "value": {"$set": ["pen"]}, "set": True}
+    value = {"bucket": "b", "sibling": [2, 2], "value": "newer"}
+    assert load(kv, lines(a_set, value).encode()).written == 1
+    assert (kv.bucket("b").get("k"), len(exported(kv).splitlines())) == ("newer", 2)

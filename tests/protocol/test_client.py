@@ -95,7 +95,7 @@ def test_another_rings_name_at_all_seeds_ends_it() -> None:
 
 def test_a_damaged_topology_is_reported_and_not_taken() -> None:
     asking = Asking(known=False)
-    effects = asking.receive(SEED, m.TopologyReply(0, [b"junk"]))
+    effects = asking.receive(SEED, m.TopologyReply(0, ["junk"]))
     assert [effect.level for effect in of(e.Report, effects)] == ["ERROR"]
     assert asking.client.state.counters["poison_records"] == 1
     assert not asking.client.ready

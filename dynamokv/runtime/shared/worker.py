@@ -166,7 +166,8 @@ class WorkerRuntime(DirectRuntime):
         # ``is_fixed``: the port is not random. A process that ``attaches`` never runs the member.
         if is_fixed(self._config.address) and not self._directory.attaches:
             await _until_at_fixed_address(self, timeout)
-        refuse_lower_durability(self._config, self.document.get("settings", {}))
+        # The directory's settings are those with which this process would run the member.
+        refuse_lower_durability(self._directory.config, self.document.get("settings", {}))
         _warn_of_differences(self._directory, self)
 
     async def _after_failed_start(self, error: BaseException) -> None:

@@ -26,8 +26,8 @@ def kv(request, ring):
     return ring[1] if request.param == "member" else ring.client()
 
 
-def bucket_of(store, kind):
-    return store.atomic("b") if kind == "atomic" else store.bucket("b")
+def bucket_of(store, kind, **defaults):
+    return (store.atomic if kind == "atomic" else store.bucket)("b", **defaults)
 
 
 KINDS = pytest.mark.parametrize("kind", ["ordinary", "atomic"])
@@ -324,7 +324,7 @@ def test_bad_arguments_are_named(ring, call, text):
 @pytest.mark.parametrize("is_cut_off", [False, True])
 def test_a_watch_that_was_paused_says_nothing_until_it_is_confirmed(ring, kind, is_cut_off):
     """It said "no change" for the whole timeout of its store, however long the pause had been."""
-    watch = bucket_of(ring[1].bucket("b", timeout=1), kind).watch("k")
+    watch = bucket_of(ring[1], kind, timeout=1).watch("k")
     assert not watch.get().exists
     ring.pause(1)
     ring.advance(2)

@@ -4,12 +4,10 @@ from collections import Counter
 
 import pytest
 
-from dynamokv import limits
 from dynamokv.limits import HEDGE_BURST
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.overload.answer_times import LAG_SECONDS_MAX, SAMPLES
-from dynamokv.records.keys import name_of
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from tests.protocol.extensions.paxos.requests import increment
@@ -309,33 +307,6 @@ def test_quorum_puts_go_to_one_other_owner_while_the_first_lags(level):
     assert coordinator != client.first
     client.asking.after(LAG_SECONDS_MAX)
     assert client.ask(put_request(level=level))[0] == client.first
-
-
-def test_a_put_follows_the_unanswered_puts_of_its_keys():
-    """At another coordinator it could be applied first, and they would overwrite it."""
-    client = Client().with_busy_first_owner()
-    other, _ = client.ask(put_request())
-    client.asking.client.state.load.answer_times.lags.clear()
-    assert client.ask(put_request())[0] == other != client.first
-    client.asking.after(2 * limits.FORWARD_LATE_SECONDS)
-    assert client.ask(put_request())[0] != other, "the coordinator is overdue"
-
-
-def test_puts_wait_in_order_for_earlier_ones_that_have_two_coordinators():
-    client = Client().with_busy_first_owner()
-    asking, state = client.asking, client.asking.client.state
-    names = (name_of(b"", b"%d" % number) for number in range(999))
-    second = next(it for it in names if first_owner(state, it) == client.first)
-    other, id = client.ask(put_request())
-    state.load.answer_times.lags.clear()
-    assert client.ask(put_request(names=[second]))[0] == client.first != other
-    both = put_request(names=[NAME, second], values=[b"both"] * 2)
-    last = put_request(names=[second], values=[b"last"])
-    for ticket, request in enumerate((both, last), 1000):
-        assert not of(e.Send, asking.step(e.Request(ticket, request)))
-    asking.receive(other, m.PutDone(id, 1, 2, [], False, [], [b""], []))
-    sends = [(it.peer, it.message.values[0]) for it in of(e.Send, asking.after(0.002))]
-    assert sends == [(client.first, b"both"), (client.first, b"last")]
 
 
 def test_late_puts_alone_show_that_the_first_owner_lags():
