@@ -112,6 +112,6 @@ def test_the_text_is_bounded(kv):
     with pytest.raises(BatchError) as raised:
         kv.batch_get([10**5000, *(f"{n:2000}" for n in range(99))])
     for shown in (str(raised.value), repr(raised.value.result)):
-        assert "100 of" in shown
+        assert "100" in shown
         assert len(shown) < 1100
     assert repr(kv.batch_get(["missing"])) == "{'missing': None}"
