@@ -31,6 +31,7 @@ from dynamokv.transport.lines import LINES_PER_MEMBER
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import FEATURE_LEVEL
+from dynamokv.wire.previous_release import writers_for
 
 WAKE_NS: Final = 2 * MILLISECOND
 """Time until the event loop of a client has a call that a thread hands over."""
@@ -108,9 +109,10 @@ class DirectCalls:
                 line.peer = b""  # its peer has moved, so it is not lent again
         lines = [line for line in self._lines.values() if line.peer == peer]
         head = self._head(frames.NO_SENDER)
+        writers = writers_for(self.process.state.features.levels.get(peer, 0))
         for line in lines:
             greeting = [] if line.has_greeted else [m.Features(FEATURE_LEVEL)]
-            frame = frames.encode_frame(head, [*greeting, *messages])
+            frame = frames.encode_frame(head, [*greeting, *messages], writers)
             if line.is_up and not line.ticket and endpoint.send(line.name, frame):
                 line.has_greeted = True
                 line.ticket, self._waiting[ticket] = ticket, line

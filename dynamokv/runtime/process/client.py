@@ -31,7 +31,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import Stamp
 from dynamokv.wire.messages.features import FEATURE_LEVEL
-from dynamokv.wire.previous_release import takes_greeting
+from dynamokv.wire.previous_release import takes_greeting, writers_for
 
 SUCCESSES: Final = frozenset({m.GetDone, m.PutDone, m.AtomicDone})
 
@@ -145,7 +145,8 @@ class ClientRuntime(DirectRuntime):
         # By the time of sending, the member measures how long requests wait in its queues.
         # ``run_id`` is the number by which it tells this client from others.
         stamp = Stamp(self.state.load.queue_delay.run_id, int(attempt.began * 1000))
-        return pool.send(frames.encode_frame(self._head, (stamp, attempt.message)))
+        writers = writers_for(self.state.features.levels.get(attempt.owners[0], 0))
+        return pool.send(frames.encode_frame(self._head, (stamp, attempt.message), writers))
 
     def _success(self, attempt: Attempt, line: Line, frame: bytes | None) -> Any:
         """The reply in this frame, if it says that the attempt has succeeded, and nothing else."""

@@ -12,6 +12,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import cbor2
 import pytest
 
 import dynamokv
@@ -19,6 +20,10 @@ from dynamokv import limits
 from dynamokv.errors import ClosedDuringWrite, ClosedError, Indeterminate, RateLimited
 from dynamokv.protocol.overload.hedging import Hedging
 from dynamokv.transport import lines, zeromq
+from dynamokv.version import PREVIOUS_RELEASE
+from dynamokv.wire.frame import HEAD_BYTES
+from dynamokv.wire.messages import PutRequest
+from dynamokv.wire.schema import TAG_OF
 from tests.api.plumbing.sessions.test_interrupts import interrupt_at_call
 from tests.api.plumbing.sessions.test_reentry import interrupted
 from tests.api.test_secrets import secret_file
@@ -116,6 +121,24 @@ def test_a_put_waits_for_the_direct_put_of_another_thread(member, client, thread
         until(lambda: runtime_of(client).calls.put_order._lines, "the later put waits")
     assert earlier.result().acks == later.result().acks == 1
     assert client.get("job") == "done"
+
+
+def test_a_member_of_the_previous_release_gets_direct_puts_in_their_old_form(monkeypatch):
+    """It would drop a put with the field ``keeps_expiry``."""
+    items, send = [], lines.LinePool.send
+
+    def note(pool, frame):
+        items.extend(cbor2.loads(frame[HEAD_BYTES:]))
+        return send(pool, frame)
+
+    monkeypatch.setattr(lines.LinePool, "send", note)
+    with (
+        dynamokv.join(rollback_to=PREVIOUS_RELEASE) as previous,
+        dynamokv.connect([previous.address], request_timeout=SECONDS) as client,
+    ):
+        open_lines(client)
+    counts = {len(fields) for tag, *fields in items if tag == TAG_OF[PutRequest]}
+    assert counts == {PutRequest._fields.index("keeps_expiry")}
 
 
 def test_a_write_without_an_answer_ends_at_its_timeout(member, client):
