@@ -14,8 +14,8 @@ Rules:
       write that only one replica has, and an add has to win over a concurrent discard.
     - An empty set is written as a value that has expired, not as a tombstone. A tombstone cannot
       say which adds its writer had seen, so a concurrent add would bring all items back.
-    - One deadline covers the whole change. So its write does not carry items whose removal is so
-      old that it was collected.
+    - One deadline covers the whole change, and is at most ``CHANGE_MS_MAX`` away. So its write does
+      not carry items whose removal is so old that it was collected.
     - The changes of one handle to one key take turns, because each sibling is a whole set. A write
       includes the changes that wait (group commit).
     - If that write fails or its caller is cancelled, the next caller reads the set, and looks for
@@ -70,6 +70,9 @@ SET_BYTES_MAX: Final = 500 << 10
 """No add makes a set larger. It is under half of a value's limit, so that the merge of two full
 sets from the sides of a network partition can still be written by a discard."""
 
+CHANGE_MS_MAX: Final = round(limits.TOMBSTONE_GRACE_SECONDS * 1000)
+"""The longest timeout of a change: the time for which a ring remembers a delete by default."""
+
 BUDGET_STEPS: Final = 50
 """Only requests with equal timeouts share a message, so those of a change fall in steps."""
 
@@ -82,6 +85,11 @@ RETRIES_MAX: Final = 4
 coordinator. Each attempt may leave a sibling."""
 
 _SEVERAL_ITEMS: Final = "pass several items as add(key, *items) or discard(key, *items)"
+
+_TOO_SLOW: Final = (
+    f"a change of a set may take at most {CHANGE_MS_MAX // 1000} s, or it could bring back items "
+    "whose removal the ring has forgotten: pass a shorter timeout"
+)
 
 _IN_DOUBT: Final = (
     "the change is part of a write that got no answer, and the set does not show whether that "
@@ -277,6 +285,10 @@ class Change:
         self._scope = scope
         self._name = scope.name(key)
         self._options = calls.writing(scope, ttl, consistency, timeout=timeout)
+        if self._options.budget_ms > CHANGE_MS_MAX:
+            if timeout is not None:
+                raise errors.UsageError(_TOO_SLOW)
+            self._options = self._options._replace(budget_ms=CHANGE_MS_MAX)
         self._added = encode_items(added, scope.serializer)
         # Checked like added items, or ``discard(key, generator)`` would silently remove nothing.
         self._removed = None if removed is None else encode_items(removed, scope.serializer)

@@ -248,6 +248,18 @@ def test_an_add_without_a_majority_writes_nothing(simulated, carts, key):
     assert merged(simulated, key) == set()
 
 
+def test_no_change_outlasts_the_memory_of_a_delete(simulated, carts, key):
+    """Its write would bring back the items that it had read."""
+    with pytest.raises(dynamokv.UsageError, match="at most 60 s"):
+        carts.add(key, "tea", timeout=61)
+    carts.add(key, "milk", timeout=60)
+    patient = simulated[0].sets("carts", timeout=600)
+    change = Change(scope_of(patient), key, ["eggs"], (), None, None, None)
+    assert next(change.run()).budget_ms == 60_000
+    patient.add(key, "eggs")
+    assert patient.get(key, timeout=600) == {"milk", "eggs"}
+
+
 @pytest.mark.slow
 def test_more_writers_than_the_sibling_cap_lose_nothing(key):
     with Ring(3, sibling_cap=2) as ring:
