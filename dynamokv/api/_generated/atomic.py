@@ -492,8 +492,6 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         ``UsageError``, and deletes nothing."""
         return self._run(batches.clear(self._session, self._scope, prefix))
 
-    """The older name of ``expire``."""
-
 
 class OrderedAtomicBucketMethods(AtomicBucketMethods[V]):
     """The methods that ``OrderedAtomicBucket`` has from ``AsyncOrderedAtomicBucket``."""

@@ -579,8 +579,6 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
 
         return CacheDecorator(self, ttl, key, name, lock_ttl, max_wait, evict)
 
-    """The older name of ``extend``."""
-
 
 class OrderedBucketMethods(BlockingStoreMethods[V]):
     """The methods that ``OrderedBucket`` has from ``AsyncOrderedBucket``."""
