@@ -102,9 +102,8 @@ class Pages(Paged):
         self._heads: dict[bytes, bytes] = {}  # by row, if some of the last page's may expire
         self._ahead: ReadAhead | None = None
         self._taken: m.Scanned | m.Page | None = None  # while its undecided keys are read
-        self._pattern = prefix if isinstance(prefix, str) and WILDCARD in prefix else None
-        if after is not None or of_items:
-            self._pattern = None  # an earlier listing may have found its keys
+        # With ``after``, an earlier listing may have found its keys.
+        self._pattern = pattern_in(prefix) if after is None and not of_items else None
 
     def names(self, session: Access, skipped: int = 0) -> Call[list[bytes]]:
         """The storage names of the next page, without their first ``skipped`` bytes. After an
@@ -204,10 +203,7 @@ class Pages(Paged):
         if keys:
             self._pattern = None
         elif self.over and self._pattern:
-            raise UsageError(
-                f"{not_a_pattern(self._pattern)}. If the '*' is part of your keys, pass the prefix "
-                "as bytes"
-            )
+            raise pattern_error(self._pattern)
         try:
             return list(map(bytes.decode, keys)) if self._text else keys
         except UnicodeDecodeError:
@@ -250,8 +246,17 @@ class PartitionKeys(Paged):
         self._last = b""
         self._pages = Pages(scope, prefix, of_items=True)
         self._text = isinstance(prefix, str)
+        self._pattern = pattern_in(prefix)
 
     def keys(self, session: Access) -> Call[list[Key]]:
+        """The next page. Like ``Pages``, it refuses a pattern that no key begins with."""
+        found = yield from self.next_page(session)
+        if self.over and self._pattern and not self._last:
+            raise pattern_error(self._pattern)
+        return found
+
+    def next_page(self, session: Access) -> Call[list[Key]]:
+        """The next page, whatever the prefix looks like."""
         names = yield from self._pages.names(session)
         self.over = self._pages.over
         found = dict.fromkeys([key_kinds.split_item(name)[0] for name in names])
@@ -272,6 +277,17 @@ def _is_undecided(row: bytes, record: bytes) -> bool:
     is_atomic = row_keys.is_atomic_row(row) and not row_keys.is_lock_row(row)
     is_single = records.are_single([record])
     return is_atomic and (not is_single or records.last_expiry_ms(record) == HELD_MS)
+
+
+def pattern_in(prefix: object) -> str | None:
+    """The prefix, if it may be meant as a pattern."""
+    return prefix if isinstance(prefix, str) and WILDCARD in prefix else None
+
+
+def pattern_error(prefix: str) -> UsageError:
+    return UsageError(
+        f"{not_a_pattern(prefix)}. If the '*' is part of your keys, pass the prefix as bytes"
+    )
 
 
 def not_a_pattern(prefix: str, quoted: Callable[[str], str] = repr) -> str:
@@ -360,7 +376,7 @@ def pages_to_clear(session: Access, scope: Scope, prefix: Key) -> Call[list[Page
         return [keys, Pages(scope, with_hidden=True, of_items=True)]
     listed = PartitionKeys(scope, prefix)
     while not listed.over:
-        if found := (yield from listed.keys(session)):
+        if found := (yield from listed.next_page(session)):
             raise UsageError(
                 f"nothing was deleted, because the partition key {found[0]!r} begins with "
                 f"{prefix!r}, and a prefix selects only plain keys: delete the items of one "

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.api.batches import batches
+from dynamokv.api.listings.listing import pattern_error, pattern_in
 from dynamokv.api.listings.paged import Paged
 from dynamokv.api.ordered.plain_bounds import refuse_plain_bounds
 from dynamokv.api.ordered.sort_keys import is_sort_key
@@ -95,6 +96,11 @@ class RangePages(Paged):
         # ``_bounds`` has the bounds in text by argument. The first page passes them to
         # ``_check_bounds``.
         self._is_unchecked = bool(self._bounds)
+        # Only without other bounds does an empty range show that no key begins with the prefix.
+        is_bounded = any(it is not None for it in (start, stop, after, through))
+        self._pattern = None if is_bounded else pattern_in(prefix)
+        if self._pattern and is_sort_key(stem):
+            self._pattern = None
 
     def keys(self, session: Access) -> Call[list[Key]]:
         """The next page of sort keys. It may be empty. Only the keys that the listing calls
@@ -127,6 +133,7 @@ class RangePages(Paged):
         does not see, because of its clock or its resolver."""
         count = 0
         hidden = copy(self)
+        hidden._pattern = None  # the first pass may leave no key that begins with it
         while not self.over:
             count += yield from self._delete(session, (yield from self.keys(session)))
         # At the time 0 nothing has expired, and no listed key is read to see whether it exists.
@@ -160,6 +167,9 @@ class RangePages(Paged):
         if self._is_unchecked:
             yield from self._check_bounds(request, reply.sort_keys)
             self._is_unchecked = False
+        if self._pattern and not (reply.sort_keys or reply.cursor):
+            raise pattern_error(self._pattern)
+        self._pattern = None
         # Also with a limit: a stale owner may list thousands of deleted keys before the next item.
         self._page_items = max(self._page_items, 2 * len(reply.sort_keys))
         if reply.cursor:

@@ -190,3 +190,29 @@ def test_a_pattern_is_refused_unless_keys_begin_with_it(node, kind, method):
     bucket["user:*"] = 1
     assert len(list(listing("user:*"))) == 1
     assert list(listing("user:*", after="user:*")) == []
+
+
+@pytest.mark.parametrize("kind", ["bucket", "atomic"])
+def test_a_pattern_is_refused_among_items_and_partition_keys(node, kind):
+    bucket = getattr(node, kind)("patterns of items")
+    items = bucket.ordered("user:1")
+    items["user:1"] = 1
+    for call in (bucket.partition_keys, items.keys, items.items, items.clear):
+        with pytest.raises(dynamokv.UsageError, match="use the prefix 'user:'"):
+            list(call("user:*"))
+    assert [*bucket.partition_keys(b"user:*"), *items.keys(b"user:*")] == []
+    assert list(items.keys(dynamokv.sort_key("user:*"))) == []
+
+    bucket["user:*"] = items["user:*"] = 1
+    assert list(items.keys("user:*")) == ["user:*"]
+    assert list(items.keys("user:*", after="user:*")) == []
+    assert (bucket.clear("user:*"), items.clear("user:*")) == (1, 1)
+    bucket.ordered("user:*")["tea"] = 1
+    assert list(bucket.partition_keys("user:*")) == ["user:*"]
+
+
+def test_the_prefix_of_a_query_may_have_a_star(node):
+    users = node.atomic("patterns of queries")
+    users.create_index(dynamokv.Index("city", field="city", sort_by="name"))
+    users["ada"] = {"city": "London", "name": "Ada"}
+    assert list(users.query("city", "London", prefix="A*")) == []
