@@ -56,6 +56,7 @@ from dynamokv.storage.walks import newest_rows
 from dynamokv.util.backoff import Backoff
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.logs import get_logger
+from dynamokv.util.real_time import monotonic
 from dynamokv.util.resources import table_descriptors
 
 if TYPE_CHECKING:
@@ -354,7 +355,7 @@ class RocksDBEngine:
     def _sync(self) -> None:
         self._db.flush_wal(True)
         self._syncs += 1
-        if (now := time.monotonic()) >= self._mark_at:
+        if (now := monotonic()) >= self._mark_at:
             self._mark_at = now + MARK_SECONDS
             self._mark.advance(_next_sequence(self._db))
 

@@ -120,8 +120,7 @@ def ask(
                 if pending is None:
                     raise _refusal_of(name, reply)
                 indexed = indexed or scope.indexed_write(scope, name, pending, timeout, until)
-                was_refused = True
-                again = False  # the refusal rules out the earlier attempts too
+                was_refused, again = True, False  # the refusal rules out the earlier attempts too
                 continue
             if m.Cause.HELD in reply.cause and waits:
                 again = again or reply.code in _UNCERTAIN

@@ -66,11 +66,9 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     put = FastPut(state, origin, request, keys, owners, size)
     if request.level in SLOPPY and request.sloppy:
         put.turn = silent_at(state, put.deadline, others)  # Then fallback members are asked.
+    clock = state.hybrid.last, state.hybrid.needs_ceiling
     # Make a ``NewVersion`` of each key: its new record, and the causal context for the caller. A
     # refused key gets an error instead, and a batch that has to be split gets nothing at all.
-    # If the general path has to begin again, the logical clock is set back to this reading, so that
-    # both paths make the same versions.
-    clock = state.hybrid.last, state.hybrid.needs_ceiling
     if request.contexts:  # It has one for each key, or none at all.
         put.versions, put.keeps_siblings = make_all(state, request, keys), all(request.contexts)
         # Siblings that an owner reports need no further round if each key has a context. But an
@@ -81,7 +79,7 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         put.versions = make_plain(state, request, keys, request.values)
         is_refused = _OVER_SET in put.versions
     if is_refused:
-        state.hybrid.take_back(clock)
+        state.hybrid.take_back(clock)  # so that both paths make the same versions
         return None  # The general path reports it.
     errors: list[int] = []
     if request.contexts[1:]:  # With several, ``WriteSet`` drops refused and repeated keys.
