@@ -67,7 +67,7 @@ def visible(known, now):
 def answer(state):
     record = records.encode(state) if state.versions else b""
     blank = m.GetDone(*[0] * len(m.GetDone._fields))
-    return blank._replace(records=[record], seals=[NO_SEAL], replicas=[])
+    return blank._replace(records=[record], seals=[NO_SEAL], replicas=[], has_owner=True)
 
 
 def refusal_for_siblings():

@@ -14,7 +14,7 @@ from dynamokv.protocol.membership.agreeing.former_members import LINGER_SECONDS
 from dynamokv.records.keys import name_of
 from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.ring.record_codec import decode
-from dynamokv.types import ClusterId, NodeId
+from dynamokv.types import ClusterId, Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.messages.features import ASKS_FEATURES, NAMES_LEVEL
@@ -561,3 +561,9 @@ def test_admission_control_does_not_refuse_an_attempt_that_was_sent():
     asking.client.take_over(7, attempt)
     done = m.PutDone(attempt.id, 1, 2, [], False, [], [], [])
     assert reply(asking.receive(attempt.owners[0], done)) == done._replace(id=7)
+
+
+def test_there_is_no_attempt_in_a_region_without_owners():
+    asking = Asking(known=False, region="us")
+    asking.learn(RING.renamed("eu"))
+    assert asking.client.attempt(get_request(level=Consistency.LOCAL_QUORUM)) is None

@@ -69,3 +69,9 @@ def test_a_set_that_arrives_before_the_second_round_stays():
     repair = m.Replicate(0, 1, 0, [lone.row], [record((OTHER, NOW, SET))], m.REPAIR)
     lone.receive(lone.peers[1], repair)
     assert values_sent(shown(lone, first, ELSEWHERE)) == {b"profile", SET}
+
+
+def test_a_key_that_has_both_kinds_takes_a_further_sibling():
+    """A restore writes the siblings of such a key one after the other."""
+    lone = holding((OTHER, NOW, SET), (ELSE, NOW, b"older"))
+    assert values_sent(lone.put(b"newer", contexts=[NOTHING_SEEN])) == {SET, b"older", b"newer"}
