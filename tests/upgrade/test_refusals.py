@@ -21,7 +21,7 @@ def refusal(function, *arguments, **options):
     """The text of the error. To wait until the time is over is no refusal."""
     with pytest.raises(RemoteError) as raised:
         function(*arguments, **options)
-    assert not str(raised.value).startswith("JoinTimeout")
+    assert not str(raised.value).startswith("JoinTimeout"), str(raised.value)
     return str(raised.value)
 
 
@@ -34,8 +34,7 @@ def refusals_of_this_release(ring, running, new):
     texts.append(refusal(new.connect, ring.seeds))
     ring.start(running, 2)
     ring.settle()
-    if running.name in since("0.2.0"):  # the earlier ones admit a newcomer before it can refuse
-        assert all(len(it["members"]) == 3 for it in ring.statuses())
+    assert all(len(it["members"]) == 3 for it in ring.statuses())
     return texts
 
 

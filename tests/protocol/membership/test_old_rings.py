@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from dynamokv.limits import FOUND_GRACE_SECONDS
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.features import RING_TOO_OLD
 from dynamokv.protocol.client import SEEDS_SECONDS
@@ -91,6 +92,13 @@ def test_a_newcomer_gives_up_before_it_has_a_place(reason):
     assert newcomer.receive(LINK, OLD_TOPOLOGY) == [REFUSED]
     newcomer.wait(LEVEL_SECONDS)
     assert newcomer.receive(ROUTE, m.Identify(0)) == []
+
+
+def test_a_newcomer_asks_a_seed_for_the_topology_that_ignores_its_request():
+    newcomer = seeking(2, founder=False)
+    assert not of(e.AskAnonymously, newcomer.after(FOUND_GRACE_SECONDS / 2))
+    [asked] = of(e.AskAnonymously, newcomer.after(FOUND_GRACE_SECONDS))
+    assert asked == (LINK, m.TopologyRequest(NAMES_LEVEL, "test"))
 
 
 def test_a_newcomer_asks_no_further_member_because_of_that_topology():

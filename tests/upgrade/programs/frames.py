@@ -19,7 +19,7 @@ def samples():
 
 
 def meaning(message):
-    return type(message).__name__, int(message[-1])
+    return type(message).__name__, int(getattr(message, "purpose", None) or message.cause)
 
 
 def write(_kv, *writers):

@@ -121,6 +121,7 @@ def test_a_member_in_memory_confirms_no_write_of_durable_owners(level):
     ring.kill(owner)
     ring.cluster.run(3.0)
     refusal = ring.cluster.ask(visitor, put_of("key", "lost", Consistency.ANY))
+    assert type(refusal) is m.Failed
     assert "data directory" in refusal.detail
     assert GroupService(record_of(visitor), visitor.state.peers.up).sloppy_levels() == []
 
