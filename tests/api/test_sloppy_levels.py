@@ -214,7 +214,7 @@ def test_an_add_outlasts_a_split_between_its_read_and_its_write(split, level):
 @pytest.mark.slow
 def test_a_delete_is_refused_if_a_missed_sibling_would_show(split):
     plain, [key] = split.kv.bucket("b", consistency="SLOPPY_QUORUM"), split.keys(1)
-    merging = plain.bucket("b", resolver="union")
+    merging = split.kv.bucket("b", consistency="SLOPPY_QUORUM", resolver="union")
     split.cut(owners_left=1)
     split.owners[1].bucket("b").put(key, ["bread"])
     merging.put(key, ["tea"])

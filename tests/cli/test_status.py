@@ -341,7 +341,7 @@ def test_the_url_of_a_host_shows_every_version(ring, tmp_path, monkeypatch, caps
         assert table.count(dynamokv.__version__) == 4
         assert way_back.endswith(f"{dynamokv.__version__} (matters only after an upgrade)\n")
 
-        def serving(store, *_):
+        def serving(store, *_, **__):
             raise dynamokv.ConfigError(f"figures of {len(store.metrics()['members'])} members")
 
         monkeypatch.setattr("dynamokv.cli.status.serving", serving)

@@ -250,7 +250,7 @@ def test_a_restore_and_an_import(ending, source, tmp_path):
     with Ring(1, partitions=8) as ring:
         results(ring[0]).batch_put({"a": NEW, "b": 2})
         parts = ring[0].atomic(heads.PARTS_BUCKET)
-        parts.touch(next(parts.keys("part:")), 4 * HOUR)  # as if copied before it was extended
+        parts.expire(next(parts.keys("part:")), 4 * HOUR)  # as if copied before it was extended
         backup.create(ring[0], tmp_path, share=1)
         backup.export_to(ring[0], file := io.BytesIO(), share=1)
 

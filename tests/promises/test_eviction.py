@@ -45,7 +45,7 @@ def test_a_flood_of_cache_entries_evicts_nothing_else(members):
     large = os.urandom(200 * KiB)  # Large values go first.
     first.bucket("pages").put("plain", large)
     first.atomic("pages").put("plain", large)
-    caches[0].sets("tags").add("set", large)
+    first.sets("tags").add("set", large)
     caches[1].put("integer", 2**63 - 1)
     numbers = itertools.count()
 
@@ -56,7 +56,7 @@ def test_a_flood_of_cache_entries_evicts_nothing_else(members):
         evicted = sum(it.metrics()["counters"]["evicted"] for it in members)
         return evicted * 50 * KiB > 2 * LIMIT
 
-    with caches[0].lock("job", ttl=600):
+    with first.lock("job", ttl=600):
         until(has_evicted_twice_the_limit, "the cache turns over", 4 * SECONDS)
         assert second.lock("job").locked()
     for name in names:

@@ -109,7 +109,7 @@ def test_restarts_moves_and_restores_keep_the_time_of_an_expiry(event, tmp_path)
 @pytest.mark.parametrize("skew", [4.9, -4.9])
 def test_an_index_has_an_item_for_as_long_as_it_lives(skew):
     """Items and their entries have different first owners, whose clocks differ."""
-    names, looks = [f"user {it}" for it in range(6)], 0
+    names, looks = [f"user {it}" for it in range(12)], 0
     with Ring(3, partitions=8) as ring:
         Indexed(ring[0]).create()
         set_clocks(ring, skew)

@@ -244,7 +244,7 @@ class IndexBuild(IndexCheck):
             start, page = yield from self._pages.next_page()
         except (errors.Unavailable, errors.ReadFailed) as error:
             raise type(error)(error.needed, error.got, error.failed, _ALL_OWNERS) from error
-        if type(page) is not m.Page:  # this process has asked for a quorum's page in its place
+        if type(page) is not m.Page:  # a member of 0.9.0 may pass on a quorum's page instead
             self._list_from(start)
             raise errors.ReadFailed(1, 0, (), "a member has not named its release yet")
         return page

@@ -231,14 +231,16 @@ def test_a_build_outlasts_a_cut_and_a_join(ring):
 
 
 def test_a_page_from_a_quorum_is_not_taken(ring, monkeypatch):
-    asked = []
+    """A member of 0.9.0 answers with one while a peer has not named its release."""
+    asked, forward = [], page_forward.PageForward.__init__
 
-    def understood(state, member, request):
+    def as_scan_at_first(self, id, origin, request, now):
         asked.append(type(request) is ReadPage and request.start)
-        return scan_of(request) if asked.count(asked[-1]) == 1 else request
+        is_first = asked[-1] and asked.count(asked[-1]) == 1
+        forward(self, id, origin, scan_of(request) if is_first else request, now)
 
     users = filled(ring.client())
-    monkeypatch.setattr(page_forward, "_understood", understood)
+    monkeypatch.setattr(page_forward.PageForward, "__init__", as_scan_at_first)
     assert users.create_index(CITY).items == 24
     assert asked.count(next(filter(None, asked))) > 1
 
