@@ -33,7 +33,7 @@ def test_every_statement_holds(tmp_path: Path) -> None:
     assert "\x1b" not in output
     assert "Unavailable: " in output
     pids = [int(pid) for pid in re.findall(r"process (\d+)", output)]
-    assert len(pids) == 5
+    assert len(pids) == 6
     assert not [pid for pid in pids if alive(pid)]
     assert not list(tmp_path.iterdir())
 
