@@ -33,8 +33,9 @@ QUICK_TESTS = $(PYTEST) $(PARALLEL) -m 'not slow and $(PLAIN)' -rfEs tests
 # The longer targets take folders of tests/: make test-slow ONLY='api cli', or EXCEPT=storage.
 FOLDERS = $(or $(ONLY:%=tests/%),tests)
 LONG_TESTS = $(PYTEST) $(PARALLEL) $(EXCEPT:%=--deselect=tests/%/)
-# Each process of pytest collects all that it is given, so it gets only the files with a mark.
-marked = -m $(1) $$(grep -rl --include='test_*.py' 'mark\.$(1)' $(FOLDERS) | sort)
+# Each process of pytest collects all that it is given, so it gets only the files with a mark. Those
+# of upgrades get theirs from tests/upgrade/cases.py.
+marked = -m $(1) $$(grep -rl --include='test_*.py' -e 'mark\.$(1)' -e 'upgrade\.cases' $(FOLDERS) | sort)
 
 # The packages whose own tests have to reach every branch (the source list in pyproject.toml).
 COVERED := $(addprefix tests/,causality merkle protocol records ring wire)
