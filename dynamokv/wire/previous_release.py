@@ -27,7 +27,6 @@ from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.generated import CHECKS, WRITERS, Writers
 from dynamokv.wire.messages import REPAIR, Cause, Failed, Fetch, Message, Refused, Replicate
-from dynamokv.wire.messages.features import ASKS_FEATURES
 from dynamokv.wire.messages.read_leases import LeaseRequest, PartialLeaseRequest, WritesSettled
 from dynamokv.wire.messages.regions import relay_of
 from dynamokv.wire.messages.uses import Reads
@@ -312,12 +311,6 @@ def writers_for(level: int) -> Writers:
 def takes_greeting(level: int) -> bool:
     """Whether a member of this level lets a client or a worker name its own in ``Features``."""
     return level > LEVEL
-
-
-def asks_for_level(refresh: m.Refresh) -> bool:
-    """Whether a member of 0.9.0 only wants a client to name its level, in a ``TopologyRequest``.
-    The epoch is then made up."""
-    return refresh.id == ASKS_FEATURES
 
 
 class PeerWriters:

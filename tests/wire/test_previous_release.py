@@ -241,8 +241,3 @@ def test_a_wait_that_is_no_time_is_left_out(detail):
 def test_a_malformed_old_form_is_refused(item):
     with pytest.raises(ValueError, match="malformed"):
         unpack(pack_body([item]))
-
-
-def test_a_refresh_asks_for_the_level_by_an_id_that_no_request_has():
-    assert previous_release.asks_for_level(m.Refresh(1 << 63, 5))
-    assert not previous_release.asks_for_level(m.Refresh(7, 5))
