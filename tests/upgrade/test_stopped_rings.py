@@ -1,5 +1,7 @@
 """A ring of any release is stopped or killed, and starts on this one with all its data."""
 
+from contextlib import suppress
+
 import pytest
 
 from dynamokv.storage.rocksdb import RocksDBEngine
@@ -13,7 +15,7 @@ from tests.upgrade.programs.unfinished_work import (
     clear_pages_by_a_mark,
     pages,
 )
-from tests.upgrade.releases import COMMITS, PREVIOUS, since
+from tests.upgrade.releases import COMMITS, PREVIOUS, RemoteError, since
 from tests.upgrade.rings import Ring, assert_understood_all
 from tests.waiting import SECONDS, until
 
@@ -188,8 +190,13 @@ def test_a_client_stays_connected_while_an_unfinished_ring_restarts(old, release
     client.run(contents.check, old.has(KINDS))
     ring.stop()
 
+    def is_ready():
+        with suppress(RemoteError):  # it has no status until it has connected again
+            return client.status()["ready"]
+        return False
+
     ring.start_together([new] * 3)
-    until(lambda: client.status()["ready"], "the client has found the members again")
+    until(is_ready, "the client has found the members again")
     client.run(contents.check, old.has(KINDS))
     client.run(contents.use, old.has(KINDS))
     assert_understood_all(client)
