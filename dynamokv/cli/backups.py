@@ -1,4 +1,4 @@
-"""Commands for backups: ``backup``, ``backups``, ``verify`` and ``restore``."""
+"""Commands for backups: ``backup``, ``backups`` and ``verify``."""
 
 from __future__ import annotations
 
@@ -82,30 +82,6 @@ def verify(arguments: argparse.Namespace) -> int:
     with reporting(sys.stderr) as report:
         name, keys = backup.verify(arguments.target, name=arguments.name, progress=report)
     show(arguments, f"{name}: {keys:,} keys, all sound", {"name": name, "keys": keys})
-    return 0
-
-
-def restore_arguments(parser: argparse.ArgumentParser) -> None:
-    connection.add_ring(parser)
-    verify_arguments(parser)
-    add_overwrite(parser)
-    add_share(parser, 1.0)
-
-
-def restore(arguments: argparse.Namespace) -> int:
-    with (
-        connection.connected(arguments, [arguments.ring]) as client,
-        reporting(sys.stderr) as report,
-    ):
-        done = backup.restore(
-            client,
-            arguments.target,
-            name=arguments.name,
-            overwrite=arguments.overwrite,
-            share=arguments.share,
-            progress=report,
-        )
-    show(arguments, f"{done.name}: {outcome(done)}", done._asdict())
     return 0
 
 

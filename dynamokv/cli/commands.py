@@ -37,6 +37,7 @@ from dynamokv.cli import (
     members,
     query,
     rescue,
+    restore,
     status,
     watch,
 )
@@ -134,7 +135,7 @@ COMMANDS: Final = (
             "list the backups in a directory or an object store"),
     Command("verify", backups.verify_arguments, backups.verify,
             "read a whole backup, and check that it can be restored"),
-    Command("restore", backups.restore_arguments, backups.restore,
+    Command("restore", restore.add_arguments, restore.run,
             "write the keys of a backup into a ring of any size"),
     Command("export", export_import.export_arguments, export_import.export,
             "write a ring's keys to a JSON Lines or CBOR file, or back to Redis", add_json=False),
