@@ -28,11 +28,11 @@ from dynamokv import (
     UsageError,
 )
 from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.ordered.sort_keys import is_sort_key, sort_key_parts
 from dynamokv.api.plumbing.calls import Key
 from dynamokv.api.serializers.key_names import shown
 from dynamokv.bulk.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
-from dynamokv.cli.declared_indexes import no_function
 from dynamokv.cli.other_buckets import PAGE_MS, SAMPLE_KEYS
 from dynamokv.cli.text import ProgressBar, printable, quoted, table
 from dynamokv.import_export.entries import bucket_scope
@@ -195,12 +195,12 @@ def bucket_with_index(client: connection.Store, arguments: argparse.Namespace) -
     if arguments.name not in stored:
         others = f", but only {', '.join(map(repr, stored))}" if stored else ""
         raise UsageError(
-            f"{_subject(arguments)} is not stored in the ring{others}. A command cannot use an "
-            "index that is only declared: store it with the command `index RING create`"
+            f"{_subject(arguments)} is not stored in the ring{others}: create it with "
+            "the command `index RING create`"
         )
     # An index by a function has no ``definition``, because the ring does not store the function.
     if stored[arguments.name].definition is None:
-        raise UsageError(no_function(arguments.name))
+        raise UsageError(_no_function(arguments.name))
     return bucket
 
 
@@ -218,6 +218,38 @@ def _bucket(client: connection.Store, arguments: argparse.Namespace) -> AtomicBu
                 file=sys.stderr,
             )
     return client.atomic(name)
+
+
+@contextmanager
+def advice_on_functions(client: connection.Store, arguments: argparse.Namespace) -> Iterator[None]:
+    """If a write is refused, and the bucket has an index by a function, add advice to the error.
+    The error itself says to declare that function, which no command can do."""
+    try:
+        yield
+    except UsageError as error:
+        with suppress(QuorumError, Overloaded):
+            bucket = client.atomic(fsencode(arguments.bucket), timeout=PAGE_MS / 1000)
+            for it in bucket.indexes() if arguments.atomic else ():
+                # An index by a function has no ``definition``, because the function is not stored.
+                if it.definition is None and it.state != "dropping":
+                    error.args = (f"{error}. {_no_function(it.name)}",)
+                    break
+        raise
+
+
+def _no_function(index: str) -> str:
+    """Why a command cannot use an index, and the cure."""
+    return (
+        f"No command has the function of the index {index!r}: do this in the application, or "
+        "replace the index by one with --field"
+    )
+
+
+def index_named(stem: str | bytes) -> str:
+    """The index in words, whose entries have partition keys that begin with this."""
+    if not is_sort_key(stem) or len(parts := sort_key_parts(stem)) != 2:
+        return "an index"
+    return f"the index {parts[1]!r} of --bucket={quoted(parts[0])}"
 
 
 def item_named(partition_key: Key | None, key: Key) -> str:

@@ -26,7 +26,7 @@ from dynamokv.api.inspection.activity import RingActivity
 from dynamokv.api.inspection.census import SAMPLE_ROWS, census
 from dynamokv.bulk.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
-from dynamokv.cli.declared_indexes import index_named
+from dynamokv.cli.indexes import index_named
 from dynamokv.cli.keys import add_key_arguments, bucket_in, key_in, parse_limit
 from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.text import ProgressBar, duration, printable, quoted, size, table

@@ -56,25 +56,13 @@ def test_the_command_that_status_names_counts_the_keys_with_siblings(told):
         assert '"keys_with_siblings": 1' in told()
 
 
-def test_a_declared_index_can_be_queried_after_the_named_command(ring, told):
+def test_an_index_can_be_queried_after_the_named_command(ring, told):
     where, address = ["--bucket", "users"], ring[0].address
-    ring[0].atomic("users", indexes=[dynamokv.Index("city", field="city")])["ada"] = {"city": "a"}
+    ring[0].atomic("users")["ada"] = {"city": "a"}
     assert run(ring, query := ["query", address, "city", "a", *where])
     words = said(told(), "the command `(.*)`").replace("RING", address).split()
     assert run(ring, [*words, "city", "--field", "city", *where]) == run(ring, query) == 0
     assert "ada" in told()
-
-
-def test_a_write_keeps_a_declared_index_once_the_named_command_has_stored_it(ring, told):
-    where, address = ["--bucket", "users"], ring[0].address
-    users = ring[0].atomic("users", indexes=[dynamokv.Index("city", field="city")])
-    users["ada"] = {"city": "a"}
-    assert run(ring, delete := ["delete", address, "ada", "--atomic", *where]) == 0
-    command = said(told(), r"`python -m dynamokv (\w+) --help`")
-    assert run(ring, [command, address, "create", "city", "--field", "city", *where]) == 0
-    told()
-    assert run(ring, delete) == 0
-    assert "index" not in told()
 
 
 def test_an_index_covers_the_keys_that_the_named_command_has_written(ring, told, tmp_path):

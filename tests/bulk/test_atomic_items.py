@@ -1,7 +1,6 @@
 """Atomic items, index entries and intents in backups, restores, exports and imports."""
 
 import io
-import pickle
 from pathlib import Path
 
 import pytest
@@ -30,7 +29,9 @@ def other():
 
 
 def users_of(kv):
-    return kv.atomic("users", indexes=[Index("email", lambda it: it, unique=True)])
+    users = kv.atomic("users", indexes=[index := Index("email", lambda it: it, unique=True)])
+    users.create_index(index)
+    return users
 
 
 def test_a_table_with_a_sort_column_becomes_atomic_items(other):
@@ -50,20 +51,6 @@ def test_the_golden_export_survives_each_format(kv, other, format):
     backup.import_from(other, io.BytesIO(exported(kv, format=format)), format=format)
     assert sorted(exported(other).splitlines()) == sorted(GOLDEN.splitlines())
     assert other.atomic("").ordered("ada").incr("visits") == 8
-
-
-@slow
-@pytest.mark.parametrize("settings", [{}, {"serializer": pickle}])
-@pytest.mark.parametrize(("bucket", "missing"), [(None, 0), ("users", 1)])
-def test_only_an_export_of_the_whole_ring_has_the_index_entries(settings, bucket, missing):
-    with Ring(1, partitions=4) as ring:
-        users_of(ring[0])["ada"] = "a@x"
-        file = io.BytesIO(exported(ring[0], bucket=bucket))
-    with Ring(1, partitions=4, seed=99, **settings) as ring:
-        backup.import_from(ring[0], file)
-        users = users_of(ring[0])
-        assert users.check_index("email", repair=True)[1:] == (missing, 0, [])
-        assert [it.key for it in users.query("email", "a@x")] == ["ada"]
 
 
 def test_an_intent_is_not_imported():

@@ -108,24 +108,6 @@ def test_a_ready_index_stays_complete_whatever_the_entries_of_the_file_say(kv, o
 
 
 @slow
-@pytest.mark.parametrize(("is_stored", "owner"), [(True, "bob"), (False, "ada")])
-def test_an_entry_is_replaced_unless_its_index_was_stored_meanwhile(
-    kv, other, monkeypatch, is_stored, owner
-):
-    kv.atomic("users", indexes=[EMAIL])["ada"] = {"email": "b"}
-    data = exported(kv, bucket="dynamokv.indexes" if is_stored else None)
-    users = other.atomic("users", indexes=[EMAIL])
-    users["bob"] = {"email": "b"}
-    flush = ring_writes.RingWrites.flush
-    if is_stored:
-        monkeypatch.setattr(
-            ring_writes.RingWrites, "flush", lambda it: (fill(other, EMAIL), flush(it))
-        )
-    backup.import_from(other, io.BytesIO(data), overwrite=True)
-    assert [it.key for it in users.query("email", "b")] == [owner]
-
-
-@slow
 def test_an_interrupted_restore_makes_no_index_ready(kv, other, tmp_path, monkeypatch):
     def interrupt(progress):
         if progress.keys == 12:
@@ -288,16 +270,6 @@ def test_definitions_follow_a_renamed_bucket(kv, other):
     kv.atomic("")["ada"] = {"email": "a"}
     backup.import_from(other, io.BytesIO(exported(kv, bucket="")), bucket="users")
     assert (states(other, ""), owners(other, "a")) == ({}, ["ada"])
-
-
-@slow
-def test_an_import_warns_of_an_index_that_is_only_declared(kv, other, caplog):
-    kv.atomic("users", indexes=[EMAIL])["ada"] = {"email": "a"}
-    backup.import_from(other, io.BytesIO(exported(kv)))
-    assert not caplog.text
-    load(kv, user("bob", "b"))
-    assert "'email'" in caplog.text
-    assert "check_index" in caplog.text
 
 
 @slow

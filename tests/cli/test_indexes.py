@@ -8,7 +8,7 @@ from datetime import date
 import pytest
 
 import dynamokv
-from dynamokv import Index, limits
+from dynamokv import Index
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.indexes import index_catalog
 from dynamokv.cli.commands import main
@@ -127,16 +127,6 @@ def test_an_index_by_a_function_refuses_commands_and_names_the_cure(kv, run):
     assert words["a"] == "text"
     run("index drop size --bucket words")
     assert run("put a b --atomic --bucket words").err == ""
-
-
-def test_a_declared_index_is_found_behind_the_entries_of_a_stored_one(kv, run):
-    wide = kv.atomic("wide", indexes=[Index("z", field="rare")])
-    wide.batch_put({str(it): {"n": 1} for it in range(limits.SCAN_PAGE_ITEMS + 9)})
-    wide.create_index(Index("a", field="n"))
-    assert run("put k v --atomic --bucket wide").err == ""
-    for rare in range(6):
-        wide["rare"] = {"rare": rare}
-        assert "the index 'z'" in run("put k v --atomic --bucket wide").err
 
 
 @pytest.mark.parametrize(

@@ -6,10 +6,9 @@ import threading
 import pytest
 
 import dynamokv
-from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.inspection.questions import key_fields
 from dynamokv.cli.commands import main
-from dynamokv.cli.declared_indexes import index_named
+from dynamokv.cli.indexes import index_named
 from dynamokv.records.key_kinds import item_key
 from dynamokv.records.keys import INDEX_BUCKET, atomic_name
 
@@ -22,7 +21,9 @@ PATIENT = {"illness": "measles", "drug": "aspirin"}
 @pytest.fixture(scope="module")
 def kv():
     with dynamokv.join(partitions=8, durability="os") as kv:
-        kv.atomic("ward", indexes=[BY_ILLNESS]).batch_put(dict.fromkeys("abc", PATIENT))
+        ward = kv.atomic("ward", indexes=[BY_ILLNESS])
+        ward.create_index(BY_ILLNESS)
+        ward.batch_put(dict.fromkeys("abc", PATIENT))
         yield kv
 
 
@@ -77,27 +78,3 @@ def test_a_foreign_name_among_the_entries_shows_nothing_either(partition_key):
     fields = key_fields(atomic_name(INDEX_BUCKET, item_key(partition_key, b"aspirin")))
     assert not has_value(repr(fields))
     assert index_named(fields["partition_key"]) == "an index"
-
-
-@pytest.mark.parametrize("kind", [[], ["--ordered", "room"]])
-def test_a_write_that_passes_a_declared_index_names_it_and_the_cure(run, kind):
-    """``put`` hid an item from all queries without a word."""
-    where = ["--atomic", "--bucket", "ward", *kind]
-    for said in run("put", "new", "text", *where), run("delete", "new", *where):
-        assert all(it in said.err for it in ("'by!illness'", "repair=True", "index --help"))
-        assert not said.out
-        assert not has_value(said.err)
-
-
-@pytest.mark.parametrize("where", [["--atomic"], ["--atomic", "--bucket=war"], ["--bucket=ward"]])
-def test_writes_to_other_buckets_are_silent(run, where):
-    assert run("put", "new", "text", *where).err == run("delete", "new", *where).err == ""
-
-
-def test_a_write_succeeds_although_the_entries_cannot_be_listed(kv, run, monkeypatch):
-    def refuse(*_):
-        raise dynamokv.Overloaded("too busy")
-
-    monkeypatch.setattr(Internals, "declared_index", refuse)
-    assert "too busy" in run("put", "k", "v", "--atomic", "--bucket=other").err
-    assert kv.atomic("other")["k"] == "v"
