@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from dynamokv import limits
 from dynamokv.testing import Ring
 
 # Each has the later write, and the value that the key has a minute after it.
@@ -42,3 +43,24 @@ def test_the_later_write_wins_after_a_pause_of_any_owner(later, is_cancelled):
             asyncio.run(write_twice(ring, kv.asynchronous.bucket(str(number)), owner))
             ring.advance(5 if expected is None else 60)
             assert kv.bucket(str(number)).get("job") == expected
+
+
+@pytest.mark.parametrize("through", ["member", "client"])
+def test_a_later_write_wins_over_a_batch_that_is_sent_in_parts(through, monkeypatch):
+    """The put went between two parts, and the batch's last part replaced it."""
+    monkeypatch.setattr(limits, "BATCH_ITEMS_MAX", 2)
+    keys = [*"abcdefg"]
+
+    async def write(jobs):
+        await asyncio.gather(
+            jobs.batch_put(dict.fromkeys(keys, "new")),
+            jobs.put("g", "running"),
+            jobs.batch_delete(["f", "e", "d"]),
+            jobs.put("d", "done"),
+        )
+        return [await jobs.get(key) for key in "cdefg"]
+
+    with Ring(4, partitions=8) as ring:
+        kv = ring[0] if through == "member" else ring.client()
+        found = asyncio.run(write(kv.asynchronous.bucket("jobs")))
+    assert found == ["new", "done", None, None, "running"]

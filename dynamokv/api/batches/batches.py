@@ -5,7 +5,8 @@ an error into ``BatchResult.errors``. The public methods raise for those, with `
 
 A large batch is sent in parts, one after the other. Without a ``timeout``, each part has the
 default timeout, so that a batch may have any size. A ``timeout`` applies to the whole batch, and
-keys that were not sent in time fail without any effect.
+keys that were not sent in time fail without any effect. Later writes of this process wait until
+the batch has written their keys (``runtime/calls/reservation.py``).
 
 The size of a read is known only from its answer. So a read of large values goes on in smaller
 parts, and repeats what a member has refused under the load of the first ones. Likewise, only the
@@ -41,6 +42,7 @@ from dynamokv.api.receipts import REPLACE_NOTHING, BatchResult, Entry, Receipt
 from dynamokv.api.serializers.values import encode_value, evictable_value
 from dynamokv.api.siblings.resolvers import keep_all
 from dynamokv.records.context import SEAL_BYTES
+from dynamokv.runtime.calls.reservation import Reservation, ReservedNames
 from dynamokv.types import SLOPPY
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
@@ -347,6 +349,28 @@ def _batch_write(
     timeout: Duration | None,
     result: BatchResult[Receipt],
 ) -> Call[BatchResult[Receipt]]:
+    """Write the keys of ``contexts``, as one call in the order of this process's writes."""
+    reservation = Reservation(map(names.__getitem__, contexts))
+    try:
+        yield from _send_parts(
+            session, options, names, contexts, parts, timeout, result, reservation
+        )
+    finally:
+        reservation.end()
+    fail_unsent(names, result)
+    return result
+
+
+def _send_parts(
+    session: CallingProcess,
+    options: Writing,
+    names: dict[Key, bytes],
+    contexts: dict[Key, bytes],
+    parts: Iterable[dict[Key, bytes]],
+    timeout: Duration | None,
+    result: BatchResult[Receipt],
+    reservation: Reservation,
+) -> Call[None]:
     """Send the parts one after the other. A *group* has the positions of those keys of a part that
     share their owners, and so one request."""
     scope = options.scope
@@ -374,7 +398,7 @@ def _batch_write(
             groups = groups[at_once:]
             options = options._replace(budget_ms=left_ms)
             requests = [
-                _request(options, [keys[at] for at in group], names, values, contexts)
+                _request(options, [keys[at] for at in group], names, values, contexts, reservation)
                 for group in asked
             ]
             # Send the requests, and then tell the caches of ``max_stale`` that these keys changed.
@@ -401,8 +425,6 @@ def _batch_write(
                     result.errors[keys[at]] = put_error(reply.errors[position], written[at])
                 else:
                     result[keys[at]] = receipt_of(reply, position, duration)
-    fail_unsent(names, result)
-    return result
 
 
 def _request(
@@ -411,14 +433,14 @@ def _request(
     names: dict[Key, bytes],
     values: dict[Key, bytes],
     contexts: dict[Key, bytes],
+    reservation: Reservation,
 ) -> m.PutRequest:
     """The write of one group. Only one with an empty list of contexts can take the fast path."""
     tokens = [contexts[key] for key in keys]
     if options.delete:
         options = calls.deleting(options, has_context=all(tokens))
-    return options.request(
-        [names[key] for key in keys], [values[key] for key in keys], tokens if any(tokens) else []
-    )
+    written = ReservedNames(map(names.__getitem__, keys), reservation)
+    return options.request(written, [values[key] for key in keys], tokens if any(tokens) else [])
 
 
 def _is_cut(group: list[int], reply: m.Message) -> bool:

@@ -15,12 +15,14 @@ Rules:
     - If a shared request is refused, its writes keep their places, and are sent one by one.
     - A cancelled write that was sent may still be applied, so the next one waits for its answer.
     - A thread that sends its write past the event loop *claims* its keys for that time.
+    - A batch has one place in the order, however many requests it needs (``reservation.py``).
     - Counters take no part, because their increments have no order.
 """
 
 from __future__ import annotations
 
 import asyncio
+from bisect import insort
 from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -35,8 +37,10 @@ from dynamokv.records import counters
 from dynamokv.runtime.calls.call_queue import coarse_ms
 from dynamokv.runtime.calls.pacing import UNCOUNTED_SHARE
 from dynamokv.runtime.calls.reply_future import ReplyFuture
+from dynamokv.runtime.calls.reservation import Reservation, ReservedNames
 from dynamokv.runtime.calls.shared_put import PUT_OPTIONS, SharedPut, may_succeed_alone
-from dynamokv.runtime.calls.waiting_writes import WaitingWrite, WriteWaits
+from dynamokv.runtime.calls.waiting_writes import SentWrites, WaitingWrite, WriteWaits
+from dynamokv.util.interrupts import ignoring
 from dynamokv.wire import messages as m
 
 ORDERED: Final = frozenset({m.PutRequest, m.Touch})
@@ -44,45 +48,33 @@ ORDERED: Final = frozenset({m.PutRequest, m.Touch})
 
 _CALL: Final[attrgetter[Any]] = attrgetter("ticket", "request")
 _DEADLINE: Final[attrgetter[float]] = attrgetter("deadline")
+_PLACE: Final[attrgetter[int]] = attrgetter("place")
 _TOUCH_OPTIONS: Final[attrgetter[Any]] = attrgetter("level", "ttl_ms")
 _QUORUM_OPTIONS: Final[attrgetter[Any]] = attrgetter("level", "sloppy")
 
 
 class _OrderedPut(WaitingWrite):
-    """A call that has had to wait. ``sent`` is the request in flight that it is a part of."""
+    """A call that has had to wait, or has several keys.
 
-    sent: _SentPuts | None = None
+    Attributes:
+        place: in the order of writes. It is its ticket, or that of its batch's first request.
+        reservation: of the batch that it is a part of.
+    """
+
+    reservation: Reservation | None = None
 
     def __init__(
         self, ticket: int, request: Any, names: list[bytes], waiter: ReplyFuture, now: float
     ) -> None:
-        self.ticket = ticket
-        self.request = request
+        super().__init__(
+            ticket, request, waiter, now, sum(map(len, getattr(request, "values", ())))
+        )
         self.names = names
-        self.waiter = waiter
-        self.deadline = now + request.budget_ms / 1000
-        self.size_bytes = sum(map(len, getattr(request, "values", ())))
+        self.place = ticket
 
 
-class _SentPuts:
-    """The waiter of a request for such calls. ``on_reply`` gets it with its reply or exception."""
-
-    ticket = 0
+class _SentPuts(SentWrites[_OrderedPut]):
     shared: SharedPut | None = None
-
-    def __init__(self, puts: list[_OrderedPut], on_reply: Callable[[_SentPuts, Any], None]) -> None:
-        self.puts = puts
-        self._on_reply = on_reply
-        for put in puts:
-            put.sent = self
-
-    def done(self) -> bool:
-        return False
-
-    def set_result(self, result: Any, /) -> None:
-        self._on_reply(self, result)
-
-    set_exception = set_result
 
 
 class PutOrder:
@@ -95,7 +87,7 @@ class PutOrder:
         hurry: says that a new call waits for the request of a ticket.
 
     Attributes:
-        unwaited: by ticket, the names of each write in flight that did not have to wait.
+        unwaited: by ticket, the name of each write in flight that did not have to wait.
     """
 
     def __init__(
@@ -114,37 +106,42 @@ class PutOrder:
         self._drop = drop
         self._hurry = hurry
         self._waiting = WriteWaits(loop, state, self._leave_line)
-        self.unwaited: dict[int, list[bytes]] = {}
+        self.unwaited: dict[int, bytes] = {}
         self._puts: dict[int, _OrderedPut] = {}  # by ticket, unless they are cancelled
         self._in_flight: dict[bytes, int] = {}  # by name, the ticket of its request
         self._lines: dict[bytes, deque[_OrderedPut]] = {}
         self._claims: dict[bytes, tuple[int, float]] = {}  # each with its thread, and its end
+        self._reserved: dict[bytes, tuple[Reservation, ...]] = {}  # by name, in their order
 
     def add(self, ticket: int, request: Any, waiter: ReplyFuture) -> bool:
         """Whether the caller is to send a write now. If not, it is sent or refused from here."""
         if type(request) is m.Touch:
-            names = [request.name]
+            name = request.name
         elif request.contexts and counters.is_change(request):
             return True
+        elif type(names := request.names) is ReservedNames or len(names) > 1:
+            self._add_group(ticket, request, waiter)
+            return False
         else:
-            names = request.names
-        in_flight = self._in_flight
-        for name in names:
-            if name in in_flight or name in self._lines or name in self._claims:
-                self._wait(ticket, request, names, waiter)
-                return False
-        for name in names:
-            in_flight[name] = ticket
-        self.unwaited[ticket] = names
+            name = names[0]
+        if (
+            name in self._in_flight
+            or name in self._lines
+            or name in self._claims
+            or name in self._reserved
+        ):
+            self._wait(_OrderedPut(ticket, request, [name], waiter, self._now()))
+            return False
+        self._in_flight[name] = ticket
+        self.unwaited[ticket] = name
         return True
 
     def on_end(self, ticket: int) -> None:
         """A write among the ``unwaited`` is answered or dropped."""
-        names = self.unwaited.pop(ticket)
-        for name in names:
-            self._in_flight.pop(name, None)
-        if self._lines and not self._lines.keys().isdisjoint(names):
-            self._advance_soon(names)
+        name = self.unwaited.pop(ticket)
+        self._in_flight.pop(name, None)
+        if name in self._lines:
+            self._advance_soon([name])
 
     def forget(self, ticket: int) -> bool:
         """Drop a cancelled call that has had to wait. Returns False if it is none of these."""
@@ -154,9 +151,9 @@ class PutOrder:
         if (sent := put.sent) is None:
             self._waiting.end(put)
             self._advance_soon(put.names)
-        elif self._is_unsent(sent.ticket) and not any(map(self._is_wanted, sent.puts)):
+        elif self._is_unsent(sent.ticket) and not any(map(self._is_wanted, sent.writes)):
             self._drop(sent.ticket)
-            self._on_reply(sent, None)
+            sent.set_result(None)
         return True
 
     def release(self) -> None:
@@ -172,18 +169,19 @@ class PutOrder:
 
     def claim(self, request: Any) -> list[bytes] | None:
         """Let the calling thread send a write by itself, and return the names for ``unclaim``.
-        None: earlier writes of its keys are unanswered, so it has to go through the event loop."""
+        None: it has to go through the event loop, because earlier writes of its keys are
+        unanswered, or it is a part of a batch."""
         if type(request) is m.Touch:
             names = [request.name]
         elif request.contexts and counters.is_change(request):
             return []
-        else:
-            names = request.names
+        elif type(names := request.names) is ReservedNames:
+            return None
         # A signal handler must not wait for the call that it has interrupted. And its exception may
         # skip ``unclaim``, so a claim ends with the call's timeout.
         thread = get_ident()
         for name in names:
-            if name in self._lines or name in self._in_flight:
+            if name in self._lines or name in self._in_flight or name in self._reserved:
                 return None
             if name in self._claims and self._claims.get(name, (thread,))[0] != thread:
                 return None
@@ -205,19 +203,22 @@ class PutOrder:
 
     # --- waiting ----------------------------------------------------------------------------------
 
-    def _wait(self, ticket: int, request: Any, names: list[bytes], waiter: ReplyFuture) -> None:
-        now = self._now()
-        self._puts[ticket] = put = _OrderedPut(ticket, request, names, waiter, now)
-        if not self._waiting.admit(put, now):
+    def _wait(self, put: _OrderedPut) -> None:
+        self._puts[put.ticket] = put
+        if not self._waiting.admit(put, self._now()):
             return
-        for name in names:
+        for name in put.names:
             if name not in self._lines:
                 self._lines[name] = deque()
-            self._lines[name].append(put)
+            if put.reservation is None:
+                self._lines[name].append(put)
+            else:
+                insort(self._lines[name], put, key=_PLACE)
             if name in self._in_flight:
                 self._hurry(self._in_flight[name])
         if name not in self._in_flight and self._lines[name][0] is put:
-            self._advance_soon(names)  # A thread may have ended its claim before it saw this line.
+            # A thread may have ended its claim before it saw this line.
+            self._advance_soon(put.names)
 
     def _leave_line(self, put: _OrderedPut, refusal: m.Failed) -> None:
         self._answer(put, refusal)
@@ -235,11 +236,71 @@ class PutOrder:
 
     def _has_turn(self, put: _OrderedPut) -> bool:
         for name in put.names:
-            if name in self._in_flight or self._first(name) is not put:
+            if name in self._in_flight or (name in self._claims and self._is_claimed(name)):
                 return False
-            if self._claims and self._is_claimed(name):
+            if name in self._lines and (self._first(name) or put).place < put.place:
                 return False
-        return True
+        return not self._is_behind_batch(put)
+
+    # --- batches ----------------------------------------------------------------------------------
+
+    def _add_group(self, ticket: int, request: m.PutRequest, waiter: ReplyFuture) -> None:
+        """Send a request that has several keys or is a part of a batch, or let it wait."""
+        now = self._now()
+        put = _OrderedPut(ticket, request, request.names, waiter, now)
+        put.is_alone = True
+        if type(request.names) is ReservedNames:
+            put.reservation = reservation = request.names.reservation
+            if reservation.release != self._free_soon:  # also if an earlier member has had it
+                self._reserve(reservation, ticket)
+            put.place = reservation.place
+        if self._has_turn(put):
+            self._puts[ticket] = put
+            self._in_flight.update(dict.fromkeys(put.names, 0))
+            self._send([put], now)
+        else:
+            self._wait(put)
+
+    def _reserve(self, reservation: Reservation, place: int) -> None:
+        reservation.place = place
+        reservation.release = self._free_soon
+        if reservation.is_over:  # Its caller has gone before this request came.
+            return
+        reserved = self._reserved
+        behind = {it: (*reserved[it], reservation) for it in reserved.keys() & reservation.names}
+        reserved |= dict.fromkeys(reservation.names, (reservation,))
+        reserved |= behind
+
+    def _is_behind_batch(self, put: _OrderedPut) -> bool:
+        """Whether an earlier batch has yet to write one of its keys."""
+        for name in put.names:
+            if name in self._reserved and self._reserved[name][0].place < put.place:
+                return True
+        return False
+
+    def _free_soon(self, reservation: Reservation) -> None:
+        with ignoring(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(partial(self._free, reservation, reservation.names))
+
+    def _free(self, reservation: Reservation, names: Iterable[bytes]) -> None:
+        """A batch is done with these keys. Let the later writes of them go."""
+        freed = reservation.names.intersection(names)
+        reservation.names -= freed
+        alone = (reservation,)
+        for name in freed:
+            if (batches := self._reserved.get(name, alone)) == alone:
+                self._reserved.pop(name, None)
+            else:
+                self._reserved[name] = tuple([it for it in batches if it is not reservation])
+        if waited_for := sorted(self._lines.keys() & freed):
+            self._advance_soon(waited_for)
+
+    def refuse_behind_batches(self, refusal: m.Failed) -> None:
+        """Refuse the writes that wait for a batch, which ``release`` would let pass."""
+        for put in [*self._puts.values()]:
+            if put.timer is not None and self._is_behind_batch(put):
+                self._waiting.end(put)
+                self._answer(put, refusal)
 
     # --- sending ----------------------------------------------------------------------------------
 
@@ -268,6 +329,8 @@ class PutOrder:
         is_bounded = bool(getattr(first.request, "contexts", ()))
         size_bytes = first.size_bytes
         while later and not other_lines and _may_share(first, later, now):
+            if self._reserved and self._is_behind_batch(later):
+                break
             size_bytes += later.size_bytes
             if is_bounded and (
                 len(puts) == limits.BATCH_GROUP_ITEMS or size_bytes > limits.BATCH_GROUP_BYTES
@@ -279,7 +342,7 @@ class PutOrder:
         return puts
 
     def _send(self, puts: list[_OrderedPut], now: float) -> None:
-        sent = _SentPuts(puts, self._on_reply)
+        sent = _SentPuts(puts, now, self._on_reply)
         request = puts[0].request
         if puts[1:] and type(request) is m.PutRequest:
             sent.shared = SharedPut([*map(_CALL, puts)])
@@ -289,7 +352,7 @@ class PutOrder:
         if abs(request.budget_ms - left * 1000) > request.budget_ms * UNCOUNTED_SHARE:
             request = request._replace(budget_ms=coarse_ms(left))
         sent.ticket = self._submit(request, sent)
-        if sent.puts:  # It may have been answered at once.
+        if sent.writes:  # It may have been answered at once.
             self._in_flight.update(dict.fromkeys(puts[0].names, sent.ticket))
 
     # --- answers ----------------------------------------------------------------------------------
@@ -297,8 +360,10 @@ class PutOrder:
     def _on_reply(self, sent: _SentPuts, reply: Any) -> None:
         """A request has ended with this reply or exception. Answer its calls, or put them back into
         their line, and let the next writes of its keys go."""
-        puts, sent.puts = sent.puts, []
+        puts, sent.writes = sent.writes, []
         names = puts[0].names
+        if puts[0].reservation and type(reply) is m.PutDone:  # After a failure, it may try again.
+            self._free(puts[0].reservation, names)
         if sent.shared and _is_refused(sent.shared.request, reply):
             line = self._lines.setdefault(names[0], deque())
             for put in filter(self._is_wanted, reversed(puts)):
@@ -324,12 +389,8 @@ class PutOrder:
         return put.ticket in self._puts
 
     def _answer(self, put: _OrderedPut, reply: Any) -> None:
-        if self._puts.pop(put.ticket, None) is None or put.waiter.done():
-            return
-        if isinstance(reply, Exception):
-            put.waiter.set_exception(reply)
-        else:
-            put.waiter.set_result(reply)
+        if self._puts.pop(put.ticket, None) is not None:
+            put.answer(reply)
 
 
 def _may_share(first: _OrderedPut, later: _OrderedPut, now: float) -> bool:

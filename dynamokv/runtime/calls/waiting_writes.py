@@ -1,4 +1,4 @@
-"""Timeouts and bounds for the writes that wait for earlier ones of their keys.
+"""The writes that wait for earlier ones of their keys: their timeouts, bounds and answers.
 
 ``put_order`` and ``write_order`` decide when a write may go. Until then it is counted here.
 
@@ -21,6 +21,7 @@ from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.runtime.calls.call_queue import SHARE_LEFT
+from dynamokv.runtime.calls.reply_future import ReplyFuture
 from dynamokv.wire import messages as m
 
 LONG_ROUND_SECONDS: Final = 0.05
@@ -41,18 +42,56 @@ class WaitingWrite:
     Attributes:
         deadline: the end of its timeout, in the clock's monotonic seconds.
         timer: ends its wait; None unless it waits.
+        sent: the request in flight that it is a part of.
         is_alone: it may not share a request.
     """
 
-    ticket: int
-    request: Any
-    deadline: float
-    size_bytes: int
     timer: asyncio.TimerHandle | None = None
+    sent: SentWrites[Any] | None = None
     is_alone = False
+
+    def __init__(
+        self, ticket: int, request: Any, waiter: ReplyFuture, now: float, size_bytes: int
+    ) -> None:
+        self.ticket = ticket
+        self.request = request
+        self.waiter = waiter
+        self.deadline: float = now + request.budget_ms / 1000
+        self.size_bytes = size_bytes
+
+    def answer(self, reply: Any) -> None:
+        """Give the caller a reply or an exception, unless it has gone."""
+        if self.waiter.done():
+            return
+        if isinstance(reply, Exception):
+            self.waiter.set_exception(reply)
+        else:
+            self.waiter.set_result(reply)
 
 
 W = TypeVar("W", bound=WaitingWrite)
+
+
+class SentWrites(Generic[W]):
+    """The waiter of one request in flight. ``on_end`` gets it with its reply or exception, and
+    takes its ``writes``."""
+
+    ticket = 0
+
+    def __init__(self, writes: list[W], began: float, on_end: Callable[[Any, Any], None]) -> None:
+        self.writes = writes
+        self.began = began
+        self._on_end = on_end
+        for write in writes:
+            write.sent = self
+
+    def done(self) -> bool:
+        return not self.writes
+
+    def set_result(self, result: Any, /) -> None:
+        self._on_end(self, result)
+
+    set_exception = set_result
 
 
 class WriteWaits(Generic[W]):

@@ -31,7 +31,7 @@ from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.runtime.calls.call_queue import coarse_ms
 from dynamokv.runtime.calls.reply_future import ReplyFuture
-from dynamokv.runtime.calls.waiting_writes import WaitingWrite, WriteWaits
+from dynamokv.runtime.calls.waiting_writes import SentWrites, WaitingWrite, WriteWaits
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 
@@ -48,21 +48,7 @@ _UNCERTAIN: Final = (m.FailedCode.REPEAT, m.FailedCode.INDETERMINATE)
 """The failures after which the write may have been applied."""
 
 
-class _OrderedWrite(WaitingWrite):
-    """One call. ``sent`` is the request in flight that it is a part of."""
-
-    sent: _SentWrites | None = None
-
-    def __init__(self, ticket: int, request: Any, waiter: ReplyFuture, now: float) -> None:
-        self.ticket = ticket
-        self.request = request
-        self.waiter = waiter
-        self.deadline = now + request.budget_ms / 1000
-        self.size_bytes = len(request.content)
-        self.is_alone = request.again  # a batch has only first attempts
-
-
-class _KeyLine(deque[_OrderedWrite]):
+class _KeyLine(deque[WaitingWrite]):
     """The writes of one key that wait. Those that have ended meanwhile are skipped at their turn.
 
     Attributes:
@@ -72,29 +58,6 @@ class _KeyLine(deque[_OrderedWrite]):
 
     in_flight = 0
     seconds = 0.0
-
-
-class _SentWrites:
-    """The waiter of one request in flight. ``on_end`` gets it with its reply or exception."""
-
-    ticket = 0
-
-    def __init__(
-        self, writes: list[_OrderedWrite], began: float, on_end: Callable[[_SentWrites, Any], None]
-    ) -> None:
-        self.writes = writes
-        self.began = began
-        self._on_end = on_end
-        for write in writes:
-            write.sent = self
-
-    def done(self) -> bool:
-        return not self.writes
-
-    def set_result(self, result: Any, /) -> None:
-        self._on_end(self, result)
-
-    set_exception = set_result
 
 
 class WriteOrder:
@@ -120,18 +83,20 @@ class WriteOrder:
         self._is_unsent = is_unsent
         self._forget = forget
         self._lines: dict[bytes, _KeyLine] = {}
-        self._writes: dict[int, _OrderedWrite] = {}
+        self._writes: dict[int, WaitingWrite] = {}
         self._waiting = WriteWaits(loop, state, self._answer)
 
     def add(self, ticket: int, request: m.AtomicRequest, waiter: ReplyFuture) -> None:
         """Send a write, or let it wait for the earlier ones of its key."""
         name = request.names[0]
         now = self._now()
-        self._writes[ticket] = write = _OrderedWrite(ticket, request, waiter, now)
+        write = WaitingWrite(ticket, request, waiter, now, len(request.content))
+        write.is_alone = request.again  # a batch has only first attempts
+        self._writes[ticket] = write
         if name not in self._lines:
             self._lines[name] = line = _KeyLine()
             line.in_flight = 1
-            sent = _SentWrites([write], now, self._on_end)
+            sent = SentWrites([write], now, self._on_end)
             sent.ticket = self._submit(request, sent)
         elif self._waiting.admit(write, now):
             self._lines[name].append(write)
@@ -177,9 +142,9 @@ class WriteOrder:
         for writes in requests:
             self._send(writes)
 
-    def _take(self, line: _KeyLine, most: int) -> list[_OrderedWrite]:
+    def _take(self, line: _KeyLine, most: int) -> list[WaitingWrite]:
         """Remove the first writes that can share a request."""
-        writes = list[_OrderedWrite]()
+        writes = list[WaitingWrite]()
         size = 0
         now = self._now()
         while line and len(writes) < most:
@@ -194,7 +159,7 @@ class WriteOrder:
                 writes.append(line.popleft())
         return writes
 
-    def _send(self, writes: list[_OrderedWrite]) -> None:
+    def _send(self, writes: list[WaitingWrite]) -> None:
         now = self._now()
         first = writes[0].request
         # Rounded down, so that requests with similar deadlines can share a message.
@@ -211,10 +176,10 @@ class WriteOrder:
                 names=first.names * len(calls),
                 calls=calls,
             )
-        sent = _SentWrites(writes, now, self._on_end)
+        sent = SentWrites(writes, now, self._on_end)
         sent.ticket = self._submit(request, sent)
 
-    def _withdraw(self, sent: _SentWrites) -> None:
+    def _withdraw(self, sent: SentWrites[WaitingWrite]) -> None:
         """Drop a request that is unsent, or whose calls are all cancelled."""
         if not sent.done():
             self._forget(sent.ticket)
@@ -223,7 +188,7 @@ class WriteOrder:
 
     # --- answers ----------------------------------------------------------------------------------
 
-    def _on_end(self, sent: _SentWrites, reply: Any) -> None:
+    def _on_end(self, sent: SentWrites[WaitingWrite], reply: Any) -> None:
         """A request has ended with this reply or exception. Answer its writes, or put them back
         into their line, and let the key's next request go."""
         writes = sent.writes
@@ -246,7 +211,7 @@ class WriteOrder:
         elif not line.in_flight:
             del self._lines[name]
 
-    def _answer_or_repeat(self, writes: list[_OrderedWrite], reply: Any) -> list[_OrderedWrite]:
+    def _answer_or_repeat(self, writes: list[WaitingWrite], reply: Any) -> list[WaitingWrite]:
         """Answer the writes that have ended with this reply, and return the others."""
         repeated = []
         now = self._now()
@@ -275,26 +240,21 @@ class WriteOrder:
                 self._answer(write, reply)
         return repeated
 
-    def _answer(self, write: _OrderedWrite, reply: Any) -> None:
-        if self._writes.pop(write.ticket, None) is None or write.waiter.done():
+    def _answer(self, write: WaitingWrite, reply: Any) -> None:
+        if self._writes.pop(write.ticket, None) is None:
             return
-        if type(reply) is m.AtomicDone:
-            write.waiter.set_result(reply)
-        elif isinstance(reply, Exception):
-            write.waiter.set_exception(reply)
-        elif write.request.again and m.Cause.INDEXED not in reply.cause:
+        if write.request.again and type(reply) is m.Failed and m.Cause.INDEXED not in reply.cause:
             # An earlier attempt may have been applied, so the failure has to say so. Only a refusal
             # because of the bucket's indexes rules out the earlier attempts too.
-            write.waiter.set_result(reply._replace(code=m.FailedCode(reply.code).if_uncertain))
-        else:
-            write.waiter.set_result(reply)
+            reply = reply._replace(code=m.FailedCode(reply.code).if_uncertain)
+        write.answer(reply)
 
 
-def _may_share(first: _OrderedWrite, later: _OrderedWrite) -> bool:
+def _may_share(first: WaitingWrite, later: WaitingWrite) -> bool:
     """Whether two writes may be in one batch. Increments and puts may not: an increment of a value
     that is no number is sent back, and would be repeated after a later put of its batch."""
     return first.request.action == later.request.action and not (first.is_alone or later.is_alone)
 
 
-def _is_repeated_increment(write: _OrderedWrite) -> bool:
+def _is_repeated_increment(write: WaitingWrite) -> bool:
     return bool(write.request.again and write.request.action == atomic.INCREMENT)

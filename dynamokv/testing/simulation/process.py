@@ -544,7 +544,7 @@ class _Loop:
 
     def __init__(self, process: Process) -> None:
         self.time = process.clock.monotonic
-        self.call_soon = partial(process.later, 0)
+        self.call_soon = self.call_soon_threadsafe = partial(process.later, 0)
         self._process = process
 
     def call_at(self, at: float, action: Callable[[], None], **_: object) -> SimulatedTimer:

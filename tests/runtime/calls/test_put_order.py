@@ -10,6 +10,7 @@ from dynamokv.protocol.coordinator.retries import FailedCall, Retries
 from dynamokv.records.context import NOTHING_SEEN
 from dynamokv.records.counters import INCREMENT, encode_amount
 from dynamokv.records.keys import name_of
+from dynamokv.runtime.calls.reservation import Reservation, ReservedNames
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from tests.protocol.single_node import put_request
@@ -58,7 +59,16 @@ class Writer(Sender):
     @property
     def is_idle(self):
         order = self.calls.put_order
-        return not (order.unwaited or order._puts or order._in_flight or order._lines or self.calls)
+        waits = order._puts or order._lines or order._reserved
+        return not (order.unwaited or order._in_flight or waits or self.calls)
+
+    def part(self, batch, value, keys):
+        request = request_of(value, keys)
+        return self.submit(request._replace(names=ReservedNames(request.names, batch)))
+
+
+def batch_of(keys):
+    return Reservation(request_of(0, keys).names)
 
 
 @pytest.fixture
@@ -221,3 +231,72 @@ def test_a_claim_that_an_interrupt_has_left_ends_with_its_timeout(writer):
     writer.run(5)
     writer.put(2)
     assert writer.in_flight() == [[2]]
+
+
+def test_a_batch_keeps_its_place_for_its_later_parts(writer):
+    """A later put went between two parts, and the second one replaced it."""
+    writer.put(1)
+    batch = batch_of("abk")
+    writer.part(batch, 2, "ab")
+    writer.put(3)
+    writer.put(4, "a")
+    assert writer.in_flight() == [[1], [2, 2]]
+    writer.answer()
+    assert writer.in_flight() == [[2, 2]]
+    writer.answer()
+    assert writer.in_flight() == [[4]], "a key is free once it is written"
+    writer.answer()
+    writer.part(batch, 2, "k")
+    assert [writer.answer().values for _ in range(2)] == [[b"2"], [b"3"]]
+    assert writer.is_idle
+
+
+def test_a_batch_keeps_its_place_while_it_regroups(writer):
+    first, second = batch_of("ak"), batch_of("ak")
+    writer.part(first, 1, "ak")
+    writer.part(second, 2, "ak")
+    writer.put(3)
+    writer.answer(m.FailedCode.REGROUP)
+    assert writer.in_flight() == []
+    writer.part(first, 1, "a")
+    writer.part(first, 1, "k")
+    written = []
+    while writer.in_flight():
+        written += writer.answer().values
+    assert (written, writer.is_idle) == ([b"1", b"1", b"2", b"2", b"3"], True)
+
+
+def test_puts_before_and_after_a_batch_share_no_request(writer):
+    writer.put(1)
+    writer.put(2)
+    writer.part(batch := batch_of("ak"), 3, "a")
+    writer.put(4)
+    writer.answer()
+    assert writer.in_flight() == [[3], [2]]
+    writer.part(batch, 3, "k")
+    assert [writer.answer().values for _ in range(4)] == [[b"3"], [b"2"], [b"3"], [b"4"]]
+
+
+def test_a_cancelled_batch_frees_its_unsent_keys_at_once(writer):
+    sent = writer.part(batch := batch_of("ak"), 1, "a")
+    writer.put(2, "a")
+    writer.put(3)
+    writer.calls.forget(sent.ticket)
+    batch.end()
+    assert writer.in_flight() == [[1], [3]]
+    assert [writer.answer().values for _ in range(3)] == [[b"1"], [b"3"], [b"2"]]
+    assert writer.is_idle
+
+
+def test_a_batch_that_has_ended_before_its_request_came_reserves_nothing(writer):
+    (batch := batch_of("ak")).end()
+    writer.part(batch, 1, "a")
+    writer.answer()
+    assert writer.is_idle
+
+
+def test_a_put_does_not_pass_a_batch_on_the_way_to_the_next_member(writer):
+    writer.part(batch_of("ak"), 1, "a")
+    later = writer.put(2)
+    writer.calls.put_order.refuse_behind_batches(refusal := m.Failed.because(0, 1, "rejoining"))
+    assert later.result(0) == refusal

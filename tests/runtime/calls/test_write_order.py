@@ -39,6 +39,8 @@ class Sender:
     def call_soon(self, action):
         self.call_at(0, action)
 
+    call_soon_threadsafe = call_soon
+
     def run(self, seconds=0):
         self.lone.after(seconds)
         while due := [it for it in self.timers if it[0] <= self.time()]:

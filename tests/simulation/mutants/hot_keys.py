@@ -36,7 +36,12 @@ HOT_KEYS = (
     ),
     Mutant(
         "a thread's put overtakes that of another thread",
-        Edit(f"{_ORDER}.add", " or name in self._claims", ""),
+        Edit(f"{_ORDER}.add", "name in self._claims", "False"),
+        "runtime/calls/test_put_order.py",
+    ),
+    Mutant(
+        "a put overtakes the later part of a batch",
+        Edit(f"{_ORDER}.add", "name in self._reserved", "False"),
         "runtime/calls/test_put_order.py",
     ),
     Mutant(

@@ -19,7 +19,7 @@ _CLOCKS = "promises/test_clocks.py::test_"
 PROMISES = (
     Mutant(
         "a put is sent while an earlier one of its key is in flight",
-        Edit("dynamokv.runtime.calls.put_order:PutOrder.add", "name in in_flight or ", ""),
+        Edit("dynamokv.runtime.calls.put_order:PutOrder.add", "name in self._in_flight", "False"),
         "promises/test_order.py::test_the_later_write_wins_after_a_pause_of_any_owner",
     ),
     Mutant(

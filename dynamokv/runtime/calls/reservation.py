@@ -1,0 +1,45 @@
+"""The place of a batch in the order of its process's writes.
+
+A batch may need several rounds of requests: a large one is sent in parts, and keys whose owners
+have changed are sent again. A later put must not pass between two rounds, or the batch would undo
+it. So the batch's first request reserves all its keys, and ``put_order`` lets later writes of a key
+wait until the batch has written that key, or has ended.
+
+The reservation travels in the requests' ``names``. So it reaches the event loop in the order of the
+calls, on every way that a request takes, and without a round trip of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+
+class Reservation:
+    """The keys of one batch. Only the event loop changes them.
+
+    Attributes:
+        names: those that the batch may still write.
+        place: the ticket of its first request. Writes with later tickets wait.
+        release: set by the order that keeps it; any thread may call it to free the remaining keys.
+    """
+
+    place = 0
+    release: Callable[[Reservation], object] | None = None
+    is_over = False
+
+    def __init__(self, names: Iterable[bytes]) -> None:
+        self.names = set(names)
+
+    def end(self) -> None:
+        """The batch sends nothing more. Called by its thread or task."""
+        self.is_over = True
+        if self.names and self.release:
+            self.release(self)
+
+
+class ReservedNames(list[bytes]):
+    """The ``names`` of one request of a batch."""
+
+    def __init__(self, names: Iterable[bytes], reservation: Reservation) -> None:
+        super().__init__(names)
+        self.reservation = reservation
