@@ -220,30 +220,57 @@ class Undecoded:
         return _OWN + data
 
 
+class Revision:
+    """A typed value that is written in the place of an earlier one. ``completed`` takes the value
+    and its plain form, and adds the stored fields that its class lacks."""
+
+    __slots__ = ("completed", "value")
+
+    def __init__(self, value: object, completed: Callable[[Any, Any], Any]) -> None:
+        self.value = value
+        self.completed = completed
+
+
 class TypedSerializer:
     """The serializer of a bucket with ``type=``. It passes plain values to the store's serializer,
     so that they are stored exactly as a bucket without a type would store them. Unlike an
-    application's serializer, it deals with marks and errors itself."""
+    application's serializer, it deals with marks and errors itself.
 
-    __slots__ = ("inner", "value_type")
+    Attributes:
+        recent: what the last reads with a version or context have found (``typed/revisions.py``).
+    """
+
+    __slots__ = ("inner", "recent", "value_type")
 
     def __init__(self, value_type: ValueType, inner: Serializer) -> None:
         self.value_type = value_type
         self.inner = inner
+        self.recent: dict[tuple[bytes, int | bytes], list[bytes]] = {}
 
-    def to_plain(self, value: object, bytes_max: float = limits.VALUE_BYTES_MAX) -> Any:
-        """The plain form. Raises ``InvalidValue`` unless the value is read back the same."""
-        # pydantic copies a shared part for each reference, whatever the serializer does.
-        check_repeats(value, bytes_max if self.inner is CBOR else max(bytes_max, REPEATS_MAX))
-        # A custom serializer may support no other types than JSON's.
-        plain = self.value_type.to_plain(value, prefer_json=self.inner is not CBOR)
+    def forms(self, value: object, bytes_max: float = limits.VALUE_BYTES_MAX) -> tuple[Any, bytes]:
+        """The plain form and the stored one, of a value or a ``Revision``. Raises ``InvalidValue``
+        unless the value is read back the same."""
+        kind = self.value_type
+        completed = None
+        if type(value) is Revision:
+            value, completed = value.value, value.completed
+        # A custom serializer may compress repeated parts, and support no other types than JSON's.
+        is_custom = self.inner is not CBOR
+        outline = kind.measure(value, max(bytes_max, REPEATS_MAX) if is_custom else bytes_max)
+        plain = kind.to_plain(value, prefer_json=is_custom)
+        if completed:
+            plain = completed(value, plain)
         stored = self._discreetly(partial(encode_value, bytes_max=bytes_max), plain)
-        self.value_type.check(value, self._discreetly(decode_value, stored))
-        return plain
+        kind.check(value, self.plain_in(stored), outline)
+        return plain, stored
 
     def dumps(self, value: object, bytes_max: float = math.inf, /) -> bytes:
         """The stored form, with its mark."""
-        return encode_value(self.to_plain(value, bytes_max), self.inner, bytes_max)
+        return self.forms(value, bytes_max)[1]
+
+    def plain_in(self, data: bytes) -> Any:
+        """The plain form of a stored one."""
+        return self._discreetly(decode_value, data)
 
     def loads(self, data: bytes, /) -> object:
         """The value of a stored form."""

@@ -13,6 +13,7 @@ from __future__ import annotations
 import dataclasses
 from collections import deque
 from collections.abc import Iterator, Mapping
+from copy import copy
 from datetime import datetime, time
 from functools import cached_property
 from typing import Any, Final, TypeAlias
@@ -56,6 +57,19 @@ def fields_of(value: Any) -> dict[str, Any] | None:
         if field.exclude:
             found.pop(name, None)
     return found | (value.model_extra or {}) if isinstance(value, BaseModel) else found
+
+
+def with_fields(value: Any, changed: dict[str, Any]) -> Any:
+    """A copy of a value that has ``fields_of``, with other values in some. It is not validated."""
+    if isinstance(value, BaseModel):
+        return value.model_copy(update=changed)
+    if hasattr(value, "__struct_fields__"):  # msgspec refuses ``object.__setattr__``
+        fields = {name: getattr(value, name) for name in value.__struct_fields__}
+        return type(value)(**fields | changed)
+    made = copy(value)
+    for name, part in changed.items():
+        object.__setattr__(made, name, part)  # the class may be frozen
+    return made
 
 
 def _differences(

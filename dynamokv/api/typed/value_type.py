@@ -4,6 +4,8 @@ Rules:
     - What is stored is a plain value, with no trace of the class. So untyped readers and exports
       understand it, and stored bytes never choose which class is created.
     - Fields are stored under their names. An alias may differ between writing and reading.
+    - A field has the same stored form whatever the other fields hold, or an index would miss it.
+      Only a part that has no form in Python's types is stored in JSON's.
     - A value is stored only if it is read back the same. pydantic does not check an existing
       object, and would silently drop the fields of a subclass or pick another class of a union.
     - Messages name fields and types, never values (``problems``). Errors are raised outside of the
@@ -12,12 +14,13 @@ Rules:
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from collections.abc import Collection, Mapping
 from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Any, Final
 from uuid import UUID
 
@@ -32,14 +35,19 @@ except ImportError as error:
         "a bucket with type= needs pydantic 2: pip install 'dynamokv[typed]'"
     ) from error
 
+from dynamokv.api.serializers.value_size import check_repeats
 from dynamokv.api.typed import problems
-from dynamokv.api.typed.differences import SECRETS, fields_of, first_difference
+from dynamokv.api.typed.differences import SECRETS, fields_of, first_difference, with_fields
+from dynamokv.api.typed.outlines import Outline, outline_of
 
 CACHED_TYPES_MAX: Final = 1024
 """More types than an application has. The bound is for one that creates a type for each call."""
 
 _MASK: Final = "*" * 10
 """A secret in pydantic's JSON."""
+
+_WITH_FIELDS: Final = re.compile("'type': '(model|dataclass|typed-dict|function-plain)")
+"""Finds a class in the text of a schema. A function may convert one of attrs or msgspec."""
 
 
 class ValueType:
@@ -66,6 +74,20 @@ class ValueType:
         self.schema = self._adapter.core_schema
         self.is_integer = self.schema == {"type": "int"}
 
+    @cached_property
+    def has_fields(self) -> bool:
+        """Whether its values may contain objects with fields."""
+        return bool(_WITH_FIELDS.search(repr(self.schema)))
+
+    def measure(self, value: object, repeats_max: float) -> Outline | None:
+        """The outline of a value, for ``check``. Raises ``ValueTooLarge`` if converting the value
+        would repeat more items, because pydantic copies a shared part for each reference."""
+        with ignoring(Exception):  # a field may be missing, or be computed
+            if outline := outline_of(value, repeats_max):
+                return outline
+        check_repeats(value, repeats_max)
+        return None
+
     def to_plain(self, value: object, *, prefer_json: bool = False) -> Any:
         """The plain form of a value, which ``check`` has yet to accept. With ``prefer_json``, it
         has only JSON's types if possible. Raises ``InvalidValue`` if there is none."""
@@ -75,11 +97,14 @@ class ValueType:
             problem = self.describe(error)
         raise InvalidValue(f"the value cannot be stored as {self.name}: {problem}")
 
-    def check(self, value: object, plain: object) -> None:
+    def check(self, value: object, plain: object, outline: Outline | None = None) -> None:
         """Raise ``InvalidValue`` unless this plain form, which a validator may change, is read back
         as the value."""
         try:
-            difference = first_difference(value, self._validate(plain))
+            back = self._validate(plain)
+            if outline and outline == outline_of(back):
+                return
+            difference = first_difference(value, back)
         except Exception as error:  # as above
             problem = self.describe(error)
         else:
@@ -114,18 +139,22 @@ class ValueType:
         return self._adapter.validate_python(plain, strict=False, by_name=True, by_alias=True)
 
     def _dump(self, value: object, prefer_json: bool) -> Any:
-        """Each of pydantic's modes has its gaps: ``python`` has no sets of dataclasses, and
-        ``json`` has no bytes other than UTF-8."""
-        first, second = ("json", "python") if prefer_json else ("python", "json")
+        """Each of pydantic's modes has its gaps. ``json`` has no bytes other than UTF-8. ``python``
+        has no sets of objects, and leaves the objects that only a serializer for JSON converts."""
+        if prefer_json:
+            with ignoring(TypeError, ValueError):
+                return _revealed(value, self._dump_in("json", value))
         with ignoring(TypeError, ValueError):
-            return self._dump_in(first, value)
-        return self._dump_in(second, value)
+            dumped = self._dump_in("python", value)
+            outline = outline_of(dumped)
+            return dumped if outline and outline.is_plain else _plain(dumped)
+        as_json = _revealed(value, self._dump_in("json", value))
+        return _filled(self._dump_in("python", _without_sets_of_objects(value)), as_json)
 
     def _dump_in(self, mode: str, value: object) -> Any:
-        dumped = self._adapter.serializer.to_python(
+        return self._adapter.serializer.to_python(
             value, mode=mode, by_alias=False, round_trip=True, warnings=False
         )
-        return _revealed(value, dumped) if mode == "json" else _plain(dumped)
 
 
 def value_type(annotation: object) -> ValueType:
@@ -164,6 +193,45 @@ def _plain(value: Any) -> Any:
     if isinstance(value, (date, Decimal, UUID, bytes)) and not is_naive:
         return value
     return _json(value)
+
+
+def _without_sets_of_objects(value: Any) -> Any:
+    """The value, or a copy in which each set is empty whose members may be dumped as dicts."""
+    if isinstance(value, (set, frozenset)):
+        outline = outline_of([it.value if isinstance(it, Enum) else it for it in value])
+        return value if outline and outline.is_plain else type(value)()
+    if isinstance(value, SECRETS):
+        return value
+    if (fields := fields_of(value)) is not None:
+        declared = getattr(value, "__dataclass_fields__", fields)  # others may form cycles
+        parts = {name: part for name, part in fields.items() if name in declared}
+    elif isinstance(value, Mapping):
+        parts = dict(value)
+    else:
+        parts = dict(enumerate(value)) if isinstance(value, (list, tuple, deque)) else {}
+    made = {step: _without_sets_of_objects(part) for step, part in parts.items()}
+    if not (changed := {step: part for step, part in made.items() if part is not parts[step]}):
+        return value
+    if fields is not None:
+        return with_fields(value, changed)
+    if isinstance(value, Mapping):
+        return made
+    return getattr(value, "_make", type(value))(made.values())
+
+
+def _filled(dumped: Any, as_json: Any) -> Any:
+    """``_plain``, with the JSON form of each part that has no other, or was left empty."""
+    if isinstance(dumped, (set, frozenset)) and not dumped:
+        return as_json or dumped
+    with ignoring(TypeError, ValueError):
+        if isinstance(dumped, Mapping):
+            parts = zip(dumped.items(), dict.values(as_json), strict=True)
+            return {_plain(key): _filled(part, other) for (key, part), other in parts}
+        if isinstance(dumped, (list, tuple, deque)) and type(as_json) is list:
+            items = [_filled(*pair) for pair in zip(dumped, as_json, strict=True)]
+            return tuple(items) if isinstance(dumped, tuple) else items
+        return _plain(dumped)
+    return as_json
 
 
 def _revealed(value: Any, dumped: Any) -> Any:
