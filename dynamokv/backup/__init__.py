@@ -6,6 +6,7 @@ on their storage engines, or on their disks.
 
 from dynamokv.backup.creation import Summary, create
 from dynamokv.backup.restoration import Found, find, restore, verify
+from dynamokv.backup.saved import SavedBucket, SavedRing, read
 from dynamokv.bulk.progress import Progress, Restored
 from dynamokv.import_export.exports import FORMATS, export_to
 from dynamokv.import_export.imports import IMPORT_FORMATS, import_from, preview
@@ -21,6 +22,8 @@ __all__ = [
     "Moved",
     "Progress",
     "Restored",
+    "SavedBucket",
+    "SavedRing",
     "Summary",
     "create",
     "export_for",
@@ -30,6 +33,7 @@ __all__ = [
     "import_from",
     "import_redis",
     "preview",
+    "read",
     "restore",
     "verify",
 ]

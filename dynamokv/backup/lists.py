@@ -16,12 +16,18 @@ Columns of like bytes compress to a third of what rows of all five would take.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from itertools import pairwise
-from typing import Any
+from itertools import compress, pairwise
+from typing import Any, Final
 
 from dynamokv.records import record as records
-from dynamokv.records.keys import are_data_rows
+from dynamokv.records.keys import KEYSPACE_DATA, ROW_PREFIX_BYTES, are_data_rows
 from dynamokv.util.classes import NamedTuple
+
+ALL: Final[tuple[bytes, ...]] = (b"",)
+"""The prefixes of all storage names."""
+
+SEARCHES_MAX: Final = 32
+"""Searching a frame for more prefixes than these takes longer than decoding it."""
 
 
 class Frame(NamedTuple):
@@ -63,8 +69,15 @@ def item_of(entries: Iterable[ListedKey]) -> Any:
     return [[list(frame) for frame in frames], keys, heads, refs, indexes]
 
 
-def entries_in(item: Any) -> Iterator[ListedKey]:
-    """The entries of a list frame.
+def may_have(encoded: bytes, prefixes: tuple[bytes, ...]) -> bool:
+    """False if no storage name in this encoded item begins with one of the prefixes. That spares a
+    reader of a few keys the decoding of nearly all frames."""
+    keyspace = bytes((KEYSPACE_DATA,))  # precedes the name in a row key
+    return len(prefixes) > SEARCHES_MAX or any(keyspace + it in encoded for it in prefixes)
+
+
+def entries_in(item: Any, prefixes: tuple[bytes, ...] = ALL) -> Iterator[ListedKey]:
+    """The entries of a list frame whose storage names begin with one of the prefixes.
 
     Raises:
         ValueError: ``item_of`` did not make this.
@@ -79,6 +92,9 @@ def entries_in(item: Any) -> Iterator[ListedKey]:
     are_numbers = set(map(type, refs + indexes)) <= {int}
     if not (are_bytes and are_numbers):
         raise ValueError("a column of the backup's key list has the wrong type")
+    if prefixes != ALL:
+        chosen = [key.startswith(prefixes, ROW_PREFIX_BYTES) for key in keys]
+        keys, heads, refs, indexes = (list(compress(column, chosen)) for column in item[1:])
     if not are_data_rows(keys) or any(a >= b for a, b in pairwise(keys)):
         raise ValueError("the backup's key list is not sorted")
     for key, record, ref, index in zip(keys, heads, refs, indexes, strict=True):

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from dynamokv import BackupDamaged, BackupError, DiskFull, UsageError, backup
-from dynamokv.backup import earlier, restoration, targets
+from dynamokv.backup import earlier, reader, targets
 from dynamokv.backup.catalog import Catalog
 from dynamokv.backup.targets import open_target
 from dynamokv.bulk import ring_writes
@@ -178,7 +178,7 @@ def test_the_space_of_old_data_is_freed(filled: Any, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_backup_refers_to_fewer_others_than_a_restore_caches(kv, tmp_path, monkeypatch) -> None:
-    assert 2 * earlier.REFERRED_MAX <= restoration.FRAMES_CACHED
+    assert 2 * earlier.REFERRED_MAX <= reader.FRAMES_CACHED
     monkeypatch.setattr(earlier, "REFERRED_MAX", 4)
     kv.batch_put(dict.fromkeys(KEYS, "from the first backup"))
     create(kv, tmp_path)
@@ -381,7 +381,7 @@ def test_a_restore_writes_all_keys_nevertheless(
     kv.batch_put(MOVING_KEYS)
     kv.atomic("stock").put("pens", 7)
     backup.create(kv, tmp_path, share=1)
-    monkeypatch.setattr(restoration, "KEYS_A_REPORT", 500)
+    monkeypatch.setattr(reader, "KEYS_A_REPORT", 500)
     monkeypatch.setattr(ring_writes, "WRITE_AT_ONCE", 50)
     with Ring(5, seed=3, partitions=64) as other:
         changes, restored = Changes(other), other.client()

@@ -11,7 +11,7 @@ from dynamokv import backup
 from dynamokv.api.blocking import Bucket
 from dynamokv.backup import earlier, lists
 from dynamokv.backup.catalog import Catalog
-from dynamokv.backup.restoration import BackupReader
+from dynamokv.backup.reader import BackupReader
 from dynamokv.backup.targets import open_target
 from dynamokv.bulk.pace import Pacer
 from dynamokv.bulk.ring_rows import RingRows
@@ -53,7 +53,7 @@ def listed(monkeypatch):
 def contents(place: Path):
     """The newest version of each key in the last backup."""
     catalog = Catalog(open_target(place))
-    rows = BackupReader(catalog, catalog.manifest(catalog.chosen(None))).rows()
+    rows = BackupReader(catalog, catalog.chosen(None)).stored(lists.ALL)
     return {name: records.newest_first(record)[0] for name, record in rows}
 
 

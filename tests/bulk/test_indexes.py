@@ -14,7 +14,7 @@ from dynamokv import Index, UniqueViolation, UsageError, backup
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.indexes import index_catalog
 from dynamokv.api.plumbing.calls import Scope
-from dynamokv.backup import restoration
+from dynamokv.backup import reader
 from dynamokv.backup.catalog import Catalog
 from dynamokv.backup.targets import open_target
 from dynamokv.bulk import ring_writes
@@ -113,7 +113,7 @@ def test_an_interrupted_restore_makes_no_index_ready(kv, other, tmp_path, monkey
         if progress.keys == 12:
             raise KeyboardInterrupt
 
-    monkeypatch.setattr(restoration, "KEYS_A_REPORT", 1)
+    monkeypatch.setattr(reader, "KEYS_A_REPORT", 1)
     monkeypatch.setattr(ring_writes, "SINGLES_AT_ONCE", 1)
     fill(kv, EMAIL, **{it: it for it in "abcdef"})
     assert backup.create(kv, tmp_path, share=1).keys == 13

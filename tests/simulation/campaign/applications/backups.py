@@ -25,7 +25,7 @@ from dynamokv import backup, errors
 from dynamokv.api.atomic.calls import decode
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.backup.catalog import Catalog
-from dynamokv.backup.restoration import BackupReader
+from dynamokv.backup.reader import BackupReader
 from dynamokv.bulk.pace import RETRY_SECONDS
 from dynamokv.protocol.base import effects as e
 from dynamokv.records import record as records
@@ -337,11 +337,9 @@ class Backups(TransactionUsers):
 
 def _values_in(target: MemoryTarget, name: str) -> Iterator[tuple[str, tuple]]:
     """The ledger in a backup."""
-    catalog = Catalog(target)
-    for stored, record in BackupReader(catalog, catalog.manifest(name)).rows():
-        if stored.startswith(_PREFIX):
-            (version,) = records.decode(record).versions
-            yield stored.removeprefix(_PREFIX).decode(), decode(Scope(), version.value)
+    for stored, record in BackupReader(Catalog(target), name).stored((_PREFIX,)):
+        (version,) = records.decode(record).versions
+        yield stored.removeprefix(_PREFIX).decode(), decode(Scope(), version.value)
 
 
 @contextmanager
@@ -349,7 +347,7 @@ def _scaled_down() -> Iterator[None]:
     """Targets in memory, small pages and short waits."""
     replaced = {
         "backup.creation.open_target": lambda place, **_: place,
-        "backup.restoration.open_target": lambda place, **_: place,
+        "backup.reader.open_target": lambda place, **_: place,
         "bulk.ring_rows.READ_AT_ONCE": ROWS_AT_ONCE,
         "runtime.commits.images.PAGE_ROWS": ROWS_AT_ONCE,
         "runtime.commits.snapshots.IDLE_SECONDS": IDLE_SECONDS,

@@ -1,0 +1,224 @@
+"""Reads the selected keys of one backup, without a ring.
+
+A backup keeps its records in *data frames*, and may reuse those of earlier backups. Its *key list*
+has each key with its record without the values, and says in which frame the whole record is.
+
+Rules:
+    - Every record is checked: its frame has the right checksum, and it has the versions that the
+      key list names. So reading a backup verifies it.
+    - A selection searches the whole key list, because the partition of a key depends on a secret of
+      its ring. It decodes only the frames in which the search finds something, and reads only the
+      data frames of its keys. That needs no index, so it works for backups of every release.
+    - Data frames are cached. All backups have their keys in the same order, so each frame is read
+      once, as long as a list refers to fewer backups than the cache has frames.
+    - A key comes with all that it needs from other buckets: the definitions of its bucket's
+      indexes, and the parts of a large entry.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import OrderedDict, defaultdict
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from typing import Final, TypeAlias
+
+from dynamokv.api.indexes.index_catalog import catalog_name
+from dynamokv.api.large.heads import Head, head_in
+from dynamokv.api.plumbing.calls import Scope
+from dynamokv.backup import frames, lists
+from dynamokv.backup.catalog import Catalog, damaged
+from dynamokv.backup.lists import Frame, ListedKey
+from dynamokv.backup.targets import open_target
+from dynamokv.bulk.definitions import CATALOGS
+from dynamokv.bulk.progress import KEYS_A_REPORT, Progress, Report
+from dynamokv.bulk.selection import Selection
+from dynamokv.causality.vector_clock import KeyState
+from dynamokv.errors import BackupDamaged
+from dynamokv.records import record as records
+from dynamokv.records.keys import (
+    ROW_PREFIX_BYTES,
+    atomic_name,
+    is_atomic_name,
+    partition_of,
+    split_name,
+)
+from dynamokv.records.part_names import HEAD_TRAILER, PARTS_BUCKET
+from dynamokv.util.classes import NamedTuple
+
+Row: TypeAlias = tuple[bytes, bytes]
+"""A storage name, and its record."""
+
+FRAMES_CACHED: Final = 128
+"""Data frames in memory: 64 MiB, unless records are large."""
+
+PARTS: Final = atomic_name(PARTS_BUCKET.encode(), b"")
+"""What the storage names of the parts and labels of large entries begin with."""
+
+_PART: Final = PARTS + b"part:"
+
+
+class StoppedClock(NamedTuple):
+    """The time at which a backup began. By it, the backup's keys have not expired."""
+
+    began_ms: int
+
+    def wall_ms(self) -> int:
+        """See ``Clock``."""
+        return self.began_ms
+
+    def monotonic(self) -> float:
+        """See ``Clock``."""
+        return 0.0
+
+
+@contextmanager
+def open_backup(place: str | os.PathLike[str], name: str | None = None) -> Iterator[BackupReader]:
+    """A reader of the backup with this name, by default the latest. Raises ``BackupError``."""
+    with closing(open_target(place)) as target:
+        catalog = Catalog(target)
+        yield BackupReader(catalog, catalog.chosen(name))
+
+
+class BackupReader:
+    """Reads one backup. All methods raise ``BackupDamaged`` if a file is missing or damaged.
+
+    Attributes:
+        name, manifest: of the backup.
+        catalog: of its target.
+        scope: the default settings, with the clock of the backup's time.
+    """
+
+    def __init__(self, catalog: Catalog, name: str) -> None:
+        self.name = name
+        self.catalog = catalog
+        self.manifest = catalog.manifest(name)
+        self.scope = Scope(clock=StoppedClock(self.manifest.began_ms))
+        catalog.check(self.manifest)
+        self._frames: OrderedDict[Frame, list[bytes]] = OrderedDict()
+
+    def names(self, selection: Selection) -> Iterator[bytes]:
+        """The selected storage names. This reads no data file."""
+        for entry in self._entries(selection.prefixes):
+            if (name := entry.key[ROW_PREFIX_BYTES:]) in selection:
+                yield name
+
+    def check(self, selection: Selection) -> None:
+        """Raise ``UsageError`` if a word of the selection matches no key."""
+        selection.check(self.names(selection), f"the backup {self.name}")
+
+    def stored(
+        self, prefixes: tuple[bytes, ...], progress: Report = lambda _: None
+    ) -> Iterator[Row]:
+        """The rows whose names begin with one of the prefixes, as they are stored."""
+        partitions = len(self.manifest.partitions)
+        is_all = prefixes == lists.ALL
+        count = 0
+        for count, entry in enumerate(self._entries(prefixes), 1):
+            yield entry.key[ROW_PREFIX_BYTES:], self._record(entry)
+            if not count % KEYS_A_REPORT:
+                # A manifest of version 1 has no partitions, so the progress of a part is unknown.
+                passed = partition_of(entry.key) / partitions if partitions else 0.0
+                progress(Progress(count / self.manifest.keys if is_all else passed, count, 0))
+        if is_all and count != self.manifest.keys:
+            raise BackupDamaged(
+                f"the backup has {count:,} keys instead of {self.manifest.keys:,}: restore "
+                "another backup, and make a new backup in another location"
+            )
+
+    def rows(self, selection: Selection, progress: Report = lambda _: None) -> Iterator[Row]:
+        """The selected rows with all that they need, in the order in which they can be written:
+        the catalogs of indexes; all small keys; and each large entry after its parts and label."""
+        if self.manifest.has_catalogs:
+            scopes = [Scope(prefix=atomic_name(it, b"")) for it in selection.buckets]
+            yield from self.stored(tuple(map(catalog_name, scopes)) or (CATALOGS,))
+        large: dict[bytes, Row] = {}  # by the token of the head, in hexadecimal
+        is_all = not selection.buckets
+        for row in self.stored(selection.prefixes, progress):
+            name, record = row
+            if name.startswith((CATALOGS, PARTS)) or not (is_all or name in selection):
+                continue
+            if record.endswith(HEAD_TRAILER) and (head := head_of(row)):
+                large[head.token.hex().encode()] = row
+            else:
+                yield row
+        if large:
+            yield from self._with_parts(large)
+
+    def _with_parts(self, large: dict[bytes, Row]) -> Iterator[Row]:
+        """The rows of large entries. A cache entry that had lost a part was a miss, and so is left
+        out."""
+        pieces: dict[bytes, list[ListedKey]] = defaultdict(list)
+        for entry in self._entries((PARTS,)):
+            if (token := token_in(entry.key[ROW_PREFIX_BYTES:])) in large:
+                pieces[token].append(entry)
+        for token, row in large.items():
+            head = head_of(row)
+            assert head is not None
+            parts = [it for it in pieces[token] if it.key.startswith(_PART, ROW_PREFIX_BYTES)]
+            if len(parts) == head.parts or (head.is_lasting and not head.is_evictable):
+                for entry in pieces[token]:
+                    yield entry.key[ROW_PREFIX_BYTES:], self._record(entry)
+                yield row
+
+    def _entries(self, prefixes: tuple[bytes, ...]) -> Iterator[ListedKey]:
+        return self.catalog.entries([name for name, _ in self.manifest.lists], prefixes)
+
+    def _record(self, entry: ListedKey) -> bytes:
+        found = self._frames.get(entry.frame)
+        if found is None:
+            found = self._frames[entry.frame] = self._read(entry.frame)
+            if len(self._frames) > FRAMES_CACHED:
+                self._frames.popitem(last=False)
+        else:
+            self._frames.move_to_end(entry.frame)
+        record = found[entry.index_in_frame]
+        try:
+            records.check(record)
+        except ValueError as error:
+            raise damaged(entry.frame.file, error) from error
+        # A backup reuses the frame of an ordinary key whose expiry alone has changed, and lists the
+        # new expiry. It reads an atomic key again after any change, so that record needs no update.
+        if is_atomic_name(entry.key[ROW_PREFIX_BYTES:]):
+            return record
+        if records.without_values(record) == entry.record:
+            return record
+        return self._with_expiries(entry, record)
+
+    def _with_expiries(self, entry: ListedKey, record: bytes) -> bytes:
+        """The record, with the expiries that the list has: they were extended later."""
+        versions, context = records.decode(record)
+        listed = records.decode(entry.record).versions
+        if [it.dot for it in versions] != [it.dot for it in listed]:
+            error = ValueError("a record has other versions than the backup's key list says")
+            raise damaged(entry.frame.file, error)
+        later = [
+            version._replace(expires_ms=it.expires_ms)
+            for version, it in zip(versions, listed, strict=True)
+        ]
+        return records.encode(KeyState(tuple(later), context))
+
+    def _read(self, frame: Frame) -> list[bytes]:
+        try:
+            item = frames.item_in(self.catalog.target.read(frame.file, frame.offset, frame.length))
+            if type(item) is not list or len(item) != frame.records:
+                raise ValueError(
+                    "the number of records in a frame differs from the backup's key list"
+                )
+        except ValueError as error:
+            raise damaged(frame.file, error) from error
+        return item
+
+
+def head_of(row: Row) -> Head | None:
+    """The head of a large entry, if the row has one."""
+    name, record = row
+    return head_in(records.decode(record).versions[0].value) if is_atomic_name(name) else None
+
+
+def token_in(name: bytes) -> bytes:
+    """The token in the storage name of a part or a label, in hexadecimal; empty for a lease."""
+    match split_name(name)[1].split(b":"):
+        case [b"part", token, _] | [b"label", _, _, token]:
+            return token
+    return b""

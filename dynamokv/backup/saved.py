@@ -1,0 +1,178 @@
+"""A backup as read-only mappings, with the buckets and values that its ring showed."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, Final, TypeAlias
+
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.large.heads import Head
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.calls import Key, Scope
+from dynamokv.api.serializers.key_names import shown
+from dynamokv.api.serializers.values import CBOR
+from dynamokv.api.sets.calls import items_of
+from dynamokv.api.sets.stored import set_in
+from dynamokv.api.siblings.resolvers import Resolver, ResolverName
+from dynamokv.backup.reader import PARTS, BackupReader, Row, head_of, open_backup
+from dynamokv.ports import Serializer
+from dynamokv.records import record as records
+from dynamokv.records.counters import CounterParts
+from dynamokv.records.key_kinds import kind_of, own_key
+from dynamokv.records.part_names import part_names
+from dynamokv.wire.messages.atomic import VALUE
+
+_ABSENT: Final = object()
+
+_Decoder: TypeAlias = Callable[[BackupReader, Scope, Row], Any]
+"""Returns the value that a row shows, or ``_ABSENT``."""
+
+
+class SavedBucket:
+    """The keys of one bucket in a backup, as they were at its time. They do not expire.
+
+    Each call searches the backup's list of keys. To read many keys, call ``items`` once.
+    All calls raise ``BackupDamaged`` if a file that they need is damaged.
+    """
+
+    def __init__(self, reader: BackupReader, scope: Scope, decode: _Decoder) -> None:
+        self._reader = reader
+        self._scope = scope
+        self._decode = decode
+
+    def get(self, key: Key, default: Any = None) -> Any:
+        """The saved value of a key, or ``default``."""
+        name = self._scope.name(key)
+        # The key sorts before longer ones only within its partition, so the search may pass those.
+        row = next((it for it in self._reader.stored((name,)) if it[0] == name), None)
+        value = self._decode(self._reader, self._scope, row) if row else _ABSENT
+        return default if value is _ABSENT else value
+
+    def items(self, prefix: Key = "") -> Iterator[tuple[str | bytes, Any]]:
+        """The keys that begin with ``prefix``, with their values. Only ordered items are sorted."""
+        for row in self._rows(prefix):
+            if (value := self._decode(self._reader, self._scope, row)) is not _ABSENT:
+                yield shown(own_key(row[0])), value
+
+    def keys(self, prefix: Key = "") -> Iterator[str | bytes]:
+        """The keys that begin with ``prefix``. Their values need not be decodable."""
+        for name, record in self._rows(prefix):
+            is_listed = (
+                self._decode(self._reader, self._scope, (name, record)) is not _ABSENT
+                if self._decode is _set
+                else calls.is_shown(self._scope, record)
+            )
+            if is_listed:
+                yield shown(own_key(name))
+
+    def ordered(self, partition_key: Key) -> SavedBucket:
+        """The ordered items under a partition key."""
+        return SavedBucket(self._reader, self._scope.ordered(partition_key), self._decode)
+
+    def __getitem__(self, key: Key) -> Any:
+        if (value := self.get(key, _ABSENT)) is _ABSENT:
+            raise KeyError(key)
+        return value
+
+    def __contains__(self, key: Key) -> bool:
+        return self.get(key, _ABSENT) is not _ABSENT
+
+    def __iter__(self) -> Iterator[str | bytes]:
+        return self.keys()
+
+    def _rows(self, prefix: Key) -> Iterator[Row]:
+        start = self._scope.name(prefix) if prefix else self._scope.prefix
+        return (it for it in self._reader.stored((start,)) if kind_of(it[0]) is self._scope.kind)
+
+
+class SavedRing(SavedBucket):
+    """A backup that ``read`` has opened. Its own keys are those without a bucket.
+
+    Attributes:
+        name: the name of the backup.
+    """
+
+    def __init__(self, reader: BackupReader, serializer: Serializer) -> None:
+        super().__init__(reader, reader.scope._replace(serializer=serializer), _ordinary)
+        self.name = reader.name
+
+    def bucket(
+        self, name: Key, *, resolver: ResolverName | Resolver | None = None, type: object = None
+    ) -> SavedBucket:
+        """An ordinary bucket. ``resolver`` and ``type`` are those of ``kv.bucket``."""
+        scope = self._scope.within(name, resolver, None, None, None)
+        return SavedBucket(self._reader, scope.for_values(False, type), _ordinary)
+
+    def atomic(self, name: Key = "", *, type: object = None) -> SavedBucket:
+        """An atomic bucket, also with the large entries of caches."""
+        scope = self._scope.atomic(name, None, None)
+        return SavedBucket(self._reader, scope.for_values(False, type), _atomic)
+
+    def sets(self, name: Key) -> SavedBucket:
+        """The sets of a bucket. Each value is a ``set``."""
+        return SavedBucket(self._reader, self._scope.within(name, None, None, None, None), _set)
+
+    def counters(self, name: Key) -> SavedBucket:
+        """The counters of a bucket. Each value is an ``int``."""
+        scope = self._scope.within(name, "keep_all", None, None, None).counters()
+        return SavedBucket(self._reader, scope, _count)
+
+
+@contextmanager
+def read(
+    place: str | os.PathLike[str], *, name: str | None = None, serializer: Serializer = CBOR
+) -> Iterator[SavedRing]:
+    """Open a backup for reading, without a ring.
+
+    ```python
+    with backup.read("/srv/backups") as saved:
+        print(saved.atomic("users").get("ada"))
+    ```
+
+    Args:
+        place: the backup target: a directory, or ``s3://BUCKET/PATH``.
+        name: the backup to read; by default the latest.
+        serializer: the application's, if it does not use the default one.
+
+    Raises:
+        BackupError: the backup does not exist, or the target cannot be read.
+    """
+    with open_backup(place, name) as reader:
+        yield SavedRing(reader, serializer)
+
+
+def _ordinary(_: BackupReader, scope: Scope, row: Row) -> Any:
+    name, record = row
+    return calls.value_of(scope, record, _ABSENT, calls.NO_SEAL, own_key(name))
+
+
+def _set(_: BackupReader, scope: Scope, row: Row) -> Any:
+    return items_of(set_in(row[1], scope.clock.wall_ms()).state, scope.serializer) or _ABSENT
+
+
+def _count(_: BackupReader, scope: Scope, row: Row) -> Any:
+    count = CounterParts.of(row[1]).count(scope.clock.wall_ms())
+    return _ABSENT if count is None else count.value
+
+
+def _atomic(reader: BackupReader, scope: Scope, row: Row) -> Any:
+    content = _joined(reader, head) if (head := head_of(row)) else _content_of(row[1])
+    return atomic_calls.decode(scope, content) if content else _ABSENT
+
+
+def _joined(reader: BackupReader, head: Head) -> bytes:
+    """The content that a large entry would have as one key; empty if it lacks a part."""
+    names = [PARTS + it.encode() for it in part_names(head.token, head.parts)]
+    stem = names[0].removesuffix(b"0")
+    found = dict(reader.stored((stem,)))
+    parts = [
+        atomic_calls.decode(reader.scope, _content_of(found[it])) for it in names if it in found
+    ]
+    data = head.joined(parts)
+    return VALUE + data if data else b""
+
+
+def _content_of(record: bytes) -> bytes:
+    return records.decode(record).versions[0].value
