@@ -27,7 +27,8 @@ from dynamokv.api.inspection.census import SAMPLE_ROWS, census
 from dynamokv.bulk.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
 from dynamokv.cli.indexes import index_named
-from dynamokv.cli.keys import add_key_arguments, bucket_in, key_in, parse_limit
+from dynamokv.cli.key_kinds import KeyKinds
+from dynamokv.cli.keys import add_any_key_arguments, bucket_in, key_in, parse_limit
 from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.text import ProgressBar, duration, printable, quoted, size, table
 from dynamokv.errors import UsageError
@@ -174,11 +175,12 @@ def _top_lines(found: dict[str, Any]) -> list[str]:
 
 
 def explain_arguments(parser: argparse.ArgumentParser) -> None:
-    add_key_arguments(parser)
+    add_any_key_arguments(parser)
 
 
 def explain(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, [arguments.ring]) as kv:
+        KeyKinds(kv, arguments, key_in(arguments)).choose_for_explain()
         found = bucket_in(kv, arguments).explain(key_in(arguments))
         _print(arguments, _explain_lines(found), found)
         if all(owner["state"] == "missing" for owner in found["owners"]):

@@ -1,5 +1,6 @@
 """The commands with ordered items and counters."""
 
+import io
 import json
 import os
 import re
@@ -12,6 +13,8 @@ import dynamokv
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.inspection.activity import RingActivity
 from dynamokv.api.inspection.census import census
+from dynamokv.api.large.bucket import LargeBucket
+from dynamokv.api.large.heads import PARTS_BUCKET
 from dynamokv.cli import inspection
 from dynamokv.cli.commands import main
 from tests.cli.commands import start
@@ -81,7 +84,7 @@ def test_counters_are_read_listed_and_deleted(kv, run):
 def test_a_miss_names_the_option_for_what_the_bucket_has(kv, run):
     fill(kv)
     assert "--ordered='the lobby'" in run("keys --bucket chat").err
-    assert "--counters" in run("get --bucket views page:home", 3).err
+    assert "--counters" in run("get --bucket views page:other", 3).err
     assert "--bucket chat, --bucket views" in run("keys").err
     assert "without --atomic" in run("get --bucket chat --atomic a", 3).err
 
@@ -155,7 +158,7 @@ def test_atomic_items_are_written_read_listed_and_deleted(kv, run):
     assert run(f"delete {EVENTS} b") == ("", "")
     assert run(f"keys {EVENTS} --reverse --limit 2").out.split() == [*"ca"]
     assert run("keys --bucket events --atomic --partition-keys").out == "ada\n"
-    for options in ("--atomic", "--ordered ada"):
+    for options in ("--atomic", "--ordinary --ordered ada"):
         assert "--atomic --ordered=ada" in run(f"get --bucket events {options} a", 3).err
     kv.atomic("events").ordered("ada")[dynamokv.sort_key(7)] = 1
     assert "sort_key(7)" in run(f"get {EVENTS} 7", 3).err
@@ -202,3 +205,100 @@ def test_commands_take_the_parts_of_a_sort_key(kv, run):
     assert run(f"get {parts} -5") == ("hello\n", "")
     assert run(f"delete {parts} 9") == ("", "")
     assert "deleted" in run(f"explain {parts} 9").out
+
+
+def test_commands_find_the_kind_of_a_key(kv, run):
+    """A put without --atomic made a second key, which only the command get showed."""
+    devices, items = kv.atomic("devices"), kv.atomic("events").ordered("ada")
+    for bucket, named in ((devices, "--bucket=devices"), (items, "--bucket=events --ordered=ada")):
+        bucket["d1"] = "wrong"
+        assert run(f"put {named} d1 corrected") == ("", "")
+        assert (bucket["d1"], run(f"get {named} d1").out) == ("corrected", "corrected\n")
+        assert "--atomic" in run(f"explain {named} d1").out
+        assert run(f"delete {named} d1") == ("", "")
+        assert "d1" not in bucket
+    assert not [*kv.bucket("devices").keys(), *kv.bucket("events").partition_keys()]
+
+
+def test_counters_and_sets_are_found_and_not_overwritten(kv, run):
+    kv.counters("views").incr("a", 7)
+    kv.sets("tags").add("a", "tea")
+    for bucket, kind, shown in (("views", "counter", "7"), ("tags", "set", '{"$set": ["tea"]}')):
+        assert kind in run(f"put --bucket {bucket} a 1", 2).err
+        assert kind in run(f"put --bucket {bucket} new 1", 2).err
+        assert run(f"get --bucket {bucket} a").out == shown + "\n"
+        assert "  value" in run(f"explain --bucket {bucket} a").out
+        assert run(f"delete --bucket {bucket} a") == ("", "")
+        run(f"get --bucket {bucket} a", 3)
+
+
+def test_a_key_of_two_kinds_needs_an_option(kv, run):
+    kv.atomic("devices")["d1"], kv.bucket("devices")["d1"] = "real", "stray"
+    for command in ("get", "explain", "delete", "put"):
+        line = f"{command} --bucket devices d1 {'x' * (command == 'put')}"
+        assert "--ordinary or --atomic" in run(line, 2).err
+    run("delete --bucket devices d1 --ordinary")
+    assert run("get --bucket devices d1").out == "real\n"
+    assert "--atomic" in run("explain --bucket devices d1").out
+
+
+def test_a_write_with_the_wrong_option_is_refused(kv, run):
+    kv.bucket("devices")["d1"] = "old"
+    for line in ("put --bucket devices d1 new", "delete --bucket devices d1"):
+        assert "pass --ordinary" in run(f"{line} --atomic", 2).err
+        run(f"{line} --ordinary")
+    assert "d1" not in kv.atomic("devices")
+    assert "d1" not in kv.bucket("devices")
+
+
+def test_a_new_key_among_other_kinds_needs_an_option(kv, run):
+    fill(kv)
+    kv.atomic("devices")["d1"] = kv.atomic("events").ordered("ada")["a"] = 1
+    assert "--ordered" in run("put --bucket chat new 1", 2).err
+    for named in ("--bucket devices", "--bucket events --ordered bob"):
+        assert "--atomic" in run(f"put {named} new 1", 2).err
+        run(f"put {named} new 1 --atomic")
+    run("put --bucket chat new 1 --ordinary")
+    assert kv.atomic("devices")["new"] == kv.bucket("chat")["new"] == "1"
+
+
+@pytest.mark.parametrize("kind", ["bucket", "atomic"])
+@pytest.mark.parametrize("ordered", ["", "--ordered ada"])
+def test_put_keeps_the_expiry_and_the_mark_for_eviction(kv, run, kind, ordered):
+    """A repaired session never ended."""
+    bucket = getattr(kv, kind)("sessions", evict=not ordered)
+    bucket = bucket.ordered("ada") if ordered else bucket
+    bucket.put("s", "old", ttl=1000)
+    put = f"put --bucket sessions {ordered} s new"
+    run(put)
+    assert (bucket["s"], 900 < bucket.read("s").ttl <= 1000) == ("new", True)
+    assert bucket.explain("s")["owners"][0]["versions"][0]["evictable"] == (not ordered)
+    run(f"{put} --ttl 60")
+    assert bucket.read("s").ttl <= 60
+    run(f"{put} --no-ttl")
+    run(put)
+    assert bucket.read("s").ttl is None
+
+
+def test_put_keeps_the_expiry_of_an_indexed_item(kv, run):
+    users = kv.atomic("users")
+    users.create_index(dynamokv.Index("city", field="city"))
+    users.put("ada", {"city": "Rome"}, ttl=1000)
+    run("""put --bucket users ada --json '{"city": "Oslo"}'""")
+    assert 900 < users.read("ada").ttl <= 1000
+    assert len([*users.query("city", "Oslo")]) == 1
+
+
+@pytest.mark.parametrize("ttl", [None, 1000])
+def test_a_large_entry_is_replaced_and_deleted_with_its_parts(kv, run, monkeypatch, ttl):
+    pages, parts = LargeBucket(kv.atomic("pages")), kv.atomic(PARTS_BUCKET)
+    pages.put("home", os.urandom(1_200_000), ttl=ttl)
+    count, new = len([*parts]), os.urandom(1_200_000)
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(new)))
+    run("put --bucket pages home - --raw")
+    assert (pages.get("home"), len([*parts])) == (new, count)
+    assert pages.read("home").ttl == (ttl and pytest.approx(ttl, abs=100))
+    for line in ("put --bucket pages home small", "delete --bucket pages home"):
+        pages.put("home", new)
+        run(line)
+        assert not [*parts]

@@ -155,7 +155,7 @@ def test_get_prints_a_set(kv: dynamokv.Node, capsys: pytest.CaptureFixture[str])
 
 @pytest.mark.slow
 @pytest.mark.sampled
-@pytest.mark.parametrize("options", [[], ["--atomic"], ["--bucket", "django"]])
+@pytest.mark.parametrize("options", [[], ["--atomic"], ["--bucket", "cache"]])
 def test_a_miss_names_the_buckets_that_have_keys(capsys, options):
     """A Django cache looked empty, and its entry deleted."""
     with dynamokv.join(partitions=4) as kv:

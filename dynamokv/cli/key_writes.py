@@ -1,0 +1,84 @@
+"""The writes of ``put`` and ``delete``, which respect what the key holds.
+
+An operator who corrects a value does not know the options with which the application wrote it.
+
+Rules:
+    - The new value keeps the old one's expiry, unless ``ttl_ms`` sets one (0 for none). Otherwise a
+      repaired session would never end. Only a new key gets the ``ttl`` of the settings.
+    - A cache entry stays evictable, or a full ring could never drop it.
+    - Only a large entry is replaced by a large one, because only then is the application known to
+      read parts. The parts of the old value are deleted.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from dynamokv import UsageError
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.atomic.blocking import AtomicBucket
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.large.bucket import LargeBucket
+from dynamokv.api.large.heads import head_in
+from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing.atomic_request import ask
+from dynamokv.api.serializers.key_names import shown
+from dynamokv.api.serializers.values import CBOR
+from dynamokv.cli.key_kinds import has_set, record_of
+from dynamokv.cli.text import quoted
+from dynamokv.errors import ValueTooLarge
+from dynamokv.records import evictable
+from dynamokv.records.record import newest_first
+from dynamokv.wire.messages.atomic import Action, AtomicDone
+
+
+def put_ordinary(bucket: Any, key: bytes, value: object, ttl_ms: int | None) -> None:
+    ring = Internals(bucket)
+    record = record_of(ring, key)
+    if has_set(ring, record):
+        raise UsageError(
+            f"the key {quoted(shown(key))} is a set, which put cannot write: change it in the "
+            "application, with kv.sets(NAME).add and discard"
+        )
+    now_ms = ring.clock.wall_ms()
+    old = next((it for it in newest_first(record) if it.alive(now_ms)), None) if record else None
+    is_evictable = old is not None and old.value.startswith(evictable.HEADER)
+    options = calls.writing(ring.scope.evicting(is_evictable))
+    if ttl_ms is not None:
+        options = options._replace(ttl_ms=ttl_ms)
+    elif old is not None:
+        options = options._replace(ttl_ms=0, expires_ms=old.expires_ms)
+    ring.run(calls.put(options, key, value, None))
+
+
+def put_atomic(bucket: AtomicBucket[Any], key: bytes, value: object, ttl_ms: int | None) -> None:
+    ring = Internals(bucket)
+    old = _read(ring, key)
+    head = head_in(old.content)
+    scope = ring.scope.evicting(old.content[:1] in evictable.KINDS)
+    if ttl_ms is not None:
+        scope = scope._replace(ttl_ms=ttl_ms)
+    try:
+        ring.run(atomic_calls.write(scope, key, value, keeps_expiry=ttl_ms is None))
+    except ValueTooLarge:
+        if head is None or scope.serializer is not CBOR:
+            raise
+        if ttl_ms is None:
+            ttl_ms = old.expires_ms and max(1, old.expires_ms - ring.clock.wall_ms())
+        large = LargeBucket(ring.adapter_bucket(scope.prefix[1:]), is_lasting=head.is_lasting)
+        (large.evicting if head.is_evictable else large).put(key, value, ttl=ttl_ms / 1000 or None)
+    if head is not None:
+        LargeBucket(bucket).sweep(key)
+
+
+def delete_atomic(bucket: AtomicBucket[Any], key: bytes) -> bool:
+    """Whether the key had a value."""
+    is_large = head_in(_read(Internals(bucket), key).content) is not None
+    existed = bucket.delete(key)
+    if is_large:
+        LargeBucket(bucket).sweep(key)
+    return existed
+
+
+def _read(ring: Internals, key: bytes) -> AtomicDone:
+    return ring.run(ask(ring.scope, key, None, Action.READ))
