@@ -14,6 +14,7 @@ from __future__ import annotations
 import re
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
+from enum import Enum
 from numbers import Integral
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -24,7 +25,16 @@ if TYPE_CHECKING:
     from uuid import UUID
 
     SortKeyPart: TypeAlias = (
-        str | bytes | int | float | Decimal | date | timedelta | UUID | tuple["SortKeyPart", ...]
+        str
+        | bytes
+        | int
+        | float
+        | Decimal
+        | date
+        | timedelta
+        | UUID
+        | Enum
+        | tuple["SortKeyPart", ...]
     )
 else:
     SortKeyPart = object
@@ -49,8 +59,9 @@ def sort_key(*parts: SortKeyPart) -> str:
 
     Args:
         parts: text, bytes, numbers, ``datetime`` with a time zone, ``date``, ``timedelta`` or
-            ``UUID``. A tuple stands for its parts, as if it were unpacked. ``int``, ``float`` and
-            ``Decimal`` sort together. A date precedes all times of that day in UTC.
+            ``UUID``. A tuple stands for its parts, as if it were unpacked, and a member of an
+            ``Enum`` for its value. ``int``, ``float`` and ``Decimal`` sort together. A date
+            precedes all times of that day in UTC.
 
     Raises:
         InvalidKey: there is no part, or one has no order, such as None, NaN or a naive time; or
@@ -166,9 +177,11 @@ def _encoded(part: object) -> str:
 
     if isinstance(part, UUID):
         return f"u{part}"
+    if isinstance(part, Enum) and (text := _joined((part.value,))):
+        return text.removesuffix("!")
     raise InvalidKey(
         f"sort_key() cannot order a {type(part).__name__}: pass text, bytes, a number, a datetime, "
-        "a date, a timedelta, a UUID, or a tuple of these"
+        "a date, a timedelta, a UUID, or an Enum or tuple of these"
     )
 
 
