@@ -7,12 +7,14 @@ CBOR as well. Anything else becomes a map with one key that names its type::
     {"$tuple": [1, 2]}  {"$set": [1, 2]}
     {"$dict": [[1, "one"]]}               a map whose keys are no text, or look like these names
     {"$datetime": "2026-12-20T12:00:00+00:00"}  {"$date": "2026-12-20"}
+    {"$datetime": "2026-12-20T13:00:00+01:00[Europe/Berlin]"}        RFC 9557
     {"$decimal": "1.50"}  {"$uuid": "..."}  {"$float": "nan"}
     {"$int": "0x1f..."}                   beyond the 4,300 digits that Python converts to decimal
     {"$stored": "/zzn..."}                a whole value of another serializer, as stored, in base64
 
 Rules:
     - ``value_of(plain(value, ...))`` equals the value, and has the same types.
+    - So a time with a zone and an infinite ``Decimal`` get a mark in CBOR too, which has neither.
     - In files, every map with one key that begins with ``$`` is a mark, so that a misspelt one is
       refused. On the command line (``lenient``) only those above are, so that ordinary JSON such as
       ``{"$ref": "a"}`` stays what it is.
@@ -29,6 +31,9 @@ from functools import partial
 from typing import Any, Final
 from uuid import UUID
 
+from dynamokv.api.serializers import zones
+from dynamokv.api.serializers.atoms import detail_of
+
 MARK: Final = "$"
 STORED: Final = "$stored"
 
@@ -37,7 +42,7 @@ _DECIMAL_BELOW: Final = 10**4300
 
 JSON_TYPES: Final = frozenset({type(None), bool, int, str})
 CBOR_TYPES: Final = JSON_TYPES | {float, bytes, set, datetime, date, Decimal, UUID}
-"""Types that stay as they are. A set has no lists in it, so it needs no look at its items."""
+"""Types that stay as they are, unless they have more than CBOR holds."""
 
 
 def plain(value: Any, types: frozenset[type], *, lenient: bool = False) -> Any:
@@ -49,7 +54,7 @@ def plain(value: Any, types: frozenset[type], *, lenient: bool = False) -> Any:
     kind = type(value)
     if kind is int and abs(value) >= _DECIMAL_BELOW and bytes not in types:  # CBOR has any size
         return {"$int": hex(value)}
-    if kind in types:
+    if kind in types and (kind in JSON_TYPES or not _has_details(value)):
         return value
     part = partial(plain, types=types, lenient=lenient)
     if kind is list:
@@ -118,6 +123,30 @@ def stored_in(found: Any) -> bytes | None:
     return None
 
 
+def _has_details(value: Any) -> bool:
+    """Whether CBOR would lose something of an atom or a set."""
+    if type(value) in (set, frozenset, tuple):
+        return any(map(_has_details, value))
+    return bool(_detail(value))
+
+
+def _detail(atom: object) -> str:
+    try:
+        return detail_of(atom)
+    except ValueError as error:  # another serializer has stored a zone without a name
+        raise TypeError(str(error)) from error
+
+
+def _datetime_text(moment: datetime) -> str:
+    return moment.isoformat() + _detail(moment)
+
+
+def _datetime_of(text: str) -> datetime:
+    time, bracket, rest = text.partition("[")
+    moment = datetime.fromisoformat(time)
+    return zones.in_zone(moment, bracket + rest) if bracket else moment
+
+
 def _is_mark(found: dict[Any, Any], lenient: bool) -> bool:
     if len(found) != 1:
         return False
@@ -157,7 +186,7 @@ _MARKED: Final[dict[str, tuple[type, Callable[[Any], Any], Callable[[Any], Any]]
     "$bytes": (bytes, _bytes_text, _bytes_of),
     "$tuple": (tuple, list, tuple),
     "$set": (set, list, _as_set),
-    "$datetime": (datetime, datetime.isoformat, datetime.fromisoformat),
+    "$datetime": (datetime, _datetime_text, _datetime_of),
     "$date": (date, date.isoformat, date.fromisoformat),
     "$decimal": (Decimal, str, Decimal),
     "$uuid": (UUID, str, UUID),

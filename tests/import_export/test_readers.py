@@ -273,7 +273,7 @@ def test_a_large_object_of_many_members_may_begin_with_the_name_of_a_field() -> 
         (cbor2.dumps([[1]] * 2, value_sharing=True), "shared values"),
         (cbor2.dumps(["text"] * 2, string_referencing=True), "shared values"),
         (cbor2.dumps(cbor2.CBORTag(35, "a*")), "pattern"),
-        (cbor2.dumps(cbor2.CBORTag(4, [0, 1 << 300_000])), "too many digits"),
+        (cbor2.dumps(cbor2.CBORTag(4, [1 << 63, 1])), "exponent"),
     ],
     ids=["values", "strings", "pattern", "decimal"],
 )

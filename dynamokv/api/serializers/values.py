@@ -1,4 +1,4 @@
-"""Serialization of values: CBOR by default, restricted to types that are equal after a round trip.
+"""Serialization of values: CBOR by default, restricted to values that come back as they were put.
 
 Supported: ``None``, ``bool``, ``int``, ``float``, ``str``, ``bytes``, ``list``, ``tuple``,
 ``dict``, and ``set``, ``datetime`` (with a time zone), ``date``, ``Decimal`` and ``UUID``. A
@@ -10,9 +10,10 @@ Layout of a stored value::
 
     default serializer      CBOR item | trailer 8 bytes
     ... with tuples in it   CBOR item | shape | length of the shape u32 | trailer 8 bytes
+    ... with details        CBOR item | details | their length u32 | 00 shape | length u32 | trailer
     application's own       header 8 bytes | what its ``dumps`` returned
     a set of ``kv.sets``    header 9 bytes | CBOR item (``sets/stored.py``) | trailer 8 bytes
-    one that may be evicted header 8 bytes (``records/evictable.py``) | one of the first three
+    one that may be evicted header 8 bytes (``records/evictable.py``) | one of the first four
 
 Rules:
     - A mark (the trailer or the header) identifies the serializer that wrote a value. Without it
@@ -28,14 +29,19 @@ Rules:
       that reason is refused before it is encoded (``value_size.py``).
     - CBOR has one kind of array. The shape has one bit for each array outside of sets, in the order
       of the encoding: whether it was a tuple. (In sets, all arrays are tuples.)
+    - CBOR has no place for some details, such as the name of a time zone (``details.py``). A zero
+      byte before the shape announces them. No other shape begins with one, and a reader that knows
+      no details takes it for a leading zero of the number.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeAlias
+from itertools import repeat
+from types import ModuleType
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import cbor2
 
@@ -59,7 +65,6 @@ if TYPE_CHECKING:
 PLAIN = frozenset({type(None), bool, int, float, str, bytes})
 """Immutable types that contain no other values."""
 
-_STRINGS = frozenset({str, bytes})
 _CONTAINERS = (dict, list, tuple, set, frozenset)
 
 _FOREIGN_TAGS = (1, 5, 25, 28, 29, 30, 35, 36, 52, 54, 256, 260, 261, 43000, 55799)
@@ -67,7 +72,7 @@ _FOREIGN_TAGS = (1, 5, 25, 28, 29, 30, 35, 36, 52, 54, 256, 260, 261, 43000, 557
 
 _CBOR_DEPTH_MAX = 2 * limits.VALUE_DEPTH_MAX + 3
 """A set has two levels in CBOR, a tag and a list. So has a Decimal, inside of all other levels. One
-more level is for ``_load_unmarked``."""
+more level is for a detail's tag, or for an array around the whole value."""
 
 _NESTED: Final = b"\x80"
 """CBOR items whose first byte is below this are integers and strings (major types 0 to 3). They
@@ -77,14 +82,24 @@ _dumps = cbor2.dumps
 _loads = cbor2.loads
 
 _ENCODERS: Final[dict[type, Callable[[cbor2.CBOREncoder, Any], None]]] = {
+    bool: cbor2.CBOREncoder.encode_bool,
+    int: cbor2.CBOREncoder.encode_int,
+    float: cbor2.CBOREncoder.encode_float,
+    str: cbor2.CBOREncoder.encode_string,
+    bytes: cbor2.CBOREncoder.encode_bytes,
+    dict: cbor2.CBOREncoder.encode_map,
     list: cbor2.CBOREncoder.encode_array,
     tuple: cbor2.CBOREncoder.encode_array,
     set: cbor2.CBOREncoder.encode_set,
     frozenset: cbor2.CBOREncoder.encode_frozenset,
 }
 """cbor2's own encoders by type; ``_atoms`` adds those of the types that it imports. Without this
-table cbor2 finds them through the abstract base classes, which run Python code, and it ignores what
-a signal handler raises there (Ctrl-C)."""
+table cbor2 finds most of them through the abstract base classes, which run Python code, and it
+ignores what a signal handler raises there (Ctrl-C). Dicts and ``PLAIN`` types need no table, and
+are up to three times as fast without one. They are in it because a miss costs more than a hit."""
+
+_LISTS_NEED_TABLE: Final = not hasattr(cbor2.CBORDecoder, "value_sharing")
+"""True before cbor2 6.4, which added this attribute, and finds lists without Python code."""
 
 _DEFAULT: Final = bytes.fromhex("ff8e1d6ac35b97f0")
 _DEFAULT_WITH_TUPLES: Final = bytes.fromhex("ff8e1d6ac35b97f1")
@@ -102,8 +117,16 @@ _DEFAULT_ITEM: Final = b"\x48" + _DEFAULT
 
 _MARK_BYTES: Final = 8
 _MARKED_BYTES_MAX: Final = limits.VALUE_BYTES_MAX - _MARK_BYTES
-_SHAPE_LENGTH_BYTES: Final = 4
+_LENGTH_BYTES: Final = 4
+_HAS_DETAILS: Final = b"\0"
 
+_LONG_ARRAY_HEAD: Final = b"\x9a"
+"""In CBOR: an array whose length follows in 32 bits."""
+
+_JOINED_MIN: Final = 16
+_JOINED_MEAN_BYTES_MAX: Final = 256
+"""``decode_values`` joins values that are this many and this small. For others, the copies cost
+more than the calls that they save."""
 
 _LARGE_HEAD: Final = b"\x5a"
 """In CBOR: a byte string whose length follows in 32 bits."""
@@ -116,19 +139,26 @@ def _refuse_tag(*_: Any) -> NoReturn:
     raise ValueError("the value contains an unsupported CBOR tag")
 
 
-_REFUSED = dict.fromkeys(_FOREIGN_TAGS, _refuse_tag)
+@cache
+def _decimal_of() -> Callable[[Any], object]:
+    from dynamokv.api.serializers.decimals import decimal_of  # few programs need decimal
+
+    return decimal_of
+
+
+_DECODERS = dict.fromkeys(_FOREIGN_TAGS, _refuse_tag) | {4: lambda parts, _: _decimal_of()(parts)}
 _NO_VALUES = (cbor2.CBORSimpleValue, type(cbor2.undefined))
 
 
-def _load_closed(data: bytes) -> Any:
+def _load_closed(data: bytes, tag_hook: Callable[[Any, bool], object] = _refuse_tag) -> Any:
     """Decode an item that may contain others. Tags that values do not use are refused."""
     return _loads(
         data,
         max_depth=_CBOR_DEPTH_MAX,
         allow_indefinite=False,
         allow_duplicate_keys=False,
-        tag_hook=_refuse_tag,
-        semantic_decoders=_REFUSED,
+        tag_hook=tag_hook,
+        semantic_decoders=_DECODERS,
     )
 
 
@@ -145,9 +175,26 @@ class Unencoded:
         self.reason = reason
 
 
-_Known: TypeAlias = dict[int, tuple[int, bytearray, int, object]]
-"""The larger parts of a value that were checked, by id: their depth, shape and size. Each is kept
-too, so that no other object gets its id."""
+class _Survey:
+    """What ``_check`` finds in its one pass over a value.
+
+    Attributes:
+        bytes_max: the pass ends with ``_Oversized`` once the encoding is certain to exceed this.
+        shape: for each array outside of sets, ``1`` for a tuple and ``0`` for a list.
+        known: the larger parts that were checked, by id: their depth, shape and size. Each is kept
+            too, so that no other object gets its id.
+        is_plain: the value has only dicts, lists and ``PLAIN`` types.
+        has_details: an atom has more than CBOR holds.
+        converted: the atoms that some reader gets with another class or time zone.
+    """
+
+    bytes_max: float
+    shape: bytearray
+    known: dict[int, tuple[int, bytearray, int, object]]
+    is_plain = True
+    has_details = False
+    converted = 0
+
 
 _REMEMBERED_BYTES: Final = 256
 """A smaller part is checked again each time, which is cheaper than to remember all."""
@@ -174,8 +221,8 @@ class CborSerializer:
     """The default ``serializer``."""
 
     def dumps(self, value: object, bytes_max: float = math.inf, /) -> bytes:
-        """Encode. Raises ``ValueError`` or ``TypeError`` for a value that would not be equal after
-        a round trip. One that certainly exceeds ``bytes_max`` is refused before any copy."""
+        """Encode. Raises ``ValueError`` or ``TypeError`` for a value that would not come back as it
+        is. One that certainly exceeds ``bytes_max`` is refused before any copy."""
         if type(value) is bytes:
             if len(value) >= _LARGE_BYTES:
                 return _dump_large(value, bytes_max)
@@ -185,12 +232,18 @@ class CborSerializer:
                 raise _Oversized(len(value))
             data = _dumps(value)
         else:
-            shape = bytearray()
-            if (size := _check(value, 0, shape, {}, bytes_max)) > bytes_max:
+            found = _Survey()
+            found.bytes_max, found.shape, found.known = bytes_max, bytearray(), {}
+            if (size := _check(value, 0, found)) > bytes_max:
                 raise _Oversized(size)
-            data = _dumps(value, encoders=_ENCODERS)
-            if b"1" in shape:
-                return data + _packed(shape) + _DEFAULT_WITH_TUPLES
+            if found.is_plain and not (found.shape and _LISTS_NEED_TABLE):
+                data = _dumps(value)
+            elif found.has_details:
+                return _dump_with_details(value, found.shape)
+            else:
+                data = _dumps(value, encoders=_ENCODERS)
+                if b"1" in found.shape:
+                    return data + _with_length(_packed(found.shape)) + _DEFAULT_WITH_TUPLES
         return data + _DEFAULT if len(data) <= _MARKED_BYTES_MAX else data
 
     def loads(self, data: bytes, /) -> object:
@@ -199,7 +252,7 @@ class CborSerializer:
         if mark == _DEFAULT:
             return _load_closed(data)
         if mark == _DEFAULT_WITH_TUPLES:
-            return _with_tuples(_load_closed(data), _unpacked(data))
+            return _load_with_shape(data)
         return _load_unmarked(data)
 
 
@@ -407,89 +460,138 @@ def decode_value(data: bytes, serializer: Serializer) -> Any:
             raise SerializationError(
                 "the key holds a set, not an ordinary value: read it with kv.sets(name).get(key)"
             ) from None
+        # cbor2 wraps the errors of our own decoders, such as that for a missing time zone.
+        reason = (isinstance(error, cbor2.CBORError) and error.__cause__) or error
         raise SerializationError(
-            f"a stored value of {len(data)} bytes cannot be read back: {error}; was it put with "
+            f"a stored value of {len(data)} bytes cannot be read back: {reason}; was it put with "
             "another serializer?"
         ) from error
 
 
+def decode_values(stored: Sequence[bytes], serializer: Serializer) -> list[Any]:
+    """``decode_value`` for each of many. Small values of the default serializer take one call of
+    cbor2 together. Raises ``SerializationError`` for the first that cannot be read."""
+    if type(serializer) is TypedSerializer and serializer.inner is CBOR:
+        return [*map(serializer.value_type.from_plain, decode_values(stored, CBOR))]
+    if serializer is CBOR and (values := _load_joined(stored)) is not None:
+        return values
+    return [decode_value(data, serializer) for data in stored]
+
+
+def _load_joined(stored: Sequence[bytes]) -> list[Any] | None:
+    """Decode the values as one array, in which each is followed by its mark, so that a damaged one
+    cannot run into the next. None if they must be decoded one by one."""
+    count = len(stored)
+    if count < _JOINED_MIN or sum(map(len, stored)) > count * _JOINED_MEAN_BYTES_MAX:
+        return None
+    if not all(map(bytes.endswith, stored, repeat(_DEFAULT))):
+        return None
+    items = b"".join(map(bytes.removeprefix, stored, repeat(EVICTABLE))).split(_DEFAULT)
+    if len(items) == count + 1:  # else a value contains the mark
+        with ignoring(cbor2.CBORError, ValueError):
+            head = _LONG_ARRAY_HEAD + (2 * count).to_bytes(4)
+            both: list[Any] = _load_closed(head + _DEFAULT_ITEM.join(items))
+            if both[1::2] == [_DEFAULT] * count:
+                return both[::2]
+    return None
+
+
 @cache
-def _atoms() -> tuple[Any, ...]:
-    """Types that contain no other values. They are imported for the first value that may need them.
-    By then the application has imported their modules, and most values never need any."""
-    from datetime import date, datetime
-    from decimal import Decimal
-    from uuid import UUID
+def _atoms() -> ModuleType:
+    """The module ``atoms``, which is imported for the first value that may need it."""
+    from dynamokv.api.serializers import atoms
 
-    _ENCODERS[datetime] = cbor2.CBOREncoder.encode_datetime
-    _ENCODERS[date] = cbor2.CBOREncoder.encode_date
-    _ENCODERS[Decimal] = cbor2.CBOREncoder.encode_decimal
-    _ENCODERS[UUID] = cbor2.CBOREncoder.encode_uuid
-    # ``_check_atom`` and ``_as_base`` find the last four by their positions.
-    return *PLAIN, datetime, date, Decimal, UUID
+    _ENCODERS.update(atoms.ENCODERS)
+    return atoms
 
 
-def _check(value: Any, depth: int, shape: bytearray, known: _Known, bytes_max: float) -> int:
-    """Refuse values that would not be equal after a round trip, and record which arrays are
-    tuples. Returns a size that the encoding has at least, and raises ``_Oversized`` beyond
-    ``bytes_max``. A part in ``known`` is not entered again, however often it is shared."""
-    if not isinstance(value, _CONTAINERS):
-        return _check_atom(value)
+def _check(value: Any, depth: int, found: _Survey) -> int:
+    """Refuse values that would not come back as they are, and fill in the survey. Returns a size
+    that the encoding has at least. A large part is entered once, however often it is shared."""
+    kind = type(value)
+    if kind is not dict and kind is not list:
+        found.is_plain = False
+        if not isinstance(value, _CONTAINERS):
+            return _check_atom(value, found)
+    shape = found.shape
     # The earlier check holds only if the part is nested no deeper here than it was there.
-    if known and (found := known.get(id(value))) and depth <= found[0]:
-        shape += found[1]
-        if len(shape) > bytes_max:
+    if found.known and (earlier := found.known.get(id(value))) and depth <= earlier[0]:
+        shape += earlier[1]
+        if len(shape) > found.bytes_max:
             raise _Oversized(len(shape))
-        return found[2]
+        return earlier[2]
     if depth == limits.VALUE_DEPTH_MAX:
         raise ValueError(
             f"the value is nested deeper than {limits.VALUE_DEPTH_MAX} levels, or contains itself"
         )
-    items: Iterable[Any] = value
     start = len(shape)
-    size = len(value)
-    if isinstance(value, dict):
-        items = dict.values(value)
-        size = _check_keys(value)
-    elif is_array := isinstance(value, (list, tuple)):
+    if kind is list:
+        shape += b"0"
+        size = _check_items(value, depth, found)
+    elif kind is dict or isinstance(value, dict):
+        size = _check_keys(value, found) + _check_items(dict.values(value), depth, found)
+    elif isinstance(value, (list, tuple)):
         shape += b"1" if isinstance(value, tuple) else b"0"
+        size = _check_items(value, depth, found)
+    else:
+        converted = found.converted
+        size = _check_items(value, depth, found)
+        del shape[start:]  # all arrays within a set are tuples, so they need no bits
+        if found.converted > converted and size <= found.bytes_max:
+            _check_distinct(value, "items of a set")
+    if size > _REMEMBERED_BYTES:
+        if size > found.bytes_max:
+            raise _Oversized(size)
+        found.known[id(value)] = depth, shape[start:], size, value
+    return size
+
+
+def _check_items(items: Collection[Any], depth: int, found: _Survey) -> int:
+    """``_check`` for the items of a container at this depth."""
+    size = len(items)
     for item in items:
-        if (kind := type(item)) in _STRINGS:
+        if (kind := type(item)) is str or kind is bytes:
             size += len(item)
         elif kind is int:
             size += item.bit_length() >> 3
         elif kind not in PLAIN:
-            size += _check(item, depth + 1, shape, known, bytes_max)
-    # This is a set. All arrays within it are tuples, so they need no bits in the shape.
-    if items is value and not is_array:
-        del shape[start:]
-    if size > _REMEMBERED_BYTES:
-        if size > bytes_max:
-            raise _Oversized(size)
-        known[id(value)] = depth, shape[start:], size, value
+            size += _check(item, depth + 1, found)
     return size
 
 
-def _check_keys(value: dict[Any, Any]) -> int:
+def _check_keys(value: dict[Any, Any], found: _Survey) -> int:
     """``_check`` for the keys of a dict."""
-    size = dict.__len__(value)
-    has_subclasses = False
+    size = 0
+    converted = found.converted
     if type(value) is not dict:
         _ENCODERS[type(value)] = _encode_underlying_dict
     for key in dict.keys(value):
-        if type(key) in _STRINGS:
+        if (kind := type(key)) is str or kind is bytes:
             size += len(key)
-        elif type(key) is int:
+        elif kind is int:
             size += key.bit_length() >> 3
-        elif type(key) not in PLAIN:
-            if not isinstance(key, (Unencoded, _atoms())):
+        elif kind not in PLAIN:
+            if not isinstance(key, (Unencoded, *PLAIN, *_atoms().TYPES)):
                 raise TypeError(f"a dict key of type {_type_name(key)} is not supported")
-            size += _check_atom(key)
-            has_subclasses |= type(key) not in _atoms()
-    keys = [*dict.keys(value)] if has_subclasses else ()
-    if keys and len(set(_loads(_dumps(keys, encoders=_ENCODERS)))) < len(keys):
-        raise ValueError("two keys of a dict would be equal once stored as their base type")
+            found.is_plain = False
+            size += _check_atom(key, found)
+    if found.converted > converted and size <= found.bytes_max:
+        _check_distinct(dict.keys(value), "keys of a dict")
     return size
+
+
+def _check_distinct(members: Collection[Any], name: str) -> None:
+    """Refuse keys or items that a reader would take for the same, with their details or without."""
+    from dynamokv.api.serializers import details
+
+    item, encoded = details.dump(set(members), _ENCODERS)
+    with ignoring(cbor2.CBORError):
+        readings = _load_closed(item), _load_closed(*details.tagged(item, _load_closed(encoded)))
+        if all(len(it) == len(members) for it in readings):
+            return
+    raise ValueError(
+        f"two {name} would be equal once stored, as the same instant or as their base type"
+    )
 
 
 def _encode_underlying_dict(encoder: cbor2.CBOREncoder, value: dict[Any, Any]) -> None:
@@ -504,90 +606,66 @@ def _type_name(value: object) -> str:
     return kind.__name__ if kind.__module__ == "builtins" else f"{kind.__module__}.{kind.__name__}"
 
 
-def _check_atom(value: object) -> int:
-    """``_check`` for a value that contains no others."""
-    if isinstance(value, (str, bytes)):
-        return len(value)
-    if type(value) is Unencoded:
-        raise ValueTooLarge(value.reason)
-    if not isinstance(value, _atoms()):
-        raise TypeError(f"the default serializer has no encoding for {_type_name(value)}")
-    if type(value) not in _atoms() and not isinstance(value, (int, float)):
-        _ENCODERS[type(value)] = _encode_as_base
-        value = _as_base(value)
-    _check_round_trip(value)
-    # Encoding a Decimal takes quadratic time. Each five of its digits need over two bytes.
-    number: Any = value
-    return len(number.as_tuple().digits) * 2 // 5 if type(value) is _atoms()[-2] else 0
+def _check_atom(value: object, found: _Survey) -> int:
+    """``_check`` for a value that contains no others, and is not of a ``PLAIN`` type."""
+    atoms = _atoms()
+    if type(value) not in atoms.TYPES:
+        found.converted += 1
+        if isinstance(value, (str, bytes)):
+            return len(value)
+        if isinstance(value, (int, float)):
+            return 0
+        if type(value) is Unencoded:
+            raise ValueTooLarge(value.reason)
+        if not isinstance(value, atoms.TYPES):
+            raise TypeError(f"the default serializer has no encoding for {_type_name(value)}")
+        _ENCODERS[type(value)] = atoms.encode_as_base
+        value = atoms.as_base(value)
+    size: int = atoms.check(value)
+    if atoms.detail_of(value):
+        found.has_details = True
+        found.converted += 1
+    return size
 
 
-def _as_base(value: Any) -> Any:
-    """An instance of a subclass, such as a time of pandas or pendulum, as its storable base."""
-    datetime, date, decimal, uuid = _atoms()[-4:]
-    if isinstance(value, decimal):
-        return decimal(value)
-    if isinstance(value, uuid):
-        return uuid(int=value.int)
-    if not isinstance(value.year, int):
-        raise ValueError("NaT is no time: store None")
-    if not isinstance(value, datetime):
-        return date(value.year, value.month, value.day)
-    if getattr(value, "nanosecond", 0):
-        raise ValueError("a datetime has no nanoseconds: store value.floor('us')")
-    clock = value.hour, value.minute, value.second, value.microsecond, value.tzinfo
-    return datetime(value.year, value.month, value.day, *clock, fold=value.fold)
+def _dump_with_details(value: object, shape: bytearray) -> bytes:
+    from dynamokv.api.serializers import details
+
+    item, encoded = details.dump(value, _ENCODERS)
+    behind = _with_length(encoded) + _with_length(_HAS_DETAILS + _packed(shape))
+    return item + behind + _DEFAULT_WITH_TUPLES
 
 
-def _encode_as_base(encoder: cbor2.CBOREncoder, value: object) -> None:
-    encoder.encode(_as_base(value))
+def _load_with_shape(data: bytes) -> object:
+    """Decode a value that has tuples or details."""
+    packed, end = _part_before(data, len(data) - _MARK_BYTES)
+    # The slice drops ``0b``, and the leading 1 that ``_packed`` has added.
+    shape = bin(int.from_bytes(packed))[3:]
+    if packed.startswith(_HAS_DETAILS):
+        from dynamokv.api.serializers import details
 
-
-def _check_round_trip(value: object) -> None:
-    import datetime
-    from decimal import Decimal
-
-    if isinstance(value, Decimal) and value.is_nan():
-        raise ValueError("Decimal('NaN') is not supported: store None, or float('nan')")
-    if not isinstance(value, datetime.datetime):
-        return
-    offset = value.utcoffset()
-    if offset is None:
-        raise ValueError("a datetime needs a time zone: use datetime.now(UTC), for example")
-    # Only the offset is stored, not the zone. A time in an hour that its zone skips or repeats is
-    # not equal to any time of another zone (PEP 495).
-    if value != value.replace(tzinfo=datetime.timezone(offset)):
-        raise ValueError(
-            "the datetime is in an hour that its time zone skips or repeats: "
-            "store value.astimezone(UTC)"
-        )
-    # RFC 3339 has offsets of whole minutes only, and cbor2 reads just some of the others.
-    if (offset.seconds % 60 or offset.microseconds) and not _reads_back(value):
-        raise ValueError(
-            f"the datetime's offset from UTC, {offset.total_seconds():g} s, is not whole "
-            "minutes: store value.astimezone(UTC)"
-        )
-
-
-def _reads_back(value: object) -> bool:
-    try:
-        return bool(_load_closed(_dumps(value)) == value)
-    except cbor2.CBORError as error:
-        raise_interrupt(error)
-        return False
+        encoded, end = _part_before(data, end)
+        value = _load_closed(*details.tagged(data[:end], _load_closed(encoded)))
+    else:
+        value = _load_closed(data)
+    return _with_tuples(value, iter(shape)) if "1" in shape else value
 
 
 def _packed(shape: bytearray) -> bytes:
-    """The bits as a number, with a leading 1 that preserves leading zeros, and the number's length
-    in bytes."""
-    size = len(shape) // 8 + 1
-    return int(b"1" + shape, 2).to_bytes(size) + size.to_bytes(_SHAPE_LENGTH_BYTES)
+    """The bits as a number, with a leading 1 that preserves leading zeros."""
+    return int(b"1" + shape, 2).to_bytes(len(shape) // 8 + 1)
 
 
-def _unpacked(data: bytes) -> Iterator[str]:
-    end = len(data) - _MARK_BYTES - _SHAPE_LENGTH_BYTES
-    size = int.from_bytes(data[end:-_MARK_BYTES])
-    # The slice drops ``0b``, and the leading 1 that ``_packed`` has added.
-    return iter(bin(int.from_bytes(data[end - size : end]))[3:])
+def _with_length(part: bytes) -> bytes:
+    return part + len(part).to_bytes(_LENGTH_BYTES)
+
+
+def _part_before(data: bytes, end: int) -> tuple[bytes, int]:
+    """The part that ``_with_length`` has ended here, and where it begins."""
+    stop = end - _LENGTH_BYTES
+    if (start := stop - int.from_bytes(data[stop:end])) <= 0:
+        raise ValueError("the stored value is damaged")
+    return data[start:stop], start
 
 
 def _with_tuples(value: Any, shape: Iterator[str]) -> Any:

@@ -17,10 +17,11 @@ from __future__ import annotations
 
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping
+from datetime import UTC, datetime
 from decimal import Decimal
 from math import nan
 from numbers import Real
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from dynamokv.util.interrupts import ignoring
 
@@ -28,6 +29,8 @@ Path: TypeAlias = tuple[Any, ...]
 """The keys, positions and field names that lead to a part of a value."""
 
 Change: TypeAlias = tuple[Path, Any]
+
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
 
 class ValueMerger:
@@ -143,6 +146,9 @@ class ValueMerger:
             return dict, frozenset(map(self.fingerprint, item.items()))
         if _is_nan(item):
             return (nan,)
+        # Within one zone, ``==`` takes the two passes of a repeated hour for the same.
+        if isinstance(item, datetime) and item.tzinfo is not None:
+            return datetime, item - _EPOCH
         with ignoring(TypeError):
             return frozenset({item})
         return _Unhashable(item)

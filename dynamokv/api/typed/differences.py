@@ -85,7 +85,10 @@ def _differences(
     if kind is not type(back) and not _may_replace(given, back):
         yield path, _change_of_class(kind, type(back))
     elif isinstance(given, (datetime, time)) and not _keeps_zone(given, back):
-        cure = "convert it to UTC, and keep the zone in a field of type ZoneInfo"
+        cure = (
+            "only the default serializer keeps a zone, and only a datetime's ZoneInfo; else store "
+            "UTC, and the zone in a field of type ZoneInfo"
+        )
         yield path, f"this {kind.__name__} would be read back without its time zone: {cure}"
     elif (pairs := _pairs(given, back)) is None:
         yield path, _change_of_value(given, back)
@@ -130,7 +133,7 @@ def origin_of(value: Any) -> Any:
 
 
 def _keeps_zone(given: datetime | time, back: datetime | time) -> bool:
-    """Only the offset is stored, which is all there is to a zone whose clocks never change."""
+    """The offset alone will do for a zone whose clocks never change."""
     if given.tzinfo is None or given.tzinfo == back.tzinfo:
         return True
     offset = given.tzinfo.utcoffset(None)

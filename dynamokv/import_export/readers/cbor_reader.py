@@ -14,14 +14,12 @@ from typing import Any, Final, NoReturn
 import cbor2
 
 from dynamokv import limits
+from dynamokv.api.serializers.decimals import decimal_of
 from dynamokv.errors import BackupError
 from dynamokv.import_export.readers.file_input import Entries, PeekableFile, TooLarge, located
 
 ENTRY_BYTES_MAX: Final = 4 * limits.VALUE_BYTES_MAX
 """An entry with its type tags. Each byte may become a list or dict of 70 bytes in memory."""
-
-DECIMAL_BITS_MAX: Final = 1 << 18
-"""The digits of a Decimal, some 79,000. Converting them takes quadratic time."""
 
 _DECIMAL: Final = 4
 
@@ -80,9 +78,10 @@ def _refuse_type(*_: Any) -> NoReturn:
 
 
 def _decimal(parts: Any, _immutable: bool) -> Any:
-    if any(type(part) is not int or part.bit_length() > DECIMAL_BITS_MAX for part in parts):
-        raise ValueError("a decimal number is malformed, or has too many digits")
-    return cbor2.loads(cbor2.dumps(cbor2.CBORTag(_DECIMAL, parts)))
+    try:
+        return decimal_of(parts)
+    except ArithmeticError:
+        raise ValueError("the exponent of a decimal number is out of range") from None
 
 
 _DECODERS: Final[dict[int, Any]] = {

@@ -10,6 +10,7 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any, Final
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -133,6 +134,7 @@ def test_readers_of_a_ring_are_told_about_the_other_serializer() -> None:
 
 
 NAMES = {"UTC": UTC, "date": date, "datetime": datetime, "Decimal": Decimal, "UUID": UUID}
+NAMES |= {"ZoneInfo": ZoneInfo}
 LINES = (Path(__file__).parents[2] / "golden" / "values.txt").read_text("utf-8").splitlines()[1:]
 
 
@@ -142,7 +144,9 @@ def test_a_stored_value_is_read(line: str) -> None:
     value = eval(source, NAMES)  # noqa: S307 of a file of this repository
     found = decode_value(bytes.fromhex(stored), CBOR)
     assert (found, type(found)) == (value, type(value))
-    if version == "2":
+    if version == "5":
+        assert repr(found) == repr(value)
+    if version in ("2", "5"):
         assert encode_value(value, CBOR).hex() == stored
     if version == "4":
         assert evictable_value(encode_value(value, CBOR)).hex() == stored

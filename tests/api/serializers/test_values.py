@@ -42,6 +42,7 @@ SAME: list[Any] = [
     uuid.UUID(int=0), uuid.UUID(int=2**128 - 1), [uuid.UUID(int=5)] * 3,
     (), (1, (2, [3, ()])), {"a": (1,), "b": [(2,), [3]], "c": {(4, (5,))}, "d": (6, {"e": (7,)})},
     [()] * 1000, [(n, [n]) for n in range(100)], Decimal("9" * 100), Decimal("1E+999999"),
+    dt.datetime(2026, 10, 25, 2, 30, tzinfo=ZoneInfo("Europe/Paris")), Decimal("-Infinity"),
 ]  # fmt: skip
 
 
@@ -81,7 +82,6 @@ REFUSED: list[Any] = [
     [dt.datetime(2026, 1, 2)], {(1, 2): 3}, {frozenset(): 1}, {"a": [Point()]}, {Point()}, "\ud800",
     ["\ud800"], {"\ud800": 1}, Exception("x"), Decimal("NaN"), [Decimal("sNaN")],
     {Decimal("NaN"): 1}, cbor2.undefined, cbor2.CBORSimpleValue(3), cbor2.CBORTag(4, [1, 2]),
-    dt.datetime(2026, 10, 25, 2, 30, tzinfo=ZoneInfo("Europe/Paris")),
     {dt.datetime(2026, 1, 2): 1}, deque([1]), Record(1),
 ]  # fmt: skip
 
@@ -106,7 +106,6 @@ def test_what_goes_in_comes_out(kv: BlockingStore, key: str, value: Any) -> None
         (Name("text"), "text"),
         (defaultdict(list, a=[1]), {"a": [1]}),
         (OrderedDict(a=(1,)), {"a": (1,)}),
-        (Decimal("-Infinity"), -math.inf),
     ],
 )
 def test_what_comes_out_as_its_nearest_kin(node: dynamokv.Node, value: Any, found: Any) -> None:
@@ -168,9 +167,10 @@ def test_depth_has_a_limit(node: dynamokv.Node, kind: str) -> None:
 
 @pytest.mark.parametrize(
     "innermost",
-    [1, Decimal("1.5"), uuid.UUID(int=7), 2**100, dt.datetime(2026, 1, 2, tzinfo=UTC), ()],
+    [1, Decimal("1.5"), uuid.UUID(int=7), 2**100, dt.datetime(2026, 1, 2, tzinfo=UTC), (),
+     Decimal("-0"), Decimal(2**100)],
     ids=lambda value: type(value).__name__,
-)
+)  # fmt: skip
 def test_whatever_is_accepted_can_be_read_back(innermost: Any) -> None:
     """Sets and some atoms count twice in CBOR. What is stored and never readable is lost."""
     for depth in range(limits.VALUE_DEPTH_MAX - 3, limits.VALUE_DEPTH_MAX + 3):

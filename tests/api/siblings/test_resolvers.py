@@ -17,6 +17,7 @@ from random import Random
 from types import SimpleNamespace
 from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, TypeVar
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import pydantic
 import pytest
@@ -331,3 +332,10 @@ def test_a_function_can_neither_return_a_coroutine_nor_empty_an_entry(node, key)
         node.bucket("b", resolver=lambda values: awaited([*values])).get(key)
     entry = node.bucket("b", resolver=list.pop).read(key)
     assert (entry.value, entry.value, entry.values) == (1, 1, [2, 1])
+
+
+def test_union_keeps_both_passes_of_a_repeated_hour():
+    first = datetime(2027, 10, 31, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"))
+    second = first.replace(fold=1)
+    merged = resolved(union, [[second], [first], [first.astimezone(UTC)]])
+    assert [it.timestamp() for it in merged] == [first.timestamp(), second.timestamp()]

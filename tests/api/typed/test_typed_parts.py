@@ -4,7 +4,7 @@ import sys
 import traceback
 from collections import deque
 from dataclasses import dataclass, field, make_dataclass
-from datetime import UTC, datetime, timedelta, timezone
+from datetime import UTC, datetime, time, timedelta, timezone
 from functools import cached_property
 from json import dumps, loads
 from types import SimpleNamespace
@@ -71,10 +71,7 @@ def entity(**attributes):
 @pytest.mark.parametrize(
     ("kind", "value", "problem"),
     [
-        (datetime, BERLIN, "without its time zone"),
-        (set[datetime], {BERLIN}, "without its time zone"),
-        (dict[datetime, int], {BERLIN: 1}, "without its time zone"),
-        (Secret[datetime], Secret(BERLIN), "without its time zone"),
+        (time, BERLIN.timetz(), "without its time zone"),
         (datetime, datetime(2027, 10, 31, 2, 30, fold=1), "another value"),
         (Tag, Tag("a", Tag("b")), "note: Tag would be read back as dict"),
         (set[Tag], {Tag("a", (1,))}, "note: tuple would be read back as list"),
@@ -92,6 +89,10 @@ def test_a_value_that_would_lose_a_part_is_refused(node, key, kind, value, probl
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
+        (datetime, BERLIN),
+        (set[datetime], {BERLIN}),
+        (dict[datetime, int], {BERLIN: 1}),
+        (Secret[datetime], Secret(BERLIN)),
         (datetime, BERLIN.astimezone(ZoneInfo("UTC"))),
         (datetime, BERLIN.astimezone(timezone(timedelta(hours=2)))),
         (tuple[datetime, ZoneInfo], (BERLIN.astimezone(UTC), BERLIN.tzinfo)),

@@ -1,0 +1,64 @@
+"""Time zones of stored times, as the suffix that RFC 9557 adds to a time: ``[Europe/Berlin]``.
+
+An offset from UTC is not enough for a zone whose clocks change. A reminder for 09:00 that is read
+back with an offset, and moved on by a day, is due at 10:00 once summer time has begun.
+
+Rules:
+    - A zone is known by its name in the IANA database, and is read back as a ``ZoneInfo``.
+    - A zone without such a name is refused, unless its offset never changes.
+    - A stored time stays the same instant, even if the rules of its zone change. Otherwise two
+      hosts with different databases would give it different entries in an index.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime, timezone, tzinfo
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from dynamokv.util.interrupts import ignoring
+
+_FOLD = "[_fold=1]"
+"""Follows the zone of a time whose ``fold`` is 1, as in the second pass of a repeated hour."""
+
+
+def suffix_of(moment: datetime) -> str:
+    """What ``isoformat`` leaves out; empty if the offset says it all. Raises ``ValueError`` for a
+    zone that cannot be stored."""
+    zone = moment.tzinfo
+    if zone is None or type(zone) is timezone:
+        return ""
+    if not isinstance(zone, ZoneInfo) and zone.utcoffset(None) is not None:
+        return ""
+    if (name := _name_of(zone)) and _zone_called(name):
+        return f"[{name}]{_FOLD if moment.fold else ''}"
+    if zone.utcoffset(None) is not None:
+        return ""
+    raise ValueError(
+        f"the datetime's time zone, a {type(zone).__name__}, has no name in the IANA database: "
+        "store value.astimezone(ZoneInfo(name)), or value.astimezone(UTC)"
+    )
+
+
+def in_zone(moment: datetime, suffix: str) -> datetime:
+    """A time with an offset, in the zone of a suffix. Raises ``ValueError`` for an unknown zone."""
+    name = suffix.removesuffix(_FOLD)[1:-1]
+    if moment.tzinfo is None or suffix.removesuffix(_FOLD) != f"[{name}]":
+        raise ValueError("a time zone must follow an offset, as in +01:00[Europe/Berlin]")
+    if (zone := _zone_called(name)) is None:
+        raise ValueError(f"this host lacks the time zone {name!r:.80}: pip install -U tzdata")
+    # ``astimezone`` alone would move a time in the hour that the zone skips.
+    local = moment.replace(tzinfo=zone, fold=int(suffix.endswith(_FOLD)))
+    return local if local.utcoffset() == moment.utcoffset() else moment.astimezone(zone)
+
+
+def _name_of(zone: tzinfo) -> str:
+    for attribute in ("key", "zone", "_filename"):  # of zoneinfo, pytz and dateutil
+        if isinstance(name := getattr(zone, attribute, None), str):
+            return name.rpartition("zoneinfo/")[2]
+    return ""
+
+
+def _zone_called(name: str) -> ZoneInfo | None:
+    with ignoring(ZoneInfoNotFoundError, ValueError, OSError):
+        return ZoneInfo(name)
+    return None
