@@ -448,7 +448,8 @@ class Change:
 
     def _prepare(self, read: _SetRead, others: list[Change]) -> None:
         """Make the write of this change, with as many of the others as possible."""
-        found = _set_to_change(self._scope, read.record)
+        record = read.record if self._removed is not None else stored.without_malformed(read.record)
+        found = _set_to_change(self._scope, record)
         context = read.context
         changes = [self, *filter(self._can_include, others)]
         if not read.has_owner:
@@ -570,8 +571,8 @@ def _set_to_change(scope: Scope, record: bytes) -> stored.StoredSet:
     found = _set_of(scope, record)
     if found.others:
         raise errors.SerializationError(
-            "a key holds an ordinary value beside its set, so the set was not changed: get() both, "
-            "delete the key with kv.bucket(name), and give sets a bucket of their own"
+            "a key holds an ordinary value beside its set, so the set was not changed: move that "
+            "value to a bucket of another name, and delete the key with kv.bucket(name)"
         )
     return found
 

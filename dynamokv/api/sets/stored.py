@@ -61,6 +61,24 @@ def set_in(record: bytes, wall_ms: int) -> StoredSet:
     return StoredSet(state, max(ends) if state.adds and all(ends) else 0, others)
 
 
+def without_malformed(record: bytes) -> bytes:
+    """The record for a delete, which also has to remove the sets that cannot be decoded."""
+    found = records.decode(record) if record else EMPTY
+    sound = tuple([it for it in found.versions if not _is_malformed(it)])
+    if sound == found.versions:
+        return record
+    return records.encode(found._replace(versions=sound)) if sound else records.ABSENT
+
+
+def _is_malformed(version: Version) -> bool:
+    try:
+        if is_set(version.value):
+            decode(version)
+    except SerializationError:
+        return True
+    return False
+
+
 def encode(state: SetState) -> bytes:
     """The value that stores a state. It may be larger than a value may be."""
     # A new add has no dot yet. It is stored with the time 0, which ``decode`` replaces.
@@ -80,8 +98,8 @@ def decode(version: Version) -> SetState:
     except (cbor2.CBORError, TypeError, ValueError) as error:
         raise_interrupt(error)  # raises only if the error came from a signal, such as Ctrl-C
         raise SerializationError(
-            f"a stored set of {len(version.value):,} bytes is malformed: {error}; delete its key "
-            "with kv.bucket(name).delete(key)"
+            f"a stored set of {len(version.value):,} bytes is malformed: {error}; delete it "
+            "with kv.sets(name).delete(key)"
         ) from error
     by_id = {
         # Without their constructors, which would cost two calls for each addition to a set.

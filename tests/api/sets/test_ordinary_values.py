@@ -6,6 +6,9 @@ import pytest
 
 import dynamokv
 from dynamokv import backup
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing import calls
+from dynamokv.records.set_values import SET_HEADER
 from dynamokv.testing import Ring
 
 PROFILE = {"city": "London"}
@@ -64,7 +67,7 @@ def test_a_set_that_has_ended_is_no_obstacle(ring, end):
     users, roles = ring[0].bucket("users"), ring[0].sets("users", consistency="ALL")
     roles.add("ada", "admin", ttl=5)
     if end == "delete":
-        users.delete("ada", consistency="ALL")
+        roles.delete("ada")
     elif end == "discard":
         roles.discard("ada", "admin")
     else:
@@ -81,6 +84,10 @@ def test_a_fallback_member_refuses_a_put_over_a_set_in_its_hints():
         kv.sets("users").add("ada", *ROLES)
         with pytest.raises(dynamokv.UsageError, match="set"):
             kv.bucket("users")["ada"] = PROFILE
+        ring.heal()
+        kv.bucket("users").delete("ada")
+        ring.advance(30)
+        assert kv.sets("users").get("ada") == ROLES
 
 
 @pytest.mark.parametrize("set_first", [True, False])
@@ -111,7 +118,8 @@ def assert_both_stay(ring, folder):
     assert (users["ada"], roles.get("ada")) == (PROFILE, ROLES)
     backup.create(ring[0], folder)
     users.delete("ada")
-    assert roles.get("ada") == set()
+    assert (users.get("ada"), roles.get("ada")) == (None, ROLES)
+    roles.delete("ada")
     backup.restore(ring[0], folder)
     assert (users["ada"], roles.get("ada")) == (PROFILE, ROLES)
 
@@ -124,3 +132,56 @@ def test_a_restore_may_overwrite_a_set(ring, tmp_path):
     ring[0].sets("users").add("ada", *ROLES)
     backup.restore(ring[0], tmp_path, overwrite=True)
     assert users.read("ada").values == [PROFILE]
+
+
+@pytest.mark.parametrize("resolver", ["latest", "union"])
+@pytest.mark.parametrize("end", ["delete", "batch_delete", "clear"])
+def test_ordinary_deletes_leave_a_set(ring, end, resolver):
+    """They removed it."""
+    users, roles = ring.client().bucket("users", resolver=resolver), ring[0].sets("users")
+    roles.add("ada", *ROLES)
+    users["bob"] = PROFILE
+    if end == "delete":
+        receipt = users.delete("ada")
+        with pytest.raises(dynamokv.UsageError, match="set"):
+            users.put("ada", PROFILE, context=receipt.context)
+        users.delete("bob")
+    elif end == "batch_delete":
+        users.batch_delete(["ada", "bob"])
+    else:
+        users.clear()
+    ring.advance(200)  # Tombstones are collected.
+    assert ("bob" in users, dict(roles.items())) == (False, {"ada": ROLES})
+    roles.discard("ada", "admin")
+    assert roles.get("ada") == {"editor"}
+
+
+def test_a_delete_leaves_a_set_that_its_coordinator_has_missed(ring):
+    ring.partition([ring[0]])
+    ring.advance(3)
+    ring[1].sets("users").add("ada", *ROLES)
+    ring[0].bucket("users").delete("ada", consistency="ONE")
+    ring.heal()
+    ring[0].bucket("users").delete("ada")
+    ring.advance(10)
+    assert ring[0].sets("users").get("ada") == ROLES
+
+
+def test_a_clear_leaves_more_sets_than_fit_into_a_message():
+    with dynamokv.join(partitions=8) as kv, dynamokv.join(seeds=[kv.address], partitions=8):
+        for number in range(80):
+            kv.sets("large").add(str(number), bytes(400_000))
+        kv.bucket("large").clear()
+        assert len([*kv.sets("large")]) == 80
+
+
+def test_a_malformed_set_can_be_deleted(ring):
+    sets = ring[0].sets("users")
+    internals = Internals(ring[0].bucket("users"))
+    scope = internals.scope
+    request = calls.writing(scope).request([scope.name("ada")], [SET_HEADER], [])
+    internals.run(calls.write(scope, request.names, request))
+    with pytest.raises(dynamokv.SerializationError, match=r"sets\(name\).delete"):
+        sets.get("ada")
+    sets.delete("ada")
+    assert sets.get("ada") == set()

@@ -1,4 +1,4 @@
-"""A put of an ordinary value never replaces a set, whoever has that set."""
+"""A put of an ordinary value, or a delete, never replaces a set, whoever has that set."""
 
 import pytest
 
@@ -54,13 +54,13 @@ def test_a_value_that_merely_contains_the_header_is_replaced():
 
 
 @pytest.mark.parametrize("tombstone", [False, True])
-def test_an_owner_reports_its_set_only_to_a_delete(tombstone):
+def test_an_owner_does_not_report_its_set(tombstone):
     """The coordinator had missed the set, and replaced it in a second round."""
     lone = holding((OTHER, NOW, SET))
     write = records.encode_over(None, ELSE, NOW, b"", tombstone=tombstone, expires_ms=0)
     lone.receive(lone.peers[0], m.Replicate(8, 1, 1000, [lone.row], [write]))
     [answer] = [it.message for it in lone.durable() if type(it) is e.Send]
-    assert type(answer) is (m.Siblings if tombstone else m.Replicated)
+    assert type(answer) is m.Replicated
 
 
 def test_a_set_that_arrives_before_the_second_round_stays():
@@ -75,3 +75,15 @@ def test_a_key_that_has_both_kinds_takes_a_further_sibling():
     """A restore writes the siblings of such a key one after the other."""
     lone = holding((OTHER, NOW, SET), (ELSE, NOW, b"older"))
     assert values_sent(lone.put(b"newer", contexts=[NOTHING_SEEN])) == {SET, b"older", b"newer"}
+
+
+@pytest.mark.parametrize("value", [b"profile", LARGE])
+def test_a_delete_replaces_only_the_ordinary_value(value):
+    """It removed the set of the same name."""
+    lone = holding((OTHER, NOW, SET), (ELSE, NOW, value))
+    assert values_sent(lone.put(b"", delete=True)) == {SET, b""}
+
+
+def test_a_delete_keeps_the_set_in_its_second_round():
+    lone = holding((OTHER, NOW, SET))
+    assert values_sent(shown(lone, lone.put(b"", delete=True), ELSEWHERE)) == {SET, b""}
