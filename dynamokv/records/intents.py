@@ -19,6 +19,7 @@ import cbor2
 
 from dynamokv.causality.hlc import WALL_MS_MAX
 from dynamokv.records.keys import is_atomic_name, is_atomic_row
+from dynamokv.records.receipts import is_receipt_of_delete
 from dynamokv.records.registers import latest
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import U64_MAX
@@ -102,13 +103,15 @@ def without_values(content: bytes) -> bytes:
     return intent._replace(old=b"", old_expires_ms=0, new=new, new_expires_ms=0).encode()
 
 
-def is_hold_without_growth(key: bytes, record: bytes) -> bool:
-    """Whether a row has an intent whose new value is no longer than its old one. The room for that
-    intent returns at its release."""
+def grows_only_briefly(key: bytes, record: bytes) -> bool:
+    """Whether the room for a row returns by itself. That holds for an intent whose new value is no
+    longer than its old one, at its release, and for the receipt of a delete, at its expiry."""
     with suppress(ValueError):
         register = latest(record) if is_atomic_row(key) else None
         if register and (intent := intent_in(register.content)):
-            return len(intent.new or b"") <= len(intent.old)
+            new = intent.new or b""
+            return len(new) <= len(intent.old) or is_receipt_of_delete(key, new)
+        return register is not None and is_receipt_of_delete(key, register.content)
     return False
 
 

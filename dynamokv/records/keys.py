@@ -120,7 +120,8 @@ BUILD_BUCKET: Final = b"dynamokv.builds"
 RECEIPT_BUCKET: Final = b"dynamokv.requests"
 """The atomic bucket of the receipts of writes with a ``request`` id."""
 
-_TRANSIENT: Final = (_LEASES, bytes((_ATOMIC + len(RECEIPT_BUCKET),)) + RECEIPT_BUCKET)
+_RECEIPTS: Final = bytes((_ATOMIC + len(RECEIPT_BUCKET),)) + RECEIPT_BUCKET
+_TRANSIENT: Final = (_LEASES, _RECEIPTS)
 
 BARRIER_BUCKET: Final = b"dynamokv.barriers"
 """The bucket of the keys that barriers delete (``protocol/coordinator/lost_write.py``). It holds no
@@ -258,6 +259,11 @@ def is_lease_name(name: bytes) -> bool:
 def is_lock_row(key: bytes) -> bool:
     """Whether this is the key of the row of a lock or an election."""
     return key.startswith(_LEASES, ROW_PREFIX_BYTES)
+
+
+def is_receipt_row(key: bytes) -> bool:
+    """Whether this is the key of the row of a receipt."""
+    return key.startswith(_RECEIPTS, ROW_PREFIX_BYTES)
 
 
 def is_transient_name(name: bytes) -> bool:

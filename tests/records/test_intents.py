@@ -10,8 +10,8 @@ from dynamokv.causality.vector_clock import Dot, Version
 from dynamokv.records.intents import (
     INTENT,
     WriteIntent,
+    grows_only_briefly,
     intent_in,
-    is_hold_without_growth,
     without_values,
 )
 from dynamokv.records.keys import atomic_name, name_of, row_key
@@ -88,7 +88,7 @@ def test_other_shapes_are_refused(content):
 def test_only_a_hold_whose_value_does_not_grow_gives_its_room_back():
     def gives_back(content, name=NAME):
         register = Register(bytes(24), 1, 0, 0, b"", content).encode()
-        return is_hold_without_growth(row_key(0, name), record(Version(Dot(bytes(8), 1), register)))
+        return grows_only_briefly(row_key(0, name), record(Version(Dot(bytes(8), 1), register)))
 
     holds = [PLAIN._replace(old=b"12", new=it).encode() for it in (None, b"", b"34", b"567")]
     assert [*map(gives_back, holds)] == [True, True, True, False]

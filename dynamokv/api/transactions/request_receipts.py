@@ -9,7 +9,8 @@ Rules:
     - A write whose condition does not hold leaves a receipt too, or its repeat might be applied. A
       write that raises leaves none.
     - The write's key also remembers the id's *token*, which the commit carries. That is all that a
-      client of 0.9.0 stores and looks for, and all that a delete stores in a full ring.
+      client of 0.9.0 stores and looks for.
+    - The receipt of a delete is marked, so that a full ring takes it (``records/receipts.py``).
     - The token is asked for before the receipt is read. So a token without a receipt never belongs
       to a write that has one, whose digest would go unchecked.
 """
@@ -71,7 +72,7 @@ class RequestReceipt:
         receipt = yield from keys.send(self._name, Action.READ, waits=True)
         if receipt.applied:
             stored: Any = CBOR.loads(receipt.content[len(VALUE) :])
-            digest, version, number = stored
+            digest, version, number, *_ = stored
             if digest != self._digest:
                 raise errors.UsageError(
                     f"this request id was used for another call of {describe_key(self._item)} "
@@ -108,7 +109,8 @@ class RequestReceipt:
         space.on_primary_held = note_version
 
     def _stored(self, version: int, number: int) -> KeyCopy:
-        content = VALUE + CBOR.dumps([self._digest, version, number])
+        mark = [] if self._request.content else [True]  # only a delete has no content
+        content = VALUE + CBOR.dumps([self._digest, version, number, *mark])
         return KeyCopy(version=1, content=content, ttl_ms=_TTL_MS)
 
     def _answer(self, version: int, number: int) -> AtomicDone:

@@ -10,7 +10,7 @@ from dynamokv.config.engines import LSM, MEMORY, ROCKSDB, name_of
 from dynamokv.ports import StorageEngine
 from dynamokv.protocol.extensions.eviction.candidates import is_evictable
 from dynamokv.records import keys as row_keys
-from dynamokv.records.intents import is_hold_without_growth
+from dynamokv.records.intents import grows_only_briefly
 from dynamokv.runtime.engines.interface import check_interface
 from dynamokv.runtime.engines.ownership import EngineClaim, check_mark
 from dynamokv.runtime.startup.access import close_to_others
@@ -79,13 +79,13 @@ def _memory_engine(config: NodeConfig) -> MemoryEngine:
     if (bound := store_bound(config)) is None:
         return MemoryEngine()
     # ``container_bound`` is how errors describe a bound that comes from a container's limit. A full
-    # store still takes a row for which ``is_hold_without_growth`` holds: a transaction's intent,
-    # whose room returns at its release.
+    # store still takes a row for which ``grows_only_briefly`` holds, such as a transaction's
+    # intent, whose room returns at its release.
     return BoundedMemoryEngine(
         bound,
         _is_bookkeeping,
         container_bound(config, "memory"),
-        is_hold_without_growth,
+        grows_only_briefly,
         is_evictable,
     )
 
@@ -107,7 +107,7 @@ def _lsm_engine(config: NodeConfig, directory: Path, *, in_memory: bool) -> LSME
             in_memory=in_memory,
             bound=container_bound(config, "memory" if in_memory else "data directory"),
             room=room,
-            shrinks_again=is_hold_without_growth,
+            shrinks_again=grows_only_briefly,
             lock=PathLock,
         )
     return LSMEngine(directory, options, lock=PathLock, room=room)

@@ -2,6 +2,8 @@
 
 import asyncio
 import io
+import os
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -224,6 +226,33 @@ def test_a_full_ring_still_deletes_and_refuses_other_writes_with_an_id():
         assert not bucket.delete("missing", request="id")
         assert [bucket.delete("small", request="id") for _ in range(2)] == [True, True]
         assert "small" not in bucket
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_on_disk", [False, True])
+def test_a_full_ring_remembers_a_delete_by_its_receipt(tmp_path, is_on_disk):
+    """It stored none, so after 64 writes of the key, the id could be used again."""
+    with ExitStack() as stack:
+        seeds = []
+        for name in "abc":
+            on_disk = {"data_dir": tmp_path / name, "data_bytes_max": 1 << 24}
+            bound = on_disk if is_on_disk else {"memory_bytes_max": 1 << 20}
+            kv = stack.enter_context(dynamokv.join(seeds=seeds[:1], partitions=1, **bound))
+            seeds.append(kv.address)
+        bucket = kv.atomic("b")
+        bucket["key"] = 0
+        with pytest.raises(Overloaded):  # noqa: PT012
+            for number in range(1000):
+                with suppress(dynamokv.Indeterminate, dynamokv.Unavailable):
+                    bucket.put(str(number), os.urandom(50_000))
+        assert not bucket.delete("key", version=1, request="id")
+        for number in range(100):
+            bucket.put("key", number % 10)
+        with pytest.raises(dynamokv.UsageError, match="another call"):
+            bucket.delete("key", request="id")
+        assert [bucket.delete("key", request="other") for _ in range(2)] == [True, True]
+        with pytest.raises(dynamokv.UsageError, match="another call"):
+            bucket.delete("key", version=1, request="other")
 
 
 def test_the_stored_form_is_stable():

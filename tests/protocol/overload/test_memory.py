@@ -6,9 +6,9 @@ from dynamokv.errors import CorruptionError
 from dynamokv.ports import Bound
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing import progress
-from dynamokv.protocol.overload.memory import any_grows, memory_full
+from dynamokv.protocol.overload.memory import any_grows, atomic_grows, memory_full
 from dynamokv.records.intents import INTENT, Release
-from dynamokv.records.keys import LEASE_BUCKET, atomic_name, row_key
+from dynamokv.records.keys import LEASE_BUCKET, RECEIPT_BUCKET, atomic_name, row_key
 from dynamokv.records.registers import Register
 from dynamokv.records.set_values import SET_HEADER
 from dynamokv.wire import messages as m
@@ -244,3 +244,14 @@ def test_a_failure_says_that_the_coordinator_had_no_room():
     failure = reply(member.durable(failing="any text"))
     assert failure.no_room
     assert "any text; or add members" in failure.detail
+
+
+@pytest.mark.parametrize("is_held", [False, True])
+@pytest.mark.parametrize(("items", "is_refused"), [(b"\x83", True), (b"\x84", False)])
+def test_of_receipts_only_that_of_a_delete_passes(items, is_refused, is_held):
+    name, content = atomic_name(RECEIPT_BUCKET, b"id"), b"\0" + items + bytes(200)
+    request = hold(content) if is_held else atomic(name, content)
+    register = Register(bytes(BALLOT_BYTES), NOW, 0, 0, b"", request.content)
+    keys = [row_key(0, name)]
+    assert atomic_grows(request, keys, {}.get) == is_refused
+    assert any_grows(keys, [record((ELSE, NOW, register.encode()))], {}.get) == is_refused
