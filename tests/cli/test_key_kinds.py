@@ -100,14 +100,14 @@ def test_the_names_in_hints_can_be_pasted_into_a_shell(kv, run, name):
     kv.bucket(name).ordered(name).put(name, 1)
     bucket = pasted("have keys: (.*)", "keys")
     keys = f"keys {bucket} " + pasted(r"as with (.*) \(see", f"keys {bucket}")
-    prefix = pasted("use the prefix (.*)", f"{keys} -- {shlex.quote(os.fsdecode(name))}*", 2)
+    prefix = pasted("use the prefix (.*)", f"{keys} -- {shlex.quote(os.fsdecode(name))}*", 0)
     assert run(f"{keys} -- {prefix}").out.count("\n") == 1
 
 
-def test_a_plain_bound_among_sort_keys_is_refused_with_the_option(kv, run):
+def test_a_plain_bound_among_sort_keys_gets_a_hint_of_the_option(kv, run):
     kv.bucket("days").ordered("ada")[dynamokv.sort_key(10)] = 1
     keys = "keys --bucket days --ordered ada --stop 11"
-    assert "--sort-key" in run(keys, 2).err
+    assert "--sort-key" in run(keys).err
     assert run(f"{keys} --sort-key").out.count("\n") == 1
 
 

@@ -125,14 +125,20 @@ def test_on_a_terminal_a_listed_key_can_be_pasted_into_a_shell(kv, capsys, monke
     assert sorted(pasted.split(b"\0")[:-1]) == sorted(names)
 
 
-def test_a_pattern_is_refused_unless_keys_begin_with_it(kv, capsys):
+def test_a_pattern_gets_a_hint_unless_keys_begin_with_it(kv, capsys):
     words = ["keys", kv.address, "user:*", "--bucket", "patterns", "--atomic"]
-    assert main(words) == 2
+    assert main(words) == 0
     said = capsys.readouterr()
     assert (said.out, "use the prefix user:\n" in said.err) == ("", True)
     kv.atomic("patterns")["user:*:name"] = 1
     assert main(words) == 0
     assert capsys.readouterr() == ("user:*:name\n", "")
+
+
+def test_delete_removes_a_set(kv):
+    kv.sets("deleted sets").add("ada", "tea")
+    assert main(["delete", kv.address, "ada", "--bucket", "deleted sets"]) == 0
+    assert kv.sets("deleted sets").get("ada") == set()
 
 
 def test_a_ttl_takes_a_unit(kv):

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, Generic
 
 from dynamokv.api.generics import V
-from dynamokv.api.ordered.plain_bounds import note_if_first
+from dynamokv.api.ordered.first_times import note_if_first
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.api.serializers.values import TypedSerializer
 from dynamokv.errors import UsageError, repr_of

@@ -33,7 +33,7 @@ from dynamokv import errors
 from dynamokv.api.atomic import calls
 from dynamokv.api.indexes.index_catalog import IndexCatalog, StoredIndex, catalogs_of, load
 from dynamokv.api.indexes.index_definitions import Index, keys_in
-from dynamokv.api.ordered.plain_bounds import note_if_first
+from dynamokv.api.ordered.first_times import note_if_first
 from dynamokv.api.ordered.sort_keys import SortKeyPart, sort_key
 from dynamokv.api.plumbing.calls import ITEM, ORDINARY, Call, Scope
 from dynamokv.api.plumbing.key_errors import describe_key

@@ -22,12 +22,15 @@ from itertools import islice
 from typing import Any, Final
 
 from dynamokv.api.indexes.index_entries import place_of_entries
-from dynamokv.api.ordered.plain_bounds import SAMPLE_KEYS, note_if_first
+from dynamokv.api.ordered.first_times import note_if_first
 from dynamokv.api.ordered.sort_keys import is_sort_key, sort_key, sort_key_parts
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages.ranges import ListRange, RangeListed
+
+SAMPLE_KEYS: Final = 8
+"""Entries that are examined after an empty result."""
 
 LOOKS: Final = 8
 """Empty queries that are examined, for one index and the same types. One is not enough, because a

@@ -17,7 +17,6 @@ Rules:
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
 from functools import partial
 from itertools import compress, filterfalse
 from typing import Any, Final
@@ -47,9 +46,6 @@ COUNTED: Final = 4096
 FULL_PAGE_ROWS: Final = 8 * limits.SCAN_PAGE_ITEMS
 """What a full page from one copy counts as, however few rows it shows."""
 
-WILDCARD: Final = "*"
-"""What users of Redis put into the argument of ``keys``. Here it is an ordinary character."""
-
 _GONE: Final = object()
 
 _ATOMIC: Final = row_keys.atomic_name(b"", b"")[0]
@@ -60,8 +56,7 @@ class Pages(Paged):
     """One listing, and how far it is.
 
     Args:
-        prefix: of the keys. If it is bytes, all keys are shown as bytes. Text with a ``*`` that
-            no key begins with raises ``UsageError``: as a pattern, it would seem to match nothing.
+        prefix: of the keys. If it is bytes, all keys are shown as bytes.
         after: a key; those up to it are left out.
         with_hidden: also list the keys whose values only their expiry or a clear mark hides.
         of_items: list the items whose partition keys have the prefix, by their stored keys.
@@ -102,8 +97,6 @@ class Pages(Paged):
         self._heads: dict[bytes, bytes] = {}  # by row, if some of the last page's may expire
         self._ahead: ReadAhead | None = None
         self._taken: m.Scanned | m.Page | None = None  # while its undecided keys are read
-        # With ``after``, an earlier listing may have found its keys.
-        self._pattern = pattern_in(prefix) if after is None and not of_items else None
 
     def names(self, session: Access, skipped: int = 0) -> Call[list[bytes]]:
         """The storage names of the next page, without their first ``skipped`` bytes. After an
@@ -200,10 +193,6 @@ class Pages(Paged):
             for row, head in self._heads.items()
             if (expires_ms := next_expiry_ms(head, wall_ms))
         }
-        if keys:
-            self._pattern = None
-        elif self.over and self._pattern:
-            raise pattern_error(self._pattern)
         try:
             return list(map(bytes.decode, keys)) if self._text else keys
         except UnicodeDecodeError:
@@ -246,17 +235,9 @@ class PartitionKeys(Paged):
         self._last = b""
         self._pages = Pages(scope, prefix, of_items=True)
         self._text = isinstance(prefix, str)
-        self._pattern = pattern_in(prefix)
 
     def keys(self, session: Access) -> Call[list[Key]]:
-        """The next page. Like ``Pages``, it refuses a pattern that no key begins with."""
-        found = yield from self.next_page(session)
-        if self.over and self._pattern and not self._last:
-            raise pattern_error(self._pattern)
-        return found
-
-    def next_page(self, session: Access) -> Call[list[Key]]:
-        """The next page, whatever the prefix looks like."""
+        """The next page."""
         names = yield from self._pages.names(session)
         self.over = self._pages.over
         found = dict.fromkeys([key_kinds.split_item(name)[0] for name in names])
@@ -277,26 +258,6 @@ def _is_undecided(row: bytes, record: bytes) -> bool:
     is_atomic = row_keys.is_atomic_row(row) and not row_keys.is_lock_row(row)
     is_single = records.are_single([record])
     return is_atomic and (not is_single or records.last_expiry_ms(record) == HELD_MS)
-
-
-def pattern_in(prefix: object) -> str | None:
-    """The prefix, if it may be meant as a pattern."""
-    return prefix if isinstance(prefix, str) and WILDCARD in prefix else None
-
-
-def pattern_error(prefix: str) -> UsageError:
-    return UsageError(
-        f"{not_a_pattern(prefix)}. If the '*' is part of your keys, pass the prefix as bytes"
-    )
-
-
-def not_a_pattern(prefix: str, quoted: Callable[[str], str] = repr) -> str:
-    """The message for a prefix with a wildcard that no key begins with."""
-    meant = prefix.partition(WILDCARD)[0]
-    cure = f"use the prefix {quoted(meant)}" if meant else "leave it out to list all keys"
-    if prefix.rstrip(WILDCARD) != meant:
-        cure += ", and filter the result"
-    return f"no key begins with {prefix!r}: this is a prefix, not a pattern; {cure}"
 
 
 def buckets(session: Access, scope: Scope, atomic: bool) -> Call[list[Key]]:
@@ -376,7 +337,7 @@ def pages_to_clear(session: Access, scope: Scope, prefix: Key) -> Call[list[Page
         return [keys, Pages(scope, with_hidden=True, of_items=True)]
     listed = PartitionKeys(scope, prefix)
     while not listed.over:
-        if found := (yield from listed.next_page(session)):
+        if found := (yield from listed.keys(session)):
             raise UsageError(
                 f"nothing was deleted, because the partition key {found[0]!r} begins with "
                 f"{prefix!r}, and a prefix selects only plain keys: delete the items of one "

@@ -16,9 +16,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.api.batches import batches
-from dynamokv.api.listings.listing import pattern_error, pattern_in
 from dynamokv.api.listings.paged import Paged
-from dynamokv.api.ordered.plain_bounds import refuse_plain_bounds
 from dynamokv.api.ordered.sort_keys import is_sort_key
 from dynamokv.api.plumbing.calls import Call, Key, Level, Scope, is_shown, writing
 from dynamokv.api.plumbing.key_errors import raise_for_page
@@ -41,6 +39,8 @@ GONE: Final = object()
 
 class RangePages(Paged):
     """One range, and what is left of it. The arguments are those of ``OrderedBucket.keys``."""
+
+    _is_unchecked = False
 
     def __init__(
         self,
@@ -70,7 +70,6 @@ class RangePages(Paged):
         self._is_text = isinstance(prefix, str)
         self._left = sys.maxsize if limit is None else int(limit)
         self._page_items = FIRST_PAGE_ITEMS if limit is None else int(limit)
-        self._bounds: dict[str, bytes] = {}
         # Sort keys with start <= key < stop are left. An empty stop is no bound.
         self._start = self._bound("start", start)
         self._stop = self._bound("stop", stop)
@@ -93,14 +92,6 @@ class RangePages(Paged):
             self._narrow(stem, end_of_prefix(stem))
         if cursor := self._bound("after", after):
             self._pass(cursor)
-        # ``_bounds`` has the bounds in text by argument. The first page passes them to
-        # ``_check_bounds``.
-        self._is_unchecked = bool(self._bounds)
-        # Only without other bounds does an empty range show that no key begins with the prefix.
-        is_bounded = any(it is not None for it in (start, stop, after, through))
-        self._pattern = None if is_bounded else pattern_in(prefix)
-        if self._pattern and is_sort_key(stem):
-            self._pattern = None
 
     def keys(self, session: Access) -> Call[list[Key]]:
         """The next page of sort keys. It may be empty. Only the keys that the listing calls
@@ -133,7 +124,6 @@ class RangePages(Paged):
         does not see, because of its clock or its resolver."""
         count = 0
         hidden = copy(self)
-        hidden._pattern = None  # the first pass may leave no key that begins with it
         while not self.over:
             count += yield from self._delete(session, (yield from self.keys(session)))
         # At the time 0 nothing has expired, and no listed key is read to see whether it exists.
@@ -167,9 +157,6 @@ class RangePages(Paged):
         if self._is_unchecked:
             yield from self._check_bounds(request, reply.sort_keys)
             self._is_unchecked = False
-        if self._pattern and not (reply.sort_keys or reply.cursor):
-            raise pattern_error(self._pattern)
-        self._pattern = None
         # Also with a limit: a stale owner may list thousands of deleted keys before the next item.
         self._page_items = max(self._page_items, 2 * len(reply.sort_keys))
         if reply.cursor:
@@ -179,8 +166,8 @@ class RangePages(Paged):
         return reply
 
     def _check_bounds(self, request: ListRange, keys: list[bytes]) -> Call[None]:
-        """Raise if a bound is plain text, although the keys come from ``sort_key``."""
-        return refuse_plain_bounds(self._scope, self._bounds, request, keys)
+        """A subclass that sets ``_is_unchecked`` may examine the first request and its keys."""
+        yield from ()
 
     def _take(self, page: list[Any]) -> list[Any]:
         """Cut a page to what is left of the caller's limit, and count it against that."""
@@ -236,10 +223,7 @@ class RangePages(Paged):
             )
         if not key:
             return b""
-        bound = self._scope.name(key)[len(self._scope.prefix) :]
-        if isinstance(key, str) and argument != "after":
-            self._bounds[argument] = bound
-        return bound
+        return self._scope.name(key)[len(self._scope.prefix) :]
 
 
 def crossed_bounds(start: object, stop: object, through: object) -> str:

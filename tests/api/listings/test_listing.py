@@ -177,38 +177,17 @@ def test_the_ring_may_grow_and_shrink_meanwhile() -> None:
         assert set(shown) == set(KEYS)
 
 
-@pytest.mark.parametrize("method", ["keys", "items"])
 @pytest.mark.parametrize("kind", ["bucket", "atomic"])
-def test_a_pattern_is_refused_unless_keys_begin_with_it(node, kind, method):
-    """``keys("user:*")``, as in Redis, was silently empty."""
-    bucket = getattr(node, kind)(f"patterns of {method}")
-    listing = getattr(bucket, method)
-    bucket["user:1"] = 1
-    with pytest.raises(dynamokv.UsageError, match="use the prefix 'user:'"):
-        list(listing("user:*"))
-    assert list(listing(b"user:*")) == []
-    bucket["user:*"] = 1
-    assert len(list(listing("user:*"))) == 1
-    assert list(listing("user:*", after="user:*")) == []
-
-
-@pytest.mark.parametrize("kind", ["bucket", "atomic"])
-def test_a_pattern_is_refused_among_items_and_partition_keys(node, kind):
-    bucket = getattr(node, kind)("patterns of items")
+def test_a_star_in_a_prefix_is_an_ordinary_character(node, kind):
+    """It raised if no key began with the prefix, which users may have typed."""
+    bucket = getattr(node, kind)("stars")
     items = bucket.ordered("user:1")
-    items["user:1"] = 1
-    for call in (bucket.partition_keys, items.keys, items.items, items.clear):
-        with pytest.raises(dynamokv.UsageError, match="use the prefix 'user:'"):
-            list(call("user:*"))
-    assert [*bucket.partition_keys(b"user:*"), *items.keys(b"user:*")] == []
-    assert list(items.keys(dynamokv.sort_key("user:*"))) == []
-
-    bucket["user:*"] = items["user:*"] = 1
-    assert list(items.keys("user:*")) == ["user:*"]
-    assert list(items.keys("user:*", after="user:*")) == []
-    assert (bucket.clear("user:*"), items.clear("user:*")) == (1, 1)
-    bucket.ordered("user:*")["tea"] = 1
-    assert list(bucket.partition_keys("user:*")) == ["user:*"]
+    bucket["user:1"] = items["user:1"] = 1
+    listings = bucket.keys, bucket.items, bucket.partition_keys, items.keys, items.items
+    assert [[*it("user:*")] for it in listings] == [[]] * 5
+    assert (bucket.clear("user:*"), items.clear("user:*")) == (0, 0)
+    bucket["user:*"] = items["user:*"] = bucket.ordered("user:*")["tea"] = 1
+    assert [len([*it("user:*")]) for it in listings] == [1] * 5
 
 
 def test_the_prefix_of_a_query_may_have_a_star(node):

@@ -8,12 +8,9 @@ import pytest
 
 import dynamokv
 from dynamokv import Consistency, InvalidKey, KeyTooLarge, UsageError, limits, sort_key
-from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.listings import listing
-from dynamokv.api.ordered.plain_bounds import refuse_plain_bounds
 from dynamokv.records.key_kinds import COUNTERS, SEPARATOR, item_key
 from dynamokv.testing import Ring
-from dynamokv.wire.messages.ranges import ListRange
 from tests.api.shared_workers import sharing
 
 
@@ -206,8 +203,7 @@ def test_each_kind_of_bucket_clears_a_prefix(client):
         atomic.put(key, 1)
         sets.add(key, 1)
     for kind in (atomic, sets):
-        with pytest.raises(UsageError, match="use the prefix 'a'"):
-            kind.clear("a*")
+        assert kind.clear("a*") == 0
         with pytest.raises(InvalidKey):
             kind.clear(None)
         assert (kind.clear("a"), [*kind.keys()]) == (2, ["b"])
@@ -262,36 +258,13 @@ def test_an_unreadable_item_beyond_the_limit_does_not_fail_a_page(client):
         list(typed.items(limit=2))
 
 
-@pytest.mark.parametrize("kind", ["bucket", "atomic"])
-@pytest.mark.parametrize("bound", ["start", "stop", "through", "prefix"])
-def test_a_plain_bound_among_sort_keys_is_refused(client, kind, bound):
-    """``start="9"`` listed all numbers, and ``stop="9"`` none."""
-    items = getattr(client, kind)(f"plain-{kind}-{bound}").ordered("ada")
-    items[sort_key(5)] = 5
-    for _ in range(2):
-        with pytest.raises(UsageError, match=f"{bound}='9'"):
-            [*items.items(**{bound: "9"})]
-    with pytest.raises(UsageError, match="prefix='5'"):
-        items.clear("5")
-    assert len([*items.items(**{bound: b"9"})]) == (bound == "start")
-
-
-def test_bounds_that_fit_their_keys_are_taken(bucket):
+def test_bounds_are_compared_as_text_whatever_the_keys_look_like(bucket):
+    """``start="r"`` raised, because the word that it selects looks like a ``sort_key``."""
     words, texts = bucket.ordered("words"), bucket.ordered("texts")
     words["go"] = words["stop!"] = texts[sort_key("tea")] = texts["about"] = 1
-    assert [[*words.keys(start=it)] for it in "az"] == [["go", "stop!"], []]
+    assert [[*words.keys(start=it)] for it in "arz"] == [["go", "stop!"], ["stop!"], []]
     assert [*texts.keys(sort_key("te")[:-1], stop=sort_key("tea") + "~")] == ["stea!"]
     assert [*texts.keys(after="about")] == ["stea!"]
-
-
-def test_empty_ranges_ask_for_a_sample_until_the_bucket_has_shown_plain_keys(client):
-    queue = client.bucket("polled").ordered("queue")
-    scope = Internals(queue).scope
-    request = ListRange(0, 0, 1000, scope.level, [scope.prefix], b"9", b"", False, 1, 0)
-    assert next(refuse_plain_bounds(scope, {"start": b"9"}, request, [])).start == b""
-    queue["1"] = 1
-    assert [*queue.keys(start="9")] == []
-    assert [*refuse_plain_bounds(scope, {"start": b"9"}, request, [])] == []
 
 
 @pytest.mark.parametrize("kind", ["bucket", "atomic"])

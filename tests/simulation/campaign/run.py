@@ -100,7 +100,7 @@ def play(plan: Plan, watcher: Watcher | None = None) -> Outcome:
         patch("dynamokv.runtime.commits.gaps.COST_MIN", 1 / 8),  # one marker makes a gap
         patch("dynamokv.storage.lsm.space.SAMPLED_BYTES_MIN", 1),  # below any bound of a run
         patch("dynamokv.util.gil.urandom", Random(f"{plan.seed} ids").randbytes),
-        patch("dynamokv.api.ordered.plain_bounds._done", set()),  # no run knows of earlier ones
+        patch("dynamokv.api.ordered.first_times._done", set()),  # no run knows of earlier ones
         patch("dynamokv.api.plumbing.turns.ForTurn", VirtualForTurn),
         patch("dynamokv.api.indexes.index_builds.STEP_ITEMS", plan.scan_page_items),
         patch("dynamokv.api.indexes.index_checkpoints.PATIENCE_MS", 400),  # so builders overlap

@@ -15,7 +15,7 @@ from typing import Final
 
 from dynamokv.protocol.base.effects import After
 from dynamokv.protocol.extensions.eviction.candidates import is_evictable
-from dynamokv.records.intents import is_hold_without_growth
+from dynamokv.records.intents import grows_only_briefly
 from dynamokv.runtime.startup.opening import _is_bookkeeping
 from dynamokv.storage.lsm.compaction.background_jobs import SYNC_SECONDS
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -39,7 +39,7 @@ def limit_files(machine: Machine, limit_bytes: int, *, is_small_space: bool) -> 
             is_essential=_is_bookkeeping,
             bytes_max=room.bytes_max,
             room=room,
-            shrinks_again=is_hold_without_growth,
+            shrinks_again=grows_only_briefly,
         )
 
 
