@@ -215,46 +215,31 @@ def test_under_gevent_the_database_works_beside_the_cache(project):
     assert "42 in all" in project.run("-c", patch + SETUP + dedent(code))
 
 
-def test_without_a_ring_migrate_goes_on_and_other_calls_raise(project):
+def test_without_a_ring_migrate_raises_only_if_it_uses_the_cache(project):
+    """In a fresh container it ignored a failed delete, and the stale entry was served later."""
     project.configure(timeout=0.2, seeds=free_addresses(1))
     code = """
+        from django.conf import settings
+        from django.core.cache import caches
         from django.core.management import call_command
         from django.db.models.signals import pre_migrate
 
         def use(**_):
             print([cache.delete("a") for _ in range(1000)].count(None), "ignored")
 
-        pre_migrate.connect(use)
         call_command("migrate", verbosity=0)
-        try:
-            cache.get("a")
-        except TimeoutError as error:
-            print("raised:", error)
-    """
-    output = project.run("-c", SETUP + dedent(code))
-    assert "1000 ignored" in output
-    assert "raised: the member of this host does not serve, and a command does not" in output
-
-
-def test_a_later_migrate_raises_if_it_cannot_delete_an_entry(project):
-    """The stale entry was served again when the hosts came back."""
-    project.configure(timeout=30, seeds=[project.address])
-    project.run("-c", SETUP + "import dynamokv.contrib.django as d; d.start(); cache.set('a', 1)")
-    project.configure(timeout=0.2, seeds=free_addresses(1))
-    code = """
-        from django.core.management import call_command
-        from django.db.models.signals import pre_migrate
-
-        def use(**_):
-            cache.delete("a")
-
         pre_migrate.connect(use)
         try:
             call_command("migrate", verbosity=0)
-        except TimeoutError:
-            print("raised")
+        except TimeoutError as error:
+            print("raised:", error)
+        settings.CACHES["default"]["OPTIONS"]["IGNORE_EXCEPTIONS"] = True
+        caches["default"] = caches.create_connection("default")
+        call_command("migrate", verbosity=0)
     """
-    assert "raised" in project.run("-c", SETUP + dedent(code))
+    raised, ignored, *_ = project.run("-c", SETUP + dedent(code)).splitlines()
+    assert raised.startswith("raised: the member of this host does not serve")
+    assert ("IGNORE_EXCEPTIONS" in raised, ignored) == (True, "1000 ignored")
 
 
 TESTS = """

@@ -17,9 +17,7 @@ from dynamokv.contrib.django import (
     DynamoCache,
     NoRedisClient,
     WrongType,
-    process,
 )
-from dynamokv.contrib.django import cache as plain
 from dynamokv.contrib.django.redis_api import options, stored
 from dynamokv.records import evictable
 from dynamokv.wire.messages.atomic import Action
@@ -322,16 +320,6 @@ def test_the_settings_of_django_redis_ignore_and_log_errors(closed, cache, caplo
     assert caplog.record_tuples == [("shop", logging.ERROR, "Exception ignored")] * 3
     with pytest.raises(redis.ConnectionError):
         down.sismember("blocked", 7)
-
-
-def test_only_the_first_migrate_goes_on_without_a_ring(closed, monkeypatch):
-    monkeypatch.setattr(process, "migrates", lambda: True)
-    monkeypatch.setattr(plain, "_next_warning", {})
-    cache = DjangoRedisCache("", {"OPTIONS": {"store": closed}})
-    with pytest.raises(dynamokv.ClosedError):
-        cache.sadd("a", 1)
-    monkeypatch.setattr(cache._source, "is_before_first_start", lambda: True)
-    assert (cache.sadd("a", 1), cache.smembers("a"), cache.sunionstore("a", "b")) == (1, set(), 0)
 
 
 def test_options_of_django_redis_stay_unless_they_would_be_broken(node, params):

@@ -13,7 +13,7 @@ Rules:
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any, Final, cast
 
@@ -32,13 +32,17 @@ from dynamokv.config.url import is_url, load, timeout_of, with_one_timeout
 from dynamokv.contrib import boot
 from dynamokv.contrib.django import process
 from dynamokv.errors import ConfigError, JoinTimeout, UsageError
-from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.util import forks
 from dynamokv.util.logs import get_logger
 from dynamokv.util.real_time import monotonic
 from dynamokv.wire.status import Status
 
 log = get_logger("dynamokv.django")
+
+_IN_MIGRATE: Final = (
+    "This migrate uses the cache, so start the ring first. Before a first deploy nothing is "
+    "cached, and you may set OPTIONS['IGNORE_EXCEPTIONS'] for this run instead"
+)
 
 GRACE_SECONDS: Final = 1.0
 """A call waits this much longer than ``timeout``, to get the attempt's own, exact error."""
@@ -73,7 +77,7 @@ class Source(ABC):
         if not self._is_isolated():
             self._start()
 
-    def store(self, hurried: Callable[[], bool]) -> BlockingStore:
+    def store(self, hurried: bool) -> BlockingStore:
         """The store. Raises the error of the opening if it failed; the next call retries.
 
         Args:
@@ -86,14 +90,9 @@ class Source(ABC):
         """Whether ``store`` returns at once, so that an event loop may call it."""
         return forks.origin() in self._of_tests if self._is_isolated() else self._is_open()
 
-    def is_before_first_start(self) -> bool:
-        """Whether the ring may not exist yet: this host is to run a member, has never done so, and
-        has reached no other."""
-        return False
-
     def status(self) -> Status:
         """The status of the store, for a probe. Raises why the store is not open."""
-        return cast("Client | Node", self.store(hurried=lambda: True)).status()
+        return cast("Client | Node", self.store(hurried=True)).status()
 
     def config(self) -> ClientConfig | NodeConfig:
         """The settings with which a command reaches the ring, as a client or by attaching."""
@@ -116,7 +115,7 @@ class Source(ABC):
     def _is_open(self) -> bool: ...
 
     @abstractmethod
-    def _store(self, hurried: Callable[[], bool]) -> BlockingStore: ...
+    def _store(self, hurried: bool) -> BlockingStore: ...
 
     def _is_isolated(self) -> bool:
         """Whether this process runs tests, and so gets a private ring."""
@@ -160,7 +159,7 @@ class Lent(Source):
         # ``serve`` begins to open a lazy handle in the background, and ignores any other object.
         boot.serve(self._found())
 
-    def _store(self, hurried: Callable[[], bool]) -> BlockingStore:
+    def _store(self, hurried: bool) -> BlockingStore:
         found = self._found()
         if not isinstance(found, BlockingStore):
             raise ConfigError(
@@ -209,30 +208,25 @@ class Configured(Source):
     def _is_open(self) -> bool:
         return self._opening.opened
 
-    def is_before_first_start(self) -> bool:
-        """Judged by the member's directory."""
-        config = self.handle.config
-        if self._opening.opened or not isinstance(config, NodeConfig):
-            return False
-        return not SharedDirectory(replace(config, shared="attach")).was_used()
-
     def status(self) -> Status:
         """Only a new worker waits for its store."""
         if not self._is_isolated() and not self._opening.opened:
             self._wait_until(self._began.get() + PROBE_SECONDS)
         return super().status()
 
-    def _store(self, hurried: Callable[[], bool]) -> BlockingStore:
+    def _store(self, hurried: bool) -> BlockingStore:
         if not self._opening.opened:
             # A server may use the cache before ``start`` is called, or without any such call.
             if process.may_run_member(getattr(self.handle.config, "server", None)):
                 self._start()
             # A hurried caller waits only until the first attempt's time is over, not a whole
             # timeout.
-            since = self._began.get() if hurried() else monotonic()
+            since = self._began.get() if hurried else monotonic()
             try:
                 self._wait_until(since + self._timeout + GRACE_SECONDS)
             except JoinTimeout as error:
+                if process.migrates():
+                    raise JoinTimeout(f"{error}. {_IN_MIGRATE}") from None
                 if not self._lacks_entry:
                     raise
                 raise JoinTimeout(f"{error}. Also {NO_ENTRY}") from None

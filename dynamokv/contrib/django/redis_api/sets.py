@@ -275,7 +275,4 @@ class SetMethods(CollectionCache):
                 members |= dict.fromkeys(it for other in found.values() for it in other)
             return packed(SET, members), len(members)
 
-        # In a first deploy's ``migrate``, an error of the ring only ends this block, and is logged.
-        with self._migrating():
-            return change_entry(self._bucket, target, replace, keeps_expiry=False)
-        return 0
+        return change_entry(self._bucket, target, replace, keeps_expiry=False)

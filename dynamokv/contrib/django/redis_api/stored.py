@@ -11,13 +11,12 @@ Rules:
     - A collection is never evicted. Its next change would begin a new one, and nobody could tell
       that members are missing.
     - ``IGNORE_EXCEPTIONS`` does not apply, as in django-redis. Otherwise a list of blocked users
-      would look empty in an outage. Only a first ``migrate`` goes on as if the cache were empty.
+      would look empty in an outage.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext
+from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeAlias, TypeVar
 
@@ -27,7 +26,7 @@ from dynamokv.contrib.django.cache import DynamoCache
 from dynamokv.contrib.django.redis_api.errors import wrong_type
 from dynamokv.contrib.django.redis_api.members import HASH, SET, as_stored, merged
 from dynamokv.contrib.django.redis_api.options import RedisEncoding
-from dynamokv.errors import DynamoKVError, UsageError, ValueTooLarge, repr_of
+from dynamokv.errors import UsageError, ValueTooLarge, repr_of
 from dynamokv.util.interrupts import ignoring
 
 T = TypeVar("T")
@@ -86,9 +85,7 @@ class CollectionCache(DynamoCache):
         return merged(members, partial(self._encoding.identity, kind))
 
     def _members(self, kind: str, key: str, version: int | None) -> Members:
-        with self._migrating():
-            return self._unpacked(kind, self._bucket.look_up(self._key(key, version), NO_VALUE))
-        return {}
+        return self._unpacked(kind, self._bucket.look_up(self._key(key, version), NO_VALUE))
 
     def _change(self, kind: str, key: str, version: int | None, edit: Callable[[Members], T]) -> T:
         """Run ``edit`` on the members, store what it leaves of them, and return its result. It runs
@@ -99,9 +96,7 @@ class CollectionCache(DynamoCache):
             result = edit(members := dict(before))
             return UNCHANGED if members == before else packed(kind, members), result
 
-        with self._migrating():
-            return change_entry(self._bucket, self._key(key, version), change)
-        return edit({})
+        return change_entry(self._bucket, self._key(key, version), change)
 
     def _remove(self, kind: str, key: str, version: int | None, unwanted: list[Any]) -> int:
         """Remove these members, and return how many of them existed."""
@@ -123,14 +118,3 @@ class CollectionCache(DynamoCache):
             return len(members) - count
 
         return self._change(kind, key, version, put)
-
-    @contextmanager
-    def _migrating(self) -> Iterator[None]:
-        """Within a first ``migrate``, an error of the ring ends the block, and is logged."""
-        try:
-            yield
-        except DynamoKVError as error:
-            is_ignored = self._is_first_migrate() and not isinstance(error, UsageError)
-            # Raising the error again inside the inherited ``_ignoring`` logs and swallows it.
-            with self._ignoring() if is_ignored else nullcontext():
-                raise
