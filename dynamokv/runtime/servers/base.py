@@ -56,6 +56,10 @@ class Program:
         """An id that a master shares with its workers."""
         return processes.identity(self.master or "self")
 
+    def shared_process_id(self) -> int | None:
+        """A process id that all workers of this server agree on; None if this is no worker."""
+        return None if self.master == os.getpid() else self.master  # It may load the application.
+
     def is_stopping(self) -> bool | None:
         """Whether the server ends all its workers; None if that is not known."""
         return None

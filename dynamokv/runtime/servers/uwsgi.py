@@ -17,6 +17,7 @@ Rules:
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
 import threading
@@ -55,6 +56,12 @@ class Uwsgi(Program):
     def observe(self) -> None:
         """Note the id of the master process, if there is one. Called when the member is opened."""
         self.master = (server.masterpid() or None) if (server := embedding()) else None
+
+    def shared_process_id(self) -> int | None:
+        """Without a master, the first worker has forked the others."""
+        if self.master or not (server := embedding()) or not (worker := server.worker_id()):
+            return super().shared_process_id()
+        return os.getpid() if worker == 1 else os.getppid()
 
     def is_stopping(self) -> bool | None:
         """False if uWSGI seems to go on, and otherwise None, for unknown. It is never certain that

@@ -47,8 +47,8 @@ def refuse_second_store(config: NodeConfig) -> None:
         return
     server.observe()
     # All processes of mod_wsgi are children of Apache, which is no master that is observed.
-    master = os.getppid() if server.name == "mod_wsgi" else server.master
-    if master is None or master == os.getpid():  # uWSGI's master may load the application
+    master = os.getppid() if server.name == "mod_wsgi" else server.shared_process_id()
+    if master is None:
         return
     try:
         if not _locks:
