@@ -36,7 +36,7 @@ async def why_refused(peers: list[tuple[str, int]], *, has_keys: bool) -> str:
     """Why the peers refuse the keys of this process; empty if one does not, or if none can be
     asked."""
     for ip, port in peers:
-        mechanism = await _mechanism(ip, port)
+        mechanism = await mechanism_of(ip, port)
         if mechanism == "CURVE" and not has_keys:
             return f"the member at {ip}:{port} needs keys: pass its secret, or secret_file"
         if mechanism == "CURVE":
@@ -74,7 +74,7 @@ async def _refuses_this_user(ip: str, port: int) -> bool:
     return False
 
 
-async def _mechanism(ip: str, port: int) -> str:
+async def mechanism_of(ip: str, port: int) -> str:
     """How a peer authenticates its own peers; empty if it does not say."""
     with suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
         async with asyncio.timeout(GREETING_SECONDS):

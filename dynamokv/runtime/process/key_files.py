@@ -24,6 +24,7 @@ from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.config.parsing import secrets_in
 from dynamokv.config.sources import decoded
 from dynamokv.errors import ConfigError
+from dynamokv.runtime.process.user_secret import needs_user_secret, user_secret_file
 from dynamokv.runtime.threads.thread import in_thread
 from dynamokv.runtime.threads.timers import Background
 from dynamokv.security.keyring import KeyPair, Keyring, KeyRole, read_authorized, shown
@@ -53,8 +54,9 @@ class ProcessKeys:
         error: why a changed file was rejected; empty if there is no error.
     """
 
-    def __init__(self, config: NodeConfig | ClientConfig) -> None:
+    def __init__(self, config: NodeConfig | ClientConfig, secret_file: Path | None) -> None:
         self._config = config
+        self._secret_file = secret_file
         self.error = ""
         self._remind_at = 0.0
         self._reloading: asyncio.Task[None] | None = None
@@ -111,8 +113,8 @@ class ProcessKeys:
         """The secrets, and the role of each authorized public key; ``None`` without that file."""
         config = self._config
         secrets = config.secret
-        if config.secret_file is not None:
-            secrets = read_secrets(config.secret_file)
+        if self._secret_file is not None:
+            secrets = read_secrets(self._secret_file)
         if config.authorized_keys is None:
             return secrets, None
         text = _text_of("authorized_keys", config.authorized_keys)
@@ -128,9 +130,11 @@ async def open_keys(config: NodeConfig | ClientConfig) -> ProcessKeys | None:
     Raises:
         ConfigError: a file cannot be read, is open to others, or has no valid keys.
     """
-    if not config.secret and config.secret_file is None:
-        return None
-    return await in_thread("dynamokv-keys", lambda: ProcessKeys(config))
+    if config.has_keys:
+        return await in_thread("dynamokv-keys", lambda: ProcessKeys(config, config.secret_file))
+    if await needs_user_secret(config):
+        return await in_thread("dynamokv-keys", lambda: ProcessKeys(config, user_secret_file()))
+    return None
 
 
 def read_secrets(file: Path) -> tuple[Secret, ...]:

@@ -8,7 +8,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from dynamokv.config import NodeConfig, is_private
-from dynamokv.runtime.startup.alone import has_log
 from dynamokv.storage.files import owner_of
 from dynamokv.transport.socket_users import are_users_known
 from dynamokv.transport.zeromq import ZeroMQTransport
@@ -19,7 +18,8 @@ log = get_logger("dynamokv.runtime")
 
 
 def admitted_users(config: NodeConfig) -> set[int] | None:
-    """The only users who may connect; None if the user does not matter, or cannot be known."""
+    """The only users who may connect; None if the user does not matter, or cannot be known.
+    In that case the member has the secret of its user (``runtime/process/user_secret.py``)."""
     if not is_private(config) or not are_users_known():
         return None
     owner = owner_of(config.data_dir) if config.data_dir else None
@@ -28,17 +28,11 @@ def admitted_users(config: NodeConfig) -> set[int] | None:
 
 
 def tell_if_open(config: NodeConfig, transport: ZeroMQTransport) -> None:
-    """Log to whom the port is open. That is a warning for a member that keeps an application's
-    data, unless it was asked for. A script without a log is not bothered."""
-    # With a ``gate``, the transport keeps out the other users of this machine.
-    if config.has_keys or transport.gate is not None:
+    """Log to whom ``insecure=True`` has opened the port."""
+    if config.has_keys or not config.insecure:
         return
     is_local = is_loopback(split_address(transport.address)[0])
-    # Someone reads the log if it has a handler. For a shared member, ``has_log`` also counts
-    # running in a server.
-    is_read = has_log(config) if config.shared else log.hasHandlers()
-    warns = is_read and config.data_dir is not None and not config.insecure
-    (log.warning if warns else log.info)(
+    log.info(
         "%s has no secret, so %s can read and write all data: set secret_file to a file with the "
         "output of 'python -m dynamokv keygen'",
         transport.address,

@@ -9,7 +9,7 @@ from contextlib import suppress
 import pytest
 
 import dynamokv
-from dynamokv.runtime.startup import access
+from dynamokv.security.secret import Secret
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.transport import socket_users, user_gate
 from tests.api.test_shared_mistakes import NOBODY
@@ -118,11 +118,43 @@ def test_the_gate_leaves_a_socket_alone_that_got_the_number_of_a_connection():
         assert own.send(b"open") == 4
 
 
-def test_a_system_that_tells_no_users_says_that_the_port_is_open(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(access, "are_users_known", lambda: False)
-    with dynamokv.join(data_dir=tmp_path, partitions=8) as kv:
-        assert read(kv.address) is None
-    assert "every user of this machine" in caplog.text
+@pytest.fixture
+def home(tmp_path, monkeypatch):
+    """That of a user on a system which does not say who connects."""
+    monkeypatch.setattr(socket_users, "user_of", lambda *_: None)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    return tmp_path
+
+
+@pytest.mark.slow
+def test_a_system_that_tells_no_users_admits_those_with_the_users_secret(home, monkeypatch):
+    """It admitted every user of the machine, with a warning."""
+    with dynamokv.join() as kv, dynamokv.join(seeds=[kv.address]):
+        kv.put("key", 1)
+        assert read(kv.address) == 1
+        assert [(it.name, it.stat().st_mode & 0o777) for it in home.iterdir()] == [
+            (".dynamokv-secret", 0o600)
+        ]
+        (other := home / "other").mkdir()
+        monkeypatch.setenv("HOME", str(other))
+        with pytest.raises(dynamokv.AuthenticationError):
+            read(kv.address)
+
+
+@pytest.mark.slow
+def test_an_insecure_member_needs_no_secret_of_the_user(home):
+    with dynamokv.join(insecure=True, partitions=8) as kv:
+        assert (read(kv.address), [*home.iterdir()]) == (None, [])
+
+
+@pytest.mark.slow
+def test_a_user_without_a_home_starts_with_the_named_setting(home, monkeypatch):
+    monkeypatch.setenv("HOME", str(home / "missing"))
+    with pytest.raises(dynamokv.ConfigError, match="secret_file"):
+        dynamokv.join(partitions=8)
+    (file := home / "secret").touch(0o600)
+    file.write_text(Secret.new().reveal())
+    dynamokv.join(partitions=8, secret_file=file, engine="memory").close()
 
 
 @pytest.mark.parametrize("has_netlink", [True, pytest.param(False, marks=needs.proc)])

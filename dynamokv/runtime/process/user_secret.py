@@ -1,0 +1,57 @@
+"""The secret of a user, for systems that do not say which user has opened a connection.
+
+On Linux, a member without a secret asks the kernel, and admits only its own user. Elsewhere it
+would admit every user of the machine. So there its ring has the secret in a file that only this
+user can read. The first process that needs the file creates it.
+
+Rules:
+    - The file is in the home directory. A temporary one may be emptied while a member runs.
+    - A client uses it only for members on loopback, and not if one of them greets without keys:
+      ``insecure=True``, or a port that is forwarded from a container.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from tempfile import NamedTemporaryFile
+from typing import Final
+
+from dynamokv.config import ClientConfig, NodeConfig, is_private
+from dynamokv.errors import ConfigError
+from dynamokv.security.secret import Secret
+from dynamokv.transport.socket_users import are_users_known
+from dynamokv.transport.tcp_probes import mechanism_of
+from dynamokv.util.addresses import is_loopback, split_address
+
+FILE: Final = "~/.dynamokv-secret"
+
+
+async def needs_user_secret(config: NodeConfig | ClientConfig) -> bool:
+    """Whether a process whose settings have no secret takes that of its user."""
+    if isinstance(config, NodeConfig):
+        return is_private(config) and not are_users_known()
+    members = [*map(split_address, config.nodes)]
+    if not all(is_loopback(host) for host, _ in members) or are_users_known():
+        return False
+    return "NULL" not in [await mechanism_of(*it) for it in members]
+
+
+def user_secret_file() -> Path:
+    """The file, which is created if it is missing. Raises ``ConfigError`` if that fails."""
+    try:
+        file = Path(FILE).expanduser()
+        if not file.exists():
+            # The link shows it whole or not at all, and of two processes, the first one wins.
+            with NamedTemporaryFile("w", dir=file.parent, encoding="ascii") as new:
+                print(Secret.new().reveal(), file=new, flush=True)
+                with suppress(FileExistsError):
+                    os.link(new.name, file)
+    except (OSError, RuntimeError) as error:  # the latter: there is no home directory
+        raise ConfigError(
+            f"this system needs a secret to keep its other users out, but {FILE} cannot be "
+            f"created ({error}): set secret_file to a file with the output of "
+            "'python -m dynamokv keygen'"
+        ) from None
+    return file
