@@ -114,8 +114,8 @@ class InvalidValue(SerializationError):
     - A default is invalid, as in ``tags: list[str] = None``. Correct the type, or set
       ``validate_default=True``.
     - The constructor does not restore an attribute. Make it an ordinary field.
-    - A ``datetime`` is in a zone such as ``Europe/Berlin``, of which only the offset is stored.
-      Store UTC, and a ``ZoneInfo`` field.
+    - A ``datetime`` has a zone that is no ``ZoneInfo``, or the store has a custom ``serializer``,
+      which keeps only the offset. Use a ``ZoneInfo``; or store UTC, and a ``ZoneInfo`` field.
     """
 
 

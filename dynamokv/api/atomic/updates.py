@@ -26,7 +26,7 @@ from dynamokv import errors
 from dynamokv.api.atomic import calls
 from dynamokv.api.plumbing import updates
 from dynamokv.api.plumbing.calls import Call, Key, Scope, milliseconds
-from dynamokv.api.plumbing.markers import apply_to_marker, changeable
+from dynamokv.api.plumbing.markers import apply_to_marker, changeable, refuse_lost_class
 from dynamokv.api.plumbing.replies import is_shed
 from dynamokv.api.plumbing.single_use import refuse_single_use
 from dynamokv.api.plumbing.turns import TURN_SECONDS, Seen, Turn, next_number
@@ -73,6 +73,8 @@ def update(
     if not callable(fn):
         raise errors.UsageError(f"fn of update() must be a function, not {errors.repr_of(fn)}")
     refuse_single_use("update", fn)
+    if type(default) not in PLAIN:
+        refuse_lost_class(default, scope.serializer)
 
     def value_of(content: bytes) -> Any:
         return calls.decode(scope, content) if content else changeable(default, scope.serializer)

@@ -24,18 +24,8 @@ from dynamokv.util.interrupts import raise_interrupt
 if TYPE_CHECKING:
     from uuid import UUID
 
-    SortKeyPart: TypeAlias = (
-        str
-        | bytes
-        | int
-        | float
-        | Decimal
-        | date
-        | timedelta
-        | UUID
-        | Enum
-        | tuple["SortKeyPart", ...]
-    )
+    _Single: TypeAlias = str | bytes | int | float | Decimal | date | timedelta | UUID | Enum
+    SortKeyPart: TypeAlias = _Single | tuple["SortKeyPart", ...]
 else:
     SortKeyPart = object
 

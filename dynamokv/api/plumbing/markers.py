@@ -13,6 +13,8 @@ Rules:
     - So is an object whose attributes are only names and flags, its *labels*. But it is a value if
       the bucket would read it back as an equal one, as a typed bucket does with its dataclass.
     - If the function of an update changes such an object after all, the change moves to a copy.
+    - An update refuses a default that would be stored as another class (``lost_classes.py``). A
+      marker is exempt, unless it is text, a number or a container, and so may well be a value.
 """
 
 from __future__ import annotations
@@ -24,6 +26,7 @@ from typing import Any
 
 from dynamokv.api.serializers.value_size import check_repeats
 from dynamokv.api.serializers.values import PLAIN, decode_value, encode_value
+from dynamokv.errors import UsageError
 from dynamokv.ports import Serializer
 from dynamokv.util.interrupts import ignoring
 
@@ -38,6 +41,21 @@ def changeable(default: Any, serializer: Serializer) -> Any:
             if not _is_marker(default, serializer):
                 return deepcopy(default)
     return default
+
+
+def refuse_lost_class(default: Any, serializer: Serializer) -> None:
+    """Raise ``UsageError`` if the function of an update would get one class for a missing key, and
+    another once the key is stored."""
+    from dynamokv.api.serializers.lost_classes import STORABLE, lost_class  # it imports uuid
+
+    lost = lost_class(default, serializer)
+    if lost and (isinstance(default, STORABLE) or not _is_marker(default, serializer)):
+        raise UsageError(
+            f"the {lost.__name__} in the default of update() would be read back as another class, "
+            "so nothing was written. Pass a default of the class that is read back, such as a "
+            "dict, and convert it in the function. Or open the bucket with a type= that has this "
+            "class. To mark a missing key, use None or object()"
+        )
 
 
 def unshared(default: Any, serializer: Serializer) -> Any:

@@ -34,7 +34,7 @@ from typing import Any, Final
 from dynamokv import errors, limits
 from dynamokv.api.plumbing import calls
 from dynamokv.api.plumbing.calls import Call, Key, Level, Scope, Writing
-from dynamokv.api.plumbing.markers import apply_to_marker, changeable
+from dynamokv.api.plumbing.markers import apply_to_marker, changeable, refuse_lost_class
 from dynamokv.api.plumbing.replies import error_of, is_shed
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.plumbing.single_use import refuse_single_use
@@ -78,6 +78,8 @@ def update(
     """The receipt of the write, or of the read when nothing is written. ``renew`` says whether the
     write sets a new expiry, or keeps the old one. With None, it sets one if it has a ``ttl``."""
     refuse_single_use("update", change)
+    if type(default) not in PLAIN:
+        refuse_lost_class(default, options.scope.serializer)
     now = options.scope.clock.monotonic
     seconds = options.budget_ms / 1000
     deadline = inf if timeout is None else now() + seconds

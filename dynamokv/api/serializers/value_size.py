@@ -99,7 +99,7 @@ def _measure(value: object, repeats_max: float, text_unit: int) -> tuple[int, in
                     break
             else:
                 known[id(part)] = 1, part
-                stack.append((iter(_parts_of(part)), part, total))
+                stack.append((iter(parts_of(part)), part, total))
                 total += _text_bytes(part) // text_unit or 1
                 break
         else:
@@ -115,7 +115,7 @@ def _text_bytes(part: Any) -> int:
     return int.bit_length(part) // 8 if issubclass(kind, int) else 0
 
 
-def _parts_of(part: Any) -> Iterable[Any]:
+def parts_of(part: Any) -> Iterable[Any]:
     """What an object holds. It goes by the class, because a lazy object must not be evaluated."""
     kind = type(part)
     if issubclass(kind, dict):

@@ -2,6 +2,7 @@
 
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
+from enum import Enum, Flag
 from itertools import pairwise
 from math import inf, nan
 from random import Random
@@ -99,3 +100,16 @@ def test_parts_come_back_flat_and_exact():
 def test_another_key_has_no_parts(key):
     with pytest.raises(InvalidKey, match="sort_key"):
         sort_key_parts(key)
+
+
+@pytest.mark.parametrize("value", ["open", 3, Decimal("1.5"), NOON, UUID(int=1), (1, "a")])
+def test_a_member_of_an_enum_stands_for_its_value(value):
+    assert sort_key(0, Enum("Kind", {"ONE": value}).ONE, 1) == sort_key(0, value, 1)
+
+
+def test_flags_sort_by_their_number_and_a_member_without_an_order_is_refused():
+    rights = Flag("Rights", "READ WRITE")
+    assert sort_key(rights.READ | rights.WRITE) == sort_key(3)
+    for value in (None, ()):
+        with pytest.raises(InvalidKey):
+            sort_key(Enum("Kind", {"NONE": value}).NONE)

@@ -1,8 +1,9 @@
 """A default that is a marker keeps its identity, and one that is a value is never changed."""
 
 import enum
+import json
 import pickle
-from collections import deque, namedtuple
+from collections import Counter, OrderedDict, defaultdict, deque, namedtuple
 from copy import deepcopy
 from dataclasses import dataclass
 from types import SimpleNamespace
@@ -48,8 +49,6 @@ MARKERS = [
     Frozen(1),
     enum.Enum("Absent", "KEY").KEY,
     mock.sentinel.MISSING,
-    namedtuple("Absent", "name")("MISSING"),
-    type("Text", (str,), {})("MISSING"),
     (object(),),
 ]
 
@@ -119,3 +118,67 @@ def test_a_dataclass_is_a_value_where_it_can_be_stored(kv):
     guest = Record("guest")
     assert kv.bucket("guests").batch_get(["ada"], guest)["ada"] is guest
     assert kv.bucket("guests", type=Record).batch_get(["ada"], guest)["ada"] is not guest
+
+
+@dataclass
+class Sales:
+    tally: dict[str, int]
+
+
+LOST = [
+    Counter(),
+    defaultdict(list),
+    OrderedDict(),
+    frozenset(),
+    namedtuple("Point", "x y")(0, 0),
+    enum.IntEnum("Level", "LOW").LOW,
+    {"days": [Counter()]},
+    {enum.StrEnum("Day", "MONDAY").MONDAY: 0},
+]
+
+
+def add_tea(tally):
+    tally.update({"tea": 3})
+    return tally
+
+
+@pytest.mark.parametrize("kv", [None], indirect=True)
+def test_a_default_that_would_come_back_as_another_class_is_refused(bucket):
+    """Only the first call got a Counter. The later ones replaced its counts."""
+    bucket.put("stored", {})
+    for default in LOST:
+        for key in ("missing", "stored"):
+            with pytest.raises(dynamokv.UsageError, match="another class"):
+                bucket.update(key, pytest.fail, default=default)
+    for _ in range(2):
+        bucket.update("missing", lambda it: add_tea(Counter(it)), default={})
+    assert bucket.get("missing") == {"tea": 6}
+
+
+def test_a_default_passes_where_its_class_comes_back(kv):
+    tallies = kv.atomic("tallies", type=Counter[str])
+    for _ in range(2):
+        tallies.update("monday", add_tea, default=Counter())
+    assert tallies["monday"] == {"tea": 6}
+
+
+@pytest.mark.parametrize(
+    ("kind", "default"),
+    [(dict[str, int], Counter()), (Sales, Sales(Counter())), (frozenset[int], set())],
+)
+def test_a_default_that_the_type_would_convert_is_refused(kv, kind, default):
+    with pytest.raises(dynamokv.UsageError, match="another class"):
+        kv.atomic("converted", type=kind).update("monday", pytest.fail, default=default)
+
+
+def test_a_custom_serializer_is_asked_what_comes_back():
+    as_text = SimpleNamespace(
+        dumps=lambda it: json.dumps(it, default=str).encode(), loads=json.loads
+    )
+    with Ring(1, partitions=8, serializer=as_text) as ring:
+        bucket = ring[0].atomic("b")
+        with pytest.raises(dynamokv.UsageError, match="tuple"):
+            bucket.update("a", pytest.fail, default={"at": (0, 0)})
+        assert bucket.update("a", lambda _: 1, default=object()) == 1
+    with Ring(1, partitions=8, serializer=pickle) as ring:
+        assert ring[0].atomic("b").update("a", add_tea, default=Counter()) == {"tea": 3}
