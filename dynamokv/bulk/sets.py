@@ -12,7 +12,6 @@ from __future__ import annotations
 import os
 from typing import Any, Final
 
-from dynamokv.api.serializers.values import decode_value
 from dynamokv.api.sets import stored
 from dynamokv.api.sets.calls import SET_BYTES_MAX, encode_items
 from dynamokv.bulk import plain_values
@@ -43,6 +42,11 @@ def set_of(record: bytes, wall_ms: int) -> stored.StoredSet | None:
 def siblings_of(items: list[bytes], seen: Context) -> list[bytes]:
     """The sibling values that hold these items, and replace the adds that the vector clock ``seen``
     covers. There are none if there are no items."""
+    return [_value_of(part, seen) for part in parts_of(items)]
+
+
+def parts_of(items: list[bytes]) -> list[list[bytes]]:
+    """These items, in parts that each fit into a value."""
     parts: list[list[bytes]] = []
     room = 0
     for item in dict.fromkeys(items):
@@ -53,7 +57,7 @@ def siblings_of(items: list[bytes], seen: Context) -> list[bytes]:
             room = 2 * SET_BYTES_MAX
         parts[-1].append(item)
         room -= size
-    return [_value_of(part, seen) for part in parts]
+    return parts
 
 
 def content_of(value: bytes) -> bytes | frozenset[bytes]:
@@ -64,18 +68,6 @@ def content_of(value: bytes) -> bytes | frozenset[bytes]:
         else None
     )
     return value if found is None else frozenset(found.state.items)
-
-
-def exported(state: SetState, serializer: Serializer, types: frozenset[type]) -> Any:
-    """The *plain form* of a set, which has only the ``types`` that the export's format supports. If
-    the serializer cannot read the set, each item is exported as its stored bytes."""
-    try:
-        items = dict.fromkeys([decode_value(data, serializer) for data in state.items])
-        if set in types and {*map(type, items)} <= types:
-            return set(items)
-        return {"$set": [plain_values.plain(item, types) for item in items]}
-    except (SerializationError, TypeError):
-        return {"$set": [plain_values.stored(data) for data in dict.fromkeys(state.items)]}
 
 
 def imported(found: Any, serializer: Serializer) -> bytes:

@@ -45,6 +45,7 @@ _OF_TABLES: Final = (
     "columns",
     "delimiter",
     "backslashes",
+    "as_listed",
     "table",
 )
 
@@ -79,6 +80,7 @@ def export_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="with --for: replace the keys that already exist in Redis (default: skip them)",
     )
+    _add_accept_missing(parser, "with --for: succeed even if some keys cannot be copied")
     add_share(parser, SHARE)
     add_require_snapshot(parser)
 
@@ -94,6 +96,8 @@ def export(arguments: argparse.Namespace) -> int:
         )
     if arguments.overwrite:
         raise UsageError("--overwrite applies to a Redis server: a file is always replaced")
+    if arguments.accept_missing:
+        raise UsageError("--accept-missing applies to a Redis server: a file gets every key")
     if arguments.file.endswith("/"):
         raise UsageError(f"{arguments.file} names a directory: add the name of the file to write")
     format = _format_of(arguments, "jsonl")
@@ -156,7 +160,8 @@ def import_arguments(parser: argparse.ArgumentParser) -> None:
         default="",
         type=fsencode,
         metavar="NAME",
-        help="bucket for the keys that name none (default: no bucket)",
+        help="bucket to import into; an entry that names another is refused (default: the bucket "
+        "that each entry names, or none)",
     )
     parser.add_argument(
         "--atomic",
@@ -179,6 +184,15 @@ def import_arguments(parser: argparse.ArgumentParser) -> None:
         dest="evict",
         action="store_false",
         help="with --for: never evict the imported entries, for a cache that has eviction off",
+    )
+    parser.add_argument(
+        "--one-node",
+        action="store_true",
+        help="Redis only: the server is one primary of a Redis Cluster, and you import each",
+    )
+    _add_accept_missing(
+        parser,
+        "succeed even if some keys of Redis cannot be copied, or a DynamoDB export has no manifest",
     )
     add_overwrite(parser)
     add_share(parser, 1.0)
@@ -224,6 +238,12 @@ def _add_table(parser: argparse.ArgumentParser) -> None:
         choices=(2, 4),
         help="how many backslashes Cassandra's COPY has written for one",
     )
+    add(
+        "--as-listed",
+        action="store_true",
+        default=None,
+        help="Cassandra's COPY has no header, and its columns have the order of --columns",
+    )
 
 
 def import_(arguments: argparse.Namespace) -> int:
@@ -238,8 +258,8 @@ def import_(arguments: argparse.Namespace) -> int:
         raise UsageError("--no-evict applies only with --for")
     if is_redis_url(arguments.file):
         return _import_redis(arguments)
-    if arguments.match is not None or arguments.text:
-        raise UsageError("--match and --text apply to a Redis server, not to a file")
+    if arguments.match is not None or arguments.text or arguments.one_node:
+        raise UsageError("--match, --text and --one-node apply to a Redis server, not to a file")
     if arguments.dry_run:
         return _dry_run(arguments, table)
     with (
@@ -283,6 +303,7 @@ def _dry_run(arguments: argparse.Namespace, table: dict[str, Any]) -> int:
         format=_format_of(arguments, "json"),
         bucket=arguments.bucket,
         atomic=arguments.atomic,
+        accept_missing=arguments.accept_missing,
         **table,
     )
     first: list[dict[str, Any]] = []
@@ -314,7 +335,7 @@ def _import_redis(arguments: argparse.Namespace) -> int:
             text=arguments.text,
             on_first=_show_first,
             progress=report,
-            **_options(arguments, "atomic"),
+            **_options(arguments, "atomic", "one_node"),
         )
     kind = "str" if arguments.text else "bytes (--text makes them str)"
     counters = "integers are int, other " if arguments.atomic else ""
@@ -336,7 +357,7 @@ def _import_for(arguments: argparse.Namespace) -> int:
             match="*" if arguments.match is None else arguments.match,
             progress=report,
             on_first=_show_first_key,
-            **_options(arguments, "adapter", "key_prefix", "evict"),
+            **_options(arguments, "adapter", "key_prefix", "evict", "one_node"),
         )
     show(arguments, _moved(done, "the ring"), done._asdict())
     return 0
@@ -345,8 +366,7 @@ def _import_for(arguments: argparse.Namespace) -> int:
 def _moved(done: backup.Moved, destination: str) -> str:
     """What became of the keys of an adapter."""
     where = f"atomic buckets: {', '.join(done.buckets)}"
-    none = "no key of this adapter was copied: check the URLs, --key-prefix and --bucket"
-    lines = [outcome(done, destination), where if done.buckets else none]
+    lines = [outcome(done, destination), *([where] if done.buckets else [])]
     return "\n".join([*lines, *_not_copied(done.unsupported)])
 
 
@@ -374,7 +394,12 @@ def _check_redis_arguments(arguments: argparse.Namespace, command: str) -> None:
 
 def _options(arguments: argparse.Namespace, *others: str) -> dict[str, Any]:
     """The options that every import has, and these others."""
-    return {name: getattr(arguments, name) for name in ("bucket", "overwrite", "share", *others)}
+    names = ("bucket", "overwrite", "accept_missing", "share", *others)
+    return {name: getattr(arguments, name) for name in names}
+
+
+def _add_accept_missing(parser: argparse.ArgumentParser, help: str) -> None:
+    parser.add_argument("--accept-missing", action="store_true", help=help)
 
 
 def _add_adapter(parser: argparse.ArgumentParser, help: str) -> None:
@@ -390,7 +415,7 @@ def _add_adapter(parser: argparse.ArgumentParser, help: str) -> None:
         type=fsencode,
         metavar="PREFIX",
         help="with --for: the key prefix in the library's settings (default: the library's "
-        "default; for django, all that are found)",
+        "default; for django, all that the keys show beyond doubt; cachelib has no default)",
     )
 
 

@@ -1,4 +1,4 @@
-"""The options and names in an import's errors and warnings, written so that they can be pasted.
+"""The options and names in an import's errors, written so that they can be pasted.
 
 Rules:
     - An option is quoted for a shell, and never shortened.
@@ -18,6 +18,8 @@ LISTED_NAMES_MAX: Final = 20
 
 NAME_CHARACTERS_MAX: Final = 300
 """Of a name in such a list. DynamoDB allows 255 for a table or a key."""
+
+ACCEPT_MISSING: Final = "--accept-missing (in Python, accept_missing=True)"
 
 
 class NeedsOption(ValueError):

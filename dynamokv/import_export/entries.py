@@ -22,6 +22,10 @@ Rules:
       the others from the resolver ``latest``. An older one changes no read.
     - An unknown field is refused, so that a misspelt ``ttl`` does not make a key permanent.
     - So is a ``ttl`` that looks like a date, with which an expired key would live for decades.
+    - An import that is given a bucket writes to no other. It refuses an entry that names one.
+    - An import takes each entry that an export has written. So a value has its plain form only if
+      the default serializer can store it, which bounds the size of that form. A set that is larger
+      than a value is written as several siblings.
 """
 
 from __future__ import annotations
@@ -41,7 +45,6 @@ from dynamokv.api.indexes.index_catalog import catalog_name
 from dynamokv.api.large import heads
 from dynamokv.api.plumbing.calls import Key, Scope, milliseconds
 from dynamokv.api.serializers.key_names import shown
-from dynamokv.api.serializers.value_size import check_repeats
 from dynamokv.api.serializers.values import CBOR, decode_value, encode_value, evictable_value
 from dynamokv.api.sets import stored as stored_sets
 from dynamokv.bulk import counters, definitions, sets
@@ -50,9 +53,11 @@ from dynamokv.bulk.ring_rows import single_version, split_name
 from dynamokv.bulk.ring_writes import DELETED, check_limits, copied_versions
 from dynamokv.causality.vector_clock import Version
 from dynamokv.errors import SerializationError, UsageError, ValueTooLarge
+from dynamokv.import_export.advice import NeedsOption
 from dynamokv.records import evictable
 from dynamokv.records.key_kinds import KeyKind, kind_of, own_key, split_item
 from dynamokv.records.keys import INDEX_BUCKET, is_atomic_name
+from dynamokv.records.part_names import PARTS_BUCKET
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.atomic import VALUE
 
@@ -79,8 +84,9 @@ DATE_YEARS_AHEAD: Final = 20
 
 _YEAR_SECONDS: Final = 365 * 86_400
 
-PARTS_MAX: Final = 2 * limits.VALUE_BYTES_MAX
-"""Items in the lists and dicts of an entry. Each takes a stored byte, except for type tags."""
+PARTS_MAX: Final = 3 * limits.VALUE_BYTES_MAX
+"""Items in the lists and dicts of an entry. With its type tags, ``{b"": 0}`` has five in three
+stored bytes."""
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
@@ -128,8 +134,9 @@ def entries_of(
     found = list[dict[str, Any]]()
     for version in copied_versions(record, merged, wall_ms):
         if merged and stored_sets.is_set(version.value):
-            value = sets.exported(merged.state, scope.serializer, types)
-            found.append({"value": value} | _expiry(merged.expires_ms) | {"set": True})
+            for items in sets.parts_of(merged.state.items):
+                value = _plain_set(scope, items, types)
+                found.append({"value": value} | _expiry(merged.expires_ms) | {"set": True})
         elif not version.tombstone:
             found.append(_fields_of(scope, version, is_atomic_name(name), types))
         elif found:
@@ -162,16 +169,39 @@ def _fields_of(
 ) -> dict[str, Any]:
     """The fields for a value that is no set."""
     try:
-        value = _decoded(scope, version.value, atomic)
-        if scope.serializer is not CBOR:  # pickle keeps parts shared, and a file cannot
-            check_repeats(value)
-        value = plain(value, types)
-    except (SerializationError, TypeError, ValueTooLarge):
+        value = plain(_importable(scope, _decoded(scope, version.value, atomic)), types)
+    except (SerializationError, TypeError):
         value = stored(version.value.removeprefix(evictable.HEADER))
     found = {"value": value} | _expiry(version.expires_ms)
     if version.value.startswith(evictable.KINDS if atomic else evictable.HEADER):
         found["evict"] = True
     return found | {"atomic": True} if atomic else found
+
+
+def _plain_set(scope: Scope, items: list[bytes], types: frozenset[type]) -> Any:
+    """The plain form of a set. If an item has none, each is exported as its stored bytes."""
+    try:
+        values = [*dict.fromkeys(decode_value(data, scope.serializer) for data in items)]
+        _importable(scope, values)
+        if set in types and {*map(type, values)} <= types:
+            return set(values)
+        return {"$set": [plain(it, types) for it in values]}
+    except (SerializationError, TypeError):
+        return {"$set": [*map(stored, items)]}
+
+
+def _importable(scope: Scope, value: Any) -> Any:
+    """The value, if an import takes its plain form. Raises ``SerializationError`` otherwise.
+
+    An application's serializer may compress a value, keep its parts shared, or take what the
+    default one refuses, such as a time without a zone.
+    """
+    if scope.serializer is not CBOR:
+        try:
+            encode_value(value, CBOR)
+        except ValueTooLarge as error:
+            raise SerializationError(str(error)) from error
+    return value
 
 
 def _place_of(name: bytes, types: frozenset[type]) -> dict[str, Any]:
@@ -268,8 +298,21 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
 
 
 def _bucket_of(found: dict[str, Any], defaults: dict[str, Any]) -> Any:
-    named = found.get("bucket")
-    return value_of(defaults.get("bucket", "") if named is None else named)
+    given = defaults.get("bucket", "")
+    if (named := value_of(found.get("bucket"))) is None:
+        return given
+    # The parts of a bucket's large entries are exported with it, and lie in a bucket of their own.
+    if given and named != PARTS_BUCKET and _as_bytes(named) != _as_bytes(given):
+        raise NeedsOption(
+            f"the entry names the bucket {named!r:.100}, so --bucket does not apply to it: omit "
+            "that option to write into the buckets that the file names, or remove their field "
+            "'bucket'"
+        )
+    return named
+
+
+def _as_bytes(name: Any) -> Any:
+    return name.encode(errors="surrogatepass") if type(name) is str else name
 
 
 def _catalog_row(
@@ -328,6 +371,14 @@ def _check_fields(found: Any) -> None:
         raise ValueError("a key or a bucket's name must be str or bytes, not list")
 
 
+def may_be_atomic(found: Any) -> bool:
+    """Whether an entry is atomic, or would be made so by the default."""
+    if type(found) is not dict:
+        return True  # it is refused for another reason
+    is_other = "partition_key" in found or any(map(found.get, ("set", "counter", "indexes")))
+    return bool(found.get("atomic", not is_other))
+
+
 def check_parts(value: Any) -> None:
     """Refuse a value of too many parts before it is converted, which would copy it."""
     level = [value]
@@ -353,7 +404,7 @@ def _encoded(scope: Scope, value: Any) -> bytes:
     return encode_value(value, scope.serializer)
 
 
-def is_unix_time(ttl: Any, wall_ms: int) -> bool:
+def _is_unix_time(ttl: Any, wall_ms: int) -> bool:
     """Whether a ``ttl`` could be a Unix time in seconds or milliseconds."""
     if type(ttl) not in (int, float, Decimal):
         return False
@@ -364,7 +415,7 @@ def is_unix_time(ttl: Any, wall_ms: int) -> bool:
 def is_date(ttl: Any, wall_ms: int) -> bool:
     """Whether a ``ttl`` looks like a date, as text or as a Unix time. Whole years and the largest
     32-bit integer are the usual ways to write a long duration."""
-    if is_unix_time(ttl, wall_ms):
+    if _is_unix_time(ttl, wall_ms):
         return bool(ttl % _YEAR_SECONDS != 0 and ttl != 2**31 - 1)
     return type(ttl) is datetime or (type(ttl) is str and bool(re.match(r"\d{4}-\d\d-", ttl)))
 

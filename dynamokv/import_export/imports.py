@@ -4,8 +4,8 @@ Rules:
     - A faulty entry is named by its position. The entries before it were written, and the import
       can be repeated.
     - Before the first write, the file is read ahead: to recognise DynamoDB's formats, to find its
-      tables, and up to the first row with the expiry column, which may be misspelt. That part of a
-      pipe is kept in a temporary file.
+      tables, and up to the first entry to which ``expires_column`` or ``atomic`` applies. An option
+      that applies to none is refused. That part of a pipe is kept in a temporary file.
     - JSON Lines has one entry on each line, and nothing else. Documents have their own format,
       ``json``.
     - A preview takes the same way up to the stored bytes, so it refuses what an import refuses.
@@ -31,7 +31,13 @@ from dynamokv.bulk.ring_writes import RingWrites
 from dynamokv.errors import UsageError
 from dynamokv.import_export import tables
 from dynamokv.import_export.advice import NeedsOption, option
-from dynamokv.import_export.entries import FirstEntry, OnFirst, bucket_scope, entries_of
+from dynamokv.import_export.entries import (
+    FirstEntry,
+    OnFirst,
+    bucket_scope,
+    entries_of,
+    may_be_atomic,
+)
 from dynamokv.import_export.readers import (
     cassandra_reader,
     cbor_reader,
@@ -54,6 +60,7 @@ from dynamokv.import_export.readers.model_indexes import offer_indexes
 from dynamokv.import_export.redis.redis_import import import_redis
 from dynamokv.import_export.redis.redis_server import is_redis_url
 from dynamokv.import_export.siblings import rows_of
+from dynamokv.util.classes import NamedTuple
 from dynamokv.util.logs import get_logger
 
 _READERS: Final[dict[str, Callable[[PeekableFile], Entries]]] = {
@@ -98,7 +105,9 @@ def import_from(
     columns: str = "",
     delimiter: str | None = None,
     backslashes: int | None = None,
+    as_listed: bool = False,
     table: str | None = None,
+    accept_missing: bool = False,
     overwrite: bool = False,
     share: float = 1.0,
     progress: Report = lambda _: None,
@@ -117,9 +126,10 @@ def import_from(
         format: ``"jsonl"``, ``"json"`` (also an array of entries, or an object of keys and values),
             ``"map"`` (only such an object), ``"csv"``, ``"cbor"``, ``"dynamodb"`` (typed
             items, also recognised in JSON and CSV) or ``"cassandra"`` (the CSV of ``COPY TO``).
-        bucket: the bucket for the entries that name none.
+        bucket: the bucket to import into. An entry that names another one is refused.
         atomic: make atomic keys of the entries that have no field ``atomic``, and of a table's
-            rows, also with ``sort_column``. Entries of sets, items and counters stay what they are.
+            rows, also with ``sort_column``. Entries of sets, items and counters stay what they are,
+            so it is refused for a file that has no others.
         key_column: the column or columns of a table's partition key. Each row is then stored as a
             dict, and a repeated key is refused.
         sort_column: those of its sort key. The rows become the items of an ordered bucket.
@@ -129,7 +139,11 @@ def import_from(
             text. For a ``COPY`` without a header, list all in the file's order.
         delimiter: of CSV, if the first row does not show it.
         backslashes: how many a ``COPY`` has written for one, 2 or 4. Needed only if it has any.
+        as_listed: a ``COPY`` has no header, and its columns have the order of ``columns``. Needed
+            only if the file can be read in another way too.
         table: the table to import, if DynamoDB's JSON has several.
+        accept_missing: import the folder of a DynamoDB export that lacks its manifests. For Redis,
+            see ``import_redis``.
         overwrite: replace the keys that already exist in the ring. By default, they are skipped.
         share: the fraction of time spent sending requests, above 0 and at most 1.
         progress: called with a ``Progress`` after every 1,024 keys.
@@ -146,9 +160,11 @@ def import_from(
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
     schema = tables.schema_of(key_column, sort_column, expires_column, columns)
-    source = _ImportSource(file, format, schema, delimiter, backslashes, table)
+    dialect = _Dialect(delimiter, backslashes, as_listed)
+    source = _ImportSource(file, format, schema, dialect, table, accept_missing)
     if isinstance(file, str) and is_redis_url(file):
         run = partial(import_redis, store, file, bucket=bucket, atomic=atomic)
+        run = partial(run, accept_missing=accept_missing)
         copied = run(overwrite=overwrite, share=share, progress=progress, on_first=on_first)
         return Restored("", copied.written, copied.kept, copied.expired)
     writes = RingWrites(store, Pacer(store, share), overwrite=overwrite, unique=bool(schema.keys))
@@ -192,7 +208,9 @@ def preview(
     columns: str = "",
     delimiter: str | None = None,
     backslashes: int | None = None,
+    as_listed: bool = False,
     table: str | None = None,
+    accept_missing: bool = False,
 ) -> Iterator[dict[str, Any]]:
     """Yield what ``import_from`` would store with these arguments, without a ring.
 
@@ -214,7 +232,9 @@ def preview(
         columns=columns,
         delimiter=delimiter,
         backslashes=backslashes,
+        as_listed=as_listed,
         table=table,
+        accept_missing=accept_missing,
     ):
         yield from entries
 
@@ -230,17 +250,28 @@ def preview_by_key(
     columns: str = "",
     delimiter: str | None = None,
     backslashes: int | None = None,
+    as_listed: bool = False,
     table: str | None = None,
+    accept_missing: bool = False,
 ) -> Iterator[list[dict[str, Any]]]:
     """The entries of ``preview`` for each key of the file. A key that has expired has none."""
     schema = tables.schema_of(key_column, sort_column, expires_column, columns)
-    source = _ImportSource(file, format, schema, delimiter, backslashes, table)
+    dialect = _Dialect(delimiter, backslashes, as_listed)
+    source = _ImportSource(file, format, schema, dialect, table, accept_missing)
     scope = Scope()
     try:
         for name, record in source.rows(scope, bucket, atomic):
             yield entries_of(scope, name, record, JSON_TYPES)
     except InvalidEntry as error:
         raise _refusal(error, 0, source.format, source.head) from error.__cause__
+
+
+class _Dialect(NamedTuple):
+    """What the user has said about the form of a CSV file: see ``import_from``."""
+
+    delimiter: str | None
+    backslashes: int | None
+    as_listed: bool
 
 
 class _ImportSource:
@@ -256,15 +287,18 @@ class _ImportSource:
         file: Any,
         format: str,
         schema: tables.TableSchema,
-        delimiter: str | None,
-        backslashes: int | None,
+        dialect: _Dialect,
         table: str | None,
+        accept_missing: bool,
     ) -> None:
+        delimiter, backslashes, as_listed = dialect
         if format not in IMPORT_FORMATS:
             raise UsageError(f"format must be one of {', '.join(IMPORT_FORMATS)}, not {format!r}")
         is_server = isinstance(file, str) and is_redis_url(file)
-        if is_server and (any(schema) or delimiter or table is not None):
-            raise UsageError("columns and tables apply to a file, not to a Redis server")
+        if is_server and (format != "jsonl" or any(schema) or delimiter or table is not None):
+            raise UsageError("formats, columns and tables apply to a file, not to a Redis server")
+        if as_listed and not (format == "cassandra" and schema.types):
+            raise UsageError("--as-listed needs --format cassandra and --columns")
         if any(schema) and format == "map":
             raise UsageError("--format map has no columns: omit the options that name them")
         if backslashes is not None and (format != "cassandra" or backslashes not in (2, 4)):
@@ -275,8 +309,8 @@ class _ImportSource:
         self._file = file
         self.format = format
         self._schema = schema
-        self._delimiter = delimiter
-        self._backslashes = backslashes
+        self._dialect = dialect
+        self._accept_missing = accept_missing
         self._table = table
         self._items = dynamodb_reader.ItemReader(table)
         self._is_console = False  # the CSV comes from DynamoDB's web console
@@ -291,7 +325,7 @@ class _ImportSource:
         # Unlike ``Path.is_dir``, this raises no ``OSError``.
         is_folder = isinstance(self._file, Path) and os.path.isdir(self._file)  # noqa: PTH112
         with self._stack:
-            found = self._read_folder() if is_folder else self._read_file()
+            found = self._read_folder() if is_folder else self._read_file(atomic)
             schema = self._schema
             defaults = {"bucket": bucket, "atomic": atomic}
             # An import does not create the indexes of a model. Log the commands that would.
@@ -299,7 +333,10 @@ class _ImportSource:
             if schema.keys or self.format == "dynamodb":
                 yield from tables.table_rows(scope, found, defaults, schema)
             else:
-                found = tables.with_expiry(found, schema.expires) if schema.expires else found
+                if schema.expires:
+                    found = tables.with_expiry(found, schema.expires)
+                if schema.expires != "":
+                    found = tables.without_dates(found, scope.clock.wall_ms())
                 yield from rows_of(scope, found, defaults)
 
     def part_read(self) -> float:
@@ -315,13 +352,17 @@ class _ImportSource:
         if self.format != "dynamodb":
             raise UsageError(f"{self._file} is a directory: name a file, or pass --format dynamodb")
         self._check_options()
-        files = dynamodb_reader.data_files(self._file)
+        files = dynamodb_reader.data_files(self._file, self._accept_missing)
         self._adopt_keys(self._items.survey(partial(dynamodb_reader.contents_of, files)))
         if expires := self._schema.expires:
             tables.check_expiry_column(self._items.read_export(files), expires)
         return self._items.read_export(files)
 
-    def _read_file(self) -> Entries:
+    def _read_file(self, atomic: bool) -> Entries:
+        if self._accept_missing:
+            raise UsageError(
+                "--accept-missing applies to a Redis server or a folder, not to a file"
+            )
         if isinstance(self._file, Path):
             self._unread = self._file = self._stack.enter_context(opened(self._file))
         if self.format in ("json", "jsonl", "dynamodb"):
@@ -332,7 +373,16 @@ class _ImportSource:
         expires = self._schema.expires
         if expires and self.format not in ("csv", "cassandra"):  # these check their header
             tables.check_expiry_column(self._parse(self._content()), expires)
-        return self._parse(self._content(is_last_pass=True))
+        if atomic and not (self._schema.keys or self.format == "dynamodb"):
+            _check_atomic(self._parse(self._content()))
+        content = self._content(is_last_pass=True)
+        # An export of an empty ring is an empty file, and so is a ``COPY`` of an empty table.
+        is_table = self._schema.keys or self.format in ("csv", "dynamodb")
+        if not content.head and is_table and self.format != "cassandra":
+            raise UsageError(
+                "the file is empty: check that the program that wrote it has succeeded"
+            )
+        return self._parse(content)
 
     def _content(self, *, is_last_pass: bool = False) -> PeekableFile:
         """The file from its start."""
@@ -351,20 +401,20 @@ class _ImportSource:
             if text.skip_space() in ("[", "{"):
                 if not is_dynamodb and has_typed_items(json_reader.first_value(text), keys):
                     self.format = "dynamodb"
-                    _log.warning(
-                        "the file has DynamoDB's typed items, and is read with --format dynamodb%s",
-                        "" if keys else " (--format map makes a key of each member of an object)",
-                    )
+                    _log.info("the file has DynamoDB's typed items, and is read as such")
             elif (is_dynamodb and _CSV_HEADER.match(text.peek_line())) or (
                 keys and _CONSOLE_HEADER.match(text.peek_line())
             ):
                 self.format = "csv"
                 self._is_console = is_dynamodb
                 if not is_dynamodb:
-                    _log.warning("the file is not JSON, and is read with --format csv")
+                    _log.info("the file is not JSON, and is read with --format csv")
 
     def _check_options(self) -> None:
-        if (self._schema.types or self._delimiter) and self.format not in ("csv", "cassandra"):
+        if (self._schema.types or self._dialect.delimiter) and self.format not in (
+            "csv",
+            "cassandra",
+        ):
             raise UsageError("--columns and --delimiter need --format csv or --format cassandra")
         if self._table is not None and self.format != "dynamodb":
             raise UsageError("--table applies only to DynamoDB's JSON (--format dynamodb)")
@@ -376,22 +426,37 @@ class _ImportSource:
             return
         options = " ".join(map(option, ("--key-column", "--sort-column"), declared))
         if self._schema.keys:
-            _log.warning("your keys are used, but the model's are %s", options)
+            _log.info("your keys are used, but the model's are %s", options)
         else:
             self._schema = self._schema._replace(keys=declared[:1], sort_keys=declared[1:])
-            _log.warning("the model's keys are used: %s", options)
+            _log.info("the model's keys are used: %s", options)
 
     def _parse(self, content: PeekableFile) -> Entries:
         schema = self._schema
         if self.format == "dynamodb":
             return self._items.read_file(content)
         if self.format == "cassandra":
-            return cassandra_reader.read_copy(content, schema, self._delimiter, self._backslashes)
+            return cassandra_reader.read_copy(content, schema, *self._dialect)
         if self.format == "csv":
-            return csv_reader.read_rows(content, schema, self._delimiter, self._is_console)
+            return csv_reader.read_rows(content, schema, self._dialect.delimiter, self._is_console)
         if self.format == "json" and schema.keys:
             return json_reader.read_objects(content)
         return _READERS[self.format](content)
+
+
+def _check_atomic(entries: Entries) -> None:
+    """Read up to the first entry that can be atomic. Raises ``UsageError`` if no entry can."""
+    count = 0
+    for _, entry in entries:
+        if may_be_atomic(entry):
+            return
+        count += 1
+    if count:
+        raise UsageError(
+            "--atomic applies to no entry of the file, because sets, counters, ordered items and "
+            "entries with the field 'atomic' stay what they are; nothing was imported: omit the "
+            'option, or give the entries the field "atomic": true'
+        )
 
 
 def _refusal(error: InvalidEntry, imported: int, format: str, head: bytes) -> UsageError:

@@ -17,11 +17,10 @@ from dynamokv import limits
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.bulk.ring_rows import NO_ACTOR
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
-from dynamokv.import_export.entries import is_unix_time, row_of
+from dynamokv.import_export.entries import row_of
 from dynamokv.import_export.readers.file_input import FAULTS, Entries, InvalidEntry, reason_of
 from dynamokv.records import record as records
 from dynamokv.records.keys import is_atomic_name
-from dynamokv.util.logs import get_logger
 
 COUNT_MAX: Final = 0xFFFF
 """The siblings of a key: as many as a record can count."""
@@ -29,28 +28,15 @@ COUNT_MAX: Final = 0xFFFF
 BYTES_MAX: Final = limits.FRAME_BYTES_MAX
 """All siblings of a key, which wait in memory. No member can have sent more to an export."""
 
-_log = get_logger("dynamokv.backup")
-
 
 def rows_of(
     scope: Scope, entries: Entries, defaults: dict[str, Any]
 ) -> Iterator[tuple[bytes, bytes]]:
     """The storage name and the record of each key. Raises ``InvalidEntry``."""
     group: _SiblingGroup | None = None
-    wall_ms = scope.clock.wall_ms()
-    has_warned = False
     for where, entry in entries:
         try:
             name, record = row_of(scope, entry, defaults)
-            if not has_warned and is_unix_time(entry.get("ttl"), wall_ms):
-                has_warned = True
-                _log.warning(
-                    "%s: the ttl %d is read as seconds from now, which is over 31 years. If the "
-                    "file's ttls are Unix times in seconds, delete any imported keys, and import "
-                    "it with --expires-column ttl",
-                    where,
-                    entry["ttl"],
-                )
             if group or "sibling" in entry:
                 number, count = _position(entry)
                 group = group or _SiblingGroup(where, name, count)

@@ -11,8 +11,8 @@ Rules:
     - An expiry that may be a duration, or in milliseconds, is refused.
     - So is an expiry column that no row has. If it is misspelt, the rows would stay for ever, and
       a second import would not remove those that have expired.
-    - So is a date in a column with a usual name of an expiry, unless the user says what it is: a
-      file does not tell which column its store has used.
+    - So is a ``ttl``, or a date in a column with another usual name of an expiry, unless the user
+      says what it is: a file does not tell which column its store has used.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ import reprlib
 from collections.abc import Collection, Iterator, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, Final
 from uuid import UUID
 
@@ -42,9 +42,14 @@ from dynamokv.import_export.entries import (
 )
 from dynamokv.import_export.readers.cql_types import TEXT, CqlType, parse_columns
 from dynamokv.import_export.readers.dynamodb_types import is_typed
-from dynamokv.import_export.readers.file_input import FAULTS, Entries, InvalidEntry, reason_of
+from dynamokv.import_export.readers.file_input import (
+    FAULTS,
+    Entries,
+    InvalidEntry,
+    located,
+    reason_of,
+)
 from dynamokv.util.classes import NamedTuple
-from dynamokv.util.logs import get_logger
 
 UNIX_SECONDS_MAX: Final = 253_402_300_799
 """The end of the year 9999. Times in milliseconds have been larger since 1978."""
@@ -54,11 +59,12 @@ COMPARED_COLUMNS_MAX: Final = 1000
 
 _PLAIN_NUMBER: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?")
 
+_NEVER: Final = (None, "", "null", 0, -1)
+"""What an expiry column holds for a row that does not expire."""
+
 _TTL_NAMES: Final = ("ttl", "timetolive")
 _EXPIRY_NAME: Final = re.compile(r"expir(e|es|y|ation)(at|on|date|time|timestamp)?")
 """The usual names of an expiry column, in lower case and without separators."""
-
-_log = get_logger("dynamokv.backup")
 
 
 class RepeatedKey(ValueError):
@@ -106,7 +112,6 @@ def table_rows(
 ) -> Iterator[tuple[bytes, bytes]]:
     """The storage name and the record of each row. Raises ``InvalidEntry``."""
     seen = WrittenNames()
-    has_warned = False
     for where, row in rows:
         try:
             entry = _entry(row, schema)
@@ -114,13 +119,8 @@ def table_rows(
                 # ``row_of`` applies this default only to keys without a sort key.
                 entry["atomic"] = True
             name, record = row_of(scope, entry, defaults)
-            if (
-                schema.expires is None
-                and _check_for_ttl(row, scope.clock.wall_ms())
-                and not has_warned
-            ):
-                has_warned = True
-                _log.warning("%s: with --key-column, a ttl is data: the keys do not expire", where)
+            if schema.expires is None:
+                _refuse_possible_expiry(row, scope.clock.wall_ms())
             if seen.intersection([name]):
                 raise RepeatedKey(
                     "two rows get the same key: name the table's whole primary key with "
@@ -212,13 +212,13 @@ def _joined(parts: list[Any]) -> str | bytes:
     return sort_key(*parts)
 
 
-def _check_for_ttl(row: dict[Any, Any], wall_ms: int) -> bool:
-    """Whether a row has a ``ttl``. Raises ``NeedsOption`` if that, or a column with another
-    usual name of an expiry, looks like a date."""
+def _refuse_possible_expiry(row: dict[Any, Any], wall_ms: int) -> None:
+    """Raise ``NeedsOption`` if a row has a ``ttl``, or a date under another usual name of an
+    expiry."""
     names = [name for name in row if type(name) is str and _names_expiry(name) and row[name]]
+    keep = "--expires-column '' to keep the keys for ever"
     for name in names:
         if is_date(_as_number(row[name]), wall_ms):
-            keep = "--expires-column '' to keep the keys for ever"
             try:
                 _expiry(name, row[name])
             except ValueError as error:
@@ -227,7 +227,15 @@ def _check_for_ttl(row: dict[Any, Any], wall_ms: int) -> bool:
                 f"the column {name!r} looks like a date: pass {option('--expires-column', name)} "
                 f"to let the keys expire then, or {keep}"
             )
-    return any(_folded(name) in _TTL_NAMES for name in names)
+        if _folded(name) in _TTL_NAMES and _is_duration(_as_number(row[name])):
+            raise NeedsOption(
+                f"with --key-column, the column {name!r} is data, and lets no key expire: convert "
+                f"it to Unix times and pass {option('--expires-column', name)}, or pass {keep}"
+            )
+
+
+def _is_duration(ttl: Any) -> bool:
+    return type(ttl) in (int, float, Decimal) and ttl > 0
 
 
 @lru_cache(COMPARED_COLUMNS_MAX)
@@ -246,7 +254,7 @@ def _as_number(value: Any) -> Any:
 
 def _expiry(column: str, value: Any) -> datetime | None:
     """The time in an expiry column; None for a value that means "never", such as 0 or -1."""
-    if (found := _as_number(value)) in (None, "", "null", 0, -1):
+    if (found := _as_number(value)) in _NEVER:
         return None
     if type(found) in (int, float, Decimal) and UNIX_SECONDS_MIN <= found <= UNIX_SECONDS_MAX:
         return datetime.fromtimestamp(float(found), UTC)
@@ -269,6 +277,26 @@ def with_expiry(entries: Entries, field: str) -> Entries:
             except FAULTS as error:
                 raise InvalidEntry(f"{where}: {reason_of(error)}") from error
         yield where, entry
+
+
+def without_dates(entries: Entries, wall_ms: int) -> Entries:
+    """Entries, up to one whose ``ttl`` may be a Unix time. As a duration, that would keep an
+    expired key for decades."""
+    for where, entry in entries:
+        if type(entry) is dict and type(ttl := entry.get("ttl")) in (int, float):
+            with located(partial(str, where)):
+                _refuse_unix_time(ttl, wall_ms)
+        yield where, entry
+
+
+def _refuse_unix_time(ttl: Any, wall_ms: int) -> None:
+    if is_date(ttl, wall_ms):
+        convert = "" if ttl <= UNIX_SECONDS_MAX else "convert it from milliseconds to seconds, and "
+        raise NeedsOption(
+            f"the ttl {ttl:.0f} looks like a Unix time, but a ttl counts seconds from now: "
+            f"{convert}pass --expires-column ttl to let the key expire then, or pass "
+            "--expires-column '' for a duration of over 31 years"
+        )
 
 
 def check_expiry_column(rows: Entries, column: str) -> None:
@@ -314,4 +342,5 @@ def check_header(names: Sequence[str], schema: TableSchema) -> None:
 def key_correction(first_row: str, key: str, delimiters: str) -> str:
     """The end of an error about a row of CSV without the key column, if it has a similar name."""
     cells = re.split(f"[{re.escape(delimiters)}]", first_row, maxsplit=COMPARED_COLUMNS_MAX)
-    return _correction("--key-column", key, [it.strip().strip('"') for it in cells])
+    names = [it.strip().strip('"').replace('""', '"') for it in cells]
+    return _correction("--key-column", key, names)

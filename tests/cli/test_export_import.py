@@ -115,7 +115,8 @@ def test_an_import_from_redis_says_what_became_of_all_keys(kv, capsys, monkeypat
     with redis_server() as server:
         server.client.mset({"n:1": 41, "other": "x"})
         server.client.sadd("n:set", 1)
-        assert main(["import", kv.address, "--atomic", "--match", "n:*", server.url]) == 0
+        words = ["--atomic", "--match", "n:*", "--accept-missing"]
+        assert main(["import", kv.address, *words, server.url]) == 0
         out, err = capsys.readouterr()
         assert 'first item: {"key": "n:1", "value": 41' in err
         assert out.splitlines() == [
@@ -125,7 +126,9 @@ def test_an_import_from_redis_says_what_became_of_all_keys(kv, capsys, monkeypat
         ]
         assert kv.atomic("").incr("n:1") == 42
         monkeypatch.setenv("DYNAMOKV_NODES", kv.address)
-        assert main(["import", server.url, "--text", "--json"]) == 0
+        assert main(["import", server.url, "--text"]) != 0
+        assert "--accept-missing" in capsys.readouterr().err
+        assert main(["import", server.url, "--text", "--json", "--accept-missing"]) == 0
         assert json.loads(capsys.readouterr().out)["unsupported"] == {"set": 1}
         assert dict(kv) == {"n:1": "41", "other": "x"}
 
@@ -135,8 +138,8 @@ def test_the_keys_of_an_adapter_go_there_and_back(kv, capsys) -> None:
     with redis_server() as server:
         ring = f"dynamokv://{kv.address}"
         server.client.mset({"shop:1:visits": 41, "celery-task-meta-7": "{}"})
-        assert main(["import", ring, server.url, "--for", "django"]) == 0
-        assert "no key of this adapter was copied" in capsys.readouterr().out
+        assert main(["import", ring, server.url, "--for", "django"]) == 2
+        assert "--key-prefix" in capsys.readouterr().err
         options = ["--for", "django", "--key-prefix", "shop"]
         assert main(["import", ring, server.url, *options]) == 0
         out, err = capsys.readouterr()
@@ -162,6 +165,8 @@ def test_the_keys_of_an_adapter_go_there_and_back(kv, capsys) -> None:
         ("import RING URL URL", "unrecognized arguments: unix://...@"),
         ("import RING URL --format csv", "--format applies to a file"),
         ("import RING --match a", "apply to a Redis server"),
+        ("import RING --one-node", "apply to a Redis server"),
+        ("export RING --accept-missing", "applies to a Redis server"),
         ("import RING otherURL", "only redis://, rediss:// and unix:// URLs"),
         ("export RING URL", "cannot be written to a URL"),
         ("export RING URL", "add --for"),

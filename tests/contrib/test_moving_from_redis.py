@@ -27,6 +27,7 @@ from tests.support.redis_server import PASSWORD, redis_server
 
 LONG = "é" * 600
 VALUES = {"text": "7", "number": -7, "huge": 1 << 70, "flag": True, "a:2:b": {"$bytes": [1.5]}}
+ACCEPT = {"accept_missing": True}
 HOUR = pytest.approx(3600, abs=600)
 
 
@@ -95,8 +96,8 @@ def test_a_large_value_of_cachelib_goes_both_ways(node, server):
 
     data = b"!" + pickle.dumps(value := random.randbytes(3 << 19))
     server.client.set("page", data, ex=3600)
-    assert backup.import_for(node, server.url, "cachelib")[:4] == (1, 0, 0, {})
-    assert backup.import_for(node, server.url, "cachelib")[:2] == (0, 1)
+    assert backup.import_for(node, server.url, "cachelib", key_prefix="")[:4] == (1, 0, 0, {})
+    assert backup.import_for(node, server.url, "cachelib", key_prefix="")[:2] == (0, 1)
     assert DynamoKVCache(node).get("page") == value
     assert "page" in evictable_keys(node)
     assert back(node, server, "cachelib")[:4] == (1, 0, 0, {})
@@ -110,56 +111,59 @@ def test_django_cache(node, server, django_caches, prefix):
     theirs, ours = django_caches(KEY_PREFIX=prefix, VERSION=3)
     theirs.set_many(VALUES | {LONG: "long"}, timeout=3600)
     theirs.set("text", "older", timeout=None, version=2)
-    assert backup.import_for(node, server.url, "django")[:4] == (7, 0, 0, {})
+    assert backup.import_for(node, server.url, "django", key_prefix=prefix)[:4] == (7, 0, 0, {})
     assert ours.get_many([*VALUES, LONG]) == VALUES | {LONG: "long"}
     assert (ours.incr("number"), ours.ttl("number"), ours.ttl("text", 2)) == (-6, HOUR, None)
 
-    assert back(node, server, "django")[:4] == (6, 0, 0, {HASHED_KEY: 1})
+    with pytest.raises(BackupError, match=f"{HASHED_KEY}.*--accept-missing"):
+        back(node, server, "django")
+    assert back(node, server, "django", **ACCEPT)[:4] == (6, 0, 0, {HASHED_KEY: 1})
     assert theirs.get_many(VALUES) == VALUES | {"number": -6}
     assert (theirs.incr("number"), theirs.get("text", version=2)) == (-5, "older")
     assert [server.client.ttl(theirs.make_key("text", it)) for it in (3, 2)] == [HOUR, -1]
 
 
-def test_django_caches_are_told_from_each_other_and_from_other_keys(
-    node, server, django_caches, caplog
-):
+def test_django_caches_are_told_from_each_other_and_from_other_keys(node, server, django_caches):
     session = "django.contrib.sessions.cached_db" + "a" * 32
-    caches = [django_caches(KEY_PREFIX=prefix) for prefix in ("", "site", "site:2")]
+    caches = [django_caches(KEY_PREFIX=prefix) for prefix in ("", "site", "site:eu")]
     for number, (theirs, _) in enumerate(caches):
         theirs.set_many({session: {"user": number}, "visits": number})
     packed = zlib.compress(pickle.dumps("page"))[:-1]
-    server.client.mset({"user:7:visits": 1, "LIMITS:a": 1, ":1:packed": packed})
+    server.client.mset({"user:ada": 1, "LIMITS:a": 1, ":1:packed": packed})
     server.client.sadd(":1:tags", "a")
-    done = backup.import_for(node, server.url, "django")
-    assert (done.written, done.buckets) == (6, ["django", "django:site", "django:site:2"])
-    reasons = ["for limits", "of no adapter", "set", UNKNOWN_VALUE]
+    server.client.rpush("queue", "a")
+    with pytest.raises(BackupError, match=r"^2 keys.*b':1:packed'.*b':1:tags'"):
+        backup.import_for(node, server.url, "django")
+    done = backup.import_for(node, server.url, "django", **ACCEPT)
+    assert (done.kept, done.buckets) == (6, ["django", "django:site", "django:site:eu"])
+    reasons = ["for limits", "list", "of no adapter", "set", UNKNOWN_VALUE]
     assert done.unsupported == dict.fromkeys(reasons, 1)
-    assert "(of no adapter): 1, such as b'user:7:visits'" in caplog.text
     for number, (_, ours) in enumerate(caches):
         assert (ours.get(session), ours.get("visits")) == ({"user": number}, number)
 
-    assert backup.import_for(node, server.url, "django", key_prefix="").unsupported[OTHER_PREFIX]
+    assert backup.import_for(node, server.url, "django", key_prefix="site").unsupported[
+        OTHER_PREFIX
+    ]
     node.atomic("djangonaut").put(":1:mine", 1)
     assert back(node, server, "django").written == 6
     assert back(node, server, "django", key_prefix="site").written == 2
 
 
-@pytest.mark.parametrize("prefix", ["site:1", "site:1:eu"])
+@pytest.mark.parametrize(
+    ("prefix", "value"), [("site:1", "ada"), ("site:1:eu", "ada"), ("shop", 7)]
+)
 def test_a_prefix_that_the_keys_cannot_tell_is_asked_for(
-    node, server, django_caches, caplog, prefix
+    node, server, django_caches, prefix, value
 ):
-    """The keys went into the bucket of ``site`` without a warning."""
+    """The keys went into the bucket of ``site``, or were left out, and the import succeeded."""
     theirs, ours = django_caches(KEY_PREFIX=prefix)
-    theirs.set("token", "ada")
-    backup.import_for(node, server.url, "django")
-    assert "['django:site']" in caplog.text
-    assert "--key-prefix" in caplog.text
-    caplog.clear()
+    theirs.set("token", value)
+    django_caches(KEY_PREFIX="site")[0].set("page", "of another cache")
+    with pytest.raises(UsageError, match=f"'{prefix}'.*--key-prefix"):
+        backup.import_for(node, server.url, "django")
+    assert not list(node.atomic("django:site"))
     backup.import_for(node, server.url, "django", key_prefix=prefix)
-    assert ours.get("token") == "ada"
-    theirs.set("django.contrib.sessions.cache" + "a" * 32, {})  # a session does tell
-    backup.import_for(node, server.url, "django")
-    assert "--key-prefix" not in caplog.text
+    assert ours.get("token") == value
 
 
 def test_django_reads_what_django_redis_has_wrapped(node, server, django_caches, caplog):
@@ -168,7 +172,12 @@ def test_django_reads_what_django_redis_has_wrapped(node, server, django_caches,
         {f"shop:1:{key}": zlib.compress(herd_pickle(it)) for key, it in VALUES.items()}
     )
     server.client.set("shop:1:odd", herd_pickle(1).replace(b")\x81", b")R"))
-    assert backup.import_for(node, server.url, "django")[:4] == (5, 0, 0, {UNKNOWN_VALUE: 1})
+    assert backup.import_for(node, server.url, "django", key_prefix="shop", **ACCEPT)[:4] == (
+        5,
+        0,
+        0,
+        {UNKNOWN_VALUE: 1},
+    )
     assert (ours.get_many(VALUES), ours.incr("number")) == (VALUES, -6)
     assert "5 values were decompressed" in caplog.text
 
@@ -201,7 +210,8 @@ def test_django_with_a_key_function_and_json(node, server, django_caches, caplog
     theirs, ours = django_caches(KEY_FUNCTION=lambda key, *_: f"my/{key}", OPTIONS=options)
     theirs.set_many({"cart": ["tea"], "visits": 1})
     server.client.set("celery-task-meta-1", "{}")
-    assert backup.import_for(node, server.url, "django").written == 0
+    with pytest.raises(UsageError, match=r"no key of django.*--bucket"):
+        backup.import_for(node, server.url, "django")
     assert backup.import_for(node, server.url, "django", bucket="django").written == 2
     assert "1 values are JSON" in caplog.text
     assert (ours.get("cart"), ours.incr("visits")) == (["tea"], 2)
@@ -303,7 +313,12 @@ def test_cachelib(node, server, prefix):
     done = backup.import_for(node, server.url, "cachelib", key_prefix=prefix)
     assert done[:4] == (7, 0, 0, {"for limits": 1})
     assert (ours.get_dict(*VALUES), ours.get(LONG), ours.inc("visits")) == (VALUES, "long", 2)
-    assert back(node, server, "cachelib", key_prefix=prefix)[:4] == (6, 0, 0, {HASHED_KEY: 1})
+    assert back(node, server, "cachelib", key_prefix=prefix, **ACCEPT)[:4] == (
+        6,
+        0,
+        0,
+        {HASHED_KEY: 1},
+    )
     assert (theirs.get_dict(*VALUES), theirs.inc("visits")) == (VALUES, 3)
     assert server.client.ttl(f"{prefix}text") == HOUR
 
@@ -366,7 +381,12 @@ def test_flask_session(node, server, format):
     ada, bob = theirs(theirs(user="ada", **rich)[0]), theirs(user="bob")
     server.client.set("session:old", pickle.dumps({"user": "eve"}))
     server.client.mset({"session:list": "[1]", "session:packed": zlib.compress(b"{}")})
-    assert backup.import_for(node, server.url, "flask-session")[:4] == (3, 0, 0, {UNKNOWN_VALUE: 2})
+    assert backup.import_for(node, server.url, "flask-session", **ACCEPT)[:4] == (
+        3,
+        0,
+        0,
+        {UNKNOWN_VALUE: 2},
+    )
     assert [ours(ada[0]), ours(bob[0]), ours("old")] == [ada, bob, ("old", {"user": "eve"})]
     bob = ours(bob[0], cart=["tea"])
     assert back(node, server, "flask-session")[:4] == (3, 0, 0, {})
@@ -389,12 +409,17 @@ def test_limits_go_on_counting_in_fixed_windows(node, server, url):
         strategies.STRATEGIES[name](theirs).hit(limit, name)
     old.hit(limit, "ada", cost=3)
     old.hit(limit, LONG)
-    assert backup.import_for(node, server.url, "limits")[:4] == (3, 0, 0, {"list": 1, WINDOW: 1})
+    assert backup.import_for(node, server.url, "limits", **ACCEPT)[:4] == (
+        3,
+        0,
+        0,
+        {"list": 1, WINDOW: 1},
+    )
     assert [new.get_window_stats(limit, it).remaining for it in ("ada", LONG)] == [2, 4]
     new.hit(limit, "ada")
     strategies.MovingWindowRateLimiter(ours).hit(limit, "ada")
     ours.close()
-    assert back(node, server, "limits")[:4] == (2, 0, 0, {HASHED_KEY: 1, WINDOW: 1})
+    assert back(node, server, "limits", **ACCEPT)[:4] == (2, 0, 0, {HASHED_KEY: 1, WINDOW: 1})
     assert [old.hit(limit, "ada"), old.hit(limit, "ada")] == [True, False]
     assert server.client.ttl(f"LIMITS:{limit.key_for('ada')}") == HOUR
 
@@ -424,12 +449,12 @@ def test_celery_results(node, server, url, settings):
         theirs.save_group("group", theirs.app.GroupResult("group", []))
         theirs.set_chord_size("chord", 2)
         server.client.set(":1:celery-task-meta-cached", pickle.dumps("{}"))
-        done = backup.import_for(node, server.url, "celery")
+        done = backup.import_for(node, server.url, "celery", **ACCEPT)
         assert done[:4] == (2, 0, 0, {CHORD: 1, "for django": 1})
         assert (ours.get_result("old"), ours.restore_group("group").id) == ({"sum": "é"}, "group")
         ours.mark_as_done("new", "ü")
         node.atomic("celery").put(ours.get_key_for_chord("chord"), 1)
-    assert back(node, server, "celery")[:4] == (3, 0, 0, {CHORD: 1})
+    assert back(node, server, "celery", **ACCEPT)[:4] == (3, 0, 0, {CHORD: 1})
     assert (theirs.get_result("old"), theirs.get_result("new")) == ({"sum": "é"}, "ü")
     assert server.client.ttl(theirs.get_key_for_task("old")) == HOUR
 
@@ -489,7 +514,8 @@ def test_a_plain_import_names_each_option_and_no_copy_loads_a_pickle(node, serve
     backup.import_redis(node, server.url)
     for adapter in backup.ADAPTERS:
         assert f"--for {adapter} " in caplog.text
-        assert backup.import_for(node, server.url, adapter).written == 1
+        prefix = "" if adapter == "cachelib" else None
+        assert backup.import_for(node, server.url, adapter, key_prefix=prefix).written == 1
     server.client.flushall()
     for adapter in backup.ADAPTERS:
         backup.export_for(node, server.url, adapter, share=1)
@@ -501,6 +527,16 @@ def test_errors_name_their_cause(node, server):
         backup.import_for(node, server.url, "rails")
     with pytest.raises(UsageError, match="key_prefix must be str or bytes"):
         backup.import_for(node, server.url, "django", key_prefix=1)
+    with pytest.raises(UsageError, match="--key-prefix"):
+        backup.import_for(node, server.url, "cachelib")
+    with pytest.raises(UsageError, match="omit --no-evict"):
+        backup.import_for(node, server.url, "celery", evict=False)
+    with pytest.raises(UsageError, match="the ring has no key of limits"):
+        backup.export_for(node, server.url, "limits")
+    server.client.set("shop:LIMITER/ada/5/1/hour", 1)
+    with pytest.raises(BackupError, match=f"{OTHER_PREFIX}.*--key-prefix"):
+        backup.import_for(node, server.url, "limits")
+    assert backup.import_for(node, server.url, "limits", key_prefix="shop").written == 1
     with pytest.raises(BackupError, match=r"cannot be written .*Authentication"):
         backup.export_for(node, server.url.replace(PASSWORD, "wrong"), "limits")
     node.atomic("LIMITS").put("fixed:a", 1)

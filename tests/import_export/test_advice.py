@@ -48,6 +48,8 @@ def as_csv(*rows):
 def run(tmp_path, capsys, caplog):
     """Checks a file, and returns its values, or None if it is refused, and what was said."""
 
+    caplog.set_level("INFO", "dynamokv.backup")
+
     def run(data, *words):
         path = tmp_path / ("rows.csv" if type(data) is str else "rows.json")
         path.write_text(data if type(data) is str else json.dumps(data), encoding="utf-8")
@@ -71,7 +73,7 @@ def test_a_misspelt_column_is_corrected(run, name, flag, format) -> None:
         "csv": as_csv(["id", name], ["a", str(LATER)]),
     }[format]
     others = [] if flag == "--key-column" else ["--key-column", "id"]
-    found, said = run(data, *others, f"{flag}={name.upper()}")
+    found, said = run(data, *others, f"{flag}={name.upper()}s")
     assert found is None
     (row,), _ = run(data, *others, *pasted(said, flag))
     assert int(row[name]) == LATER
@@ -118,7 +120,7 @@ def test_a_long_list_of_columns_is_not_cut_off(run) -> None:
     assert found == [{"id": "a", "age": 7} | dict.fromkeys(names, "x")]
 
 
-@pytest.mark.parametrize(("data", "value"), [("a\tb,c", "b,c"), ("a;b|c", "b|c"), ("a| b", " b")])
+@pytest.mark.parametrize(("data", "value"), [("a\tb,c", "b,c"), ("a;b|c", "b|c"), ("1| b", " b")])
 def test_a_delimiter_can_be_pasted(run, data, value) -> None:
     words = ["--format=cassandra", "--key-column=id", "--columns=id, t"]
     (row,), _ = run(data, *words, *pasted(run(data, *words)[1], "--delimiter"))

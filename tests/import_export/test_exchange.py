@@ -6,6 +6,8 @@ from __future__ import annotations
 import io
 import json
 import math
+import pickle
+import zlib
 from collections.abc import Iterator
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -17,10 +19,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynamokv import UsageError, backup
+from dynamokv import UsageError, backup, limits
+from dynamokv.api.serializers.values import CBOR, encode_value
 from dynamokv.bulk.plain_values import CBOR_TYPES, JSON_TYPES, plain, value_of
 from dynamokv.import_export import entries
 from dynamokv.import_export.exports import FORMATS
+from dynamokv.import_export.readers.cbor_reader import ENTRY_BYTES_MAX
+from dynamokv.import_export.readers.file_input import ENTRY_CHARACTERS_MAX
 from dynamokv.testing.ring import Ring
 from tests.documents import ROOT
 
@@ -350,8 +355,86 @@ def test_a_bucket_of_null_names_no_bucket(kv: Any) -> None:
 
 def test_an_import_has_a_bucket_for_entries_without_one(kv: Any) -> None:
     data = '{"key": "a", "value": 1}\n{"key": "b", "value": 2, "bucket": "own", "atomic": false}'
-    load(kv, data, bucket="counts", atomic=True)
-    assert (kv.atomic("counts").incr("a"), kv.bucket("own")["b"]) == (2, 2)
+    load(kv, data, bucket=b"own", atomic=True)
+    assert (kv.atomic("own").incr("a"), kv.bucket("own")["b"]) == (2, 2)
+
+
+@pytest.mark.parametrize("has_plain_keys", [False, True])
+def test_an_import_into_one_bucket_writes_to_no_other(kv: Any, has_plain_keys: bool) -> None:
+    """With ``--bucket yesterday --overwrite``, all live buckets went back to the export."""
+    data = '{"key": "a", "value": 1}\n' * has_plain_keys + '{"bucket":"b", "key":"k", "value":1}'
+    kv.bucket("b")["k"] = "today"
+    with pytest.raises(UsageError, match=r"bucket 'b'.*--bucket"):
+        load(kv, data, bucket="yesterday", overwrite=True)
+    assert kv.bucket("b")["k"] == "today"
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"key": "k", "set": True, "value": [1]},
+        {"key": "k", "counter": True},
+        {"key": "k", "atomic": False},
+        {"partition_key": "p", "sort_key": "s"},
+    ],
+)
+def test_atomic_is_refused_if_it_applies_to_no_entry(kv: Any, fields: Any) -> None:
+    line = json.dumps({"bucket": "b", "value": 1} | fields)
+    with pytest.raises(UsageError, match="--atomic applies to no entry"):
+        load(kv, line, atomic=True)
+    assert exported(kv) == b""
+    assert load(kv, line + '\n{"key": "a", "value": 1}', atomic=True).written == 2
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize(
+    "item", [b"", (), (True, False), ((((),),),), {b"": {b"": b""}}, set(), "\0" * 9, math.inf]
+)
+def test_no_value_has_a_longer_entry_than_an_import_reads(kv: Any, item: Any, monkeypatch) -> None:
+    """An import stopped at a list of tuples, and left out all keys behind it."""
+    kv["map"] = value = [item] * 2000
+    fraction = len(encode_value(value, CBOR)) / limits.VALUE_BYTES_MAX
+    monkeypatch.setattr(entries, "PARTS_MAX", entries.PARTS_MAX * fraction)
+    for format, bound in {"jsonl": ENTRY_CHARACTERS_MAX, "cbor": ENTRY_BYTES_MAX}.items():
+        data = exported(kv, format)
+        assert len(data) < bound * fraction
+        assert load(kv, data, format=format, overwrite=True).written == 1
+        assert kv["map"] == value
+
+
+class Packed:
+    """Stores more than the default serializer does, in fewer bytes."""
+
+    def dumps(self, value: Any) -> bytes:
+        return zlib.compress(pickle.dumps(value))
+
+    def loads(self, data: bytes) -> Any:
+        return pickle.loads(zlib.decompress(data))  # noqa: S301
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("format", FORMATS)
+@pytest.mark.parametrize(
+    "value",
+    ["x" * (20 << 20), "\ud800", datetime.fromisoformat("2026-01-02T03:04"), 1j],
+    ids=["compressed", "surrogate", "no zone", "complex"],
+)
+def test_what_only_the_own_serializer_stores_comes_back(ring, other, format, value) -> None:
+    old, new = ring.client(serializer=Packed()), other.client(serializer=Packed())
+    old["k"] = value
+    old.sets("b").add("k", value)
+    load(other.client(), exported(old, format), format=format)
+    assert (new["k"], new.sets("b").get("k")) == (value, {value})
+
+
+@pytest.mark.slow
+def test_a_set_of_several_values_is_exported_in_parts(kv: Any, other: Ring) -> None:
+    """As one entry, its text could exceed what an import reads."""
+    items = [f"{number}" + "\0" * 400_000 for number in range(8)]
+    parts = [{"sibling": [at + 1, 8], "value": [it]} for at, it in enumerate(items)]
+    load(kv, "\n".join(json.dumps({"bucket": "b", "key": "k", "set": True} | it) for it in parts))
+    assert load(other.client(), exported(kv)).written == 1
+    assert other.client().sets("b").get("k") == set(items)
 
 
 @pytest.mark.parametrize("file", ["keys.jsonl", io.StringIO("{}")])

@@ -135,8 +135,6 @@ def test_csv_is_read_as_it_was_written() -> None:
         rows = [[f"k{any_text(random)}", any_text(random)] for _ in range(random.randint(0, 5))]
         file = io.StringIO(newline="")
         quoting = random.choice([csv.QUOTE_ALL, csv.QUOTE_MINIMAL])
-        if quoting == csv.QUOTE_MINIMAL:
-            rows = [[key.rstrip(), value.lstrip()] for key, value in rows]
         writer = csv.writer(file, delimiter=random.choice(csv_reader.DELIMITERS), quoting=quoting)
         writer.writerow(["Key", "Value"])
         expected = []
@@ -166,11 +164,7 @@ def test_spaces_around_typed_cells_are_dropped(data: str, value: str) -> None:
 @pytest.mark.parametrize(
     ("data", "named"),
     [
-        ("key,value\na, b", "'value' begins with a space: remove the space, or put .* in quotes"),
-        ("key,name\na,\xa0b", "'name' begins with a space"),
-        ("key,value\na ,b", "'key' ends with a space"),
-        ("bucket,key, value\nflags, a, b", "'key' begins with a space"),
-        ("bucket,key,value\nflags\t,a,b", "'bucket' ends with a space"),
+        ("key,name,sum\nTotal,,12", "totals of a spreadsheet"),
         ('key, value\n"a" , b', "remove any space after a closing one"),
         ('key, value\na,\t"b"', "a tab or a special space precedes the quote"),
         ("key;value;ttl\na;b;86.400", "thousands or decimals: write 86400 or 86.4000"),
@@ -195,11 +189,14 @@ def test_a_number_with_one_meaning_is_read(ttl: str) -> None:
     assert entry == {"key": "1E+12", "value": Foreign("86.400"), "ttl": float(ttl)}
 
 
-def test_a_space_at_the_end_of_a_value_is_kept_with_one_warning(caplog) -> None:
-    entries = read("csv", b"key,value\na,Ada\nb,Bob \nc,Eve \n")
-    assert [entry["value"].value for entry in entries] == ["Ada", "Bob ", "Eve "]
+@pytest.mark.parametrize("cell", ["Bob ", " Bob", " Bob ", "\xa0", " ", "\tBob"])
+def test_spaces_are_kept_as_they_are_written_and_pointed_out_once(caplog, cell: str) -> None:
+    """A table with a no-break space in each blank cell stopped at its second row."""
+    entries = read("csv", f"key,value\na,Ada\nb,{cell}\nc ,{cell}\n".encode())
+    found = [(entry["key"], entry["value"].value) for entry in entries]
+    assert found == [("a", "Ada"), ("b", cell), ("c ", cell)]
     (warning,) = caplog.messages
-    assert warning.startswith("line 3: the cell in the column 'value' ends with a space")
+    assert warning.startswith("line 3: ")
 
 
 def test_cbor_is_read_as_it_was_written() -> None:

@@ -157,7 +157,8 @@ def test_an_integer_may_lack_its_quotes() -> None:
 
 
 @pytest.mark.parametrize("sort_column", [(), "at"])
-def test_keys_other_than_those_of_the_model_get_a_warning(sort_column, caplog) -> None:
+def test_keys_other_than_those_of_the_model_are_logged(sort_column, caplog) -> None:
+    caplog.set_level("INFO", "dynamokv.backup")
     keys = KEYS | {"SortKey": {"AttributeName": "at"}}
     table = {"TableName": "t", "KeyAttributes": keys, "TableData": [ITEM | {"at": {"S": "x"}}]}
     values(file_of({"DataModel": [table]}), sort_column=sort_column, **JSON)
@@ -176,8 +177,8 @@ def test_the_tables_of_a_folder_are_not_mixed(tmp_path: Path) -> None:
     for name in "tu":
         (tmp_path / f"{name}.json").write_text(json.dumps({name: [PUT]}))
     with pytest.raises(UsageError, match="'t', 'u'"):
-        values(tmp_path, **JSON)
-    assert values(tmp_path, table="u", **JSON) == [{"id": "a"}]
+        values(tmp_path, accept_missing=True, **JSON)
+    assert values(tmp_path, table="u", accept_missing=True, **JSON) == [{"id": "a"}]
 
 
 def test_damage_that_the_survey_meets_is_still_reported() -> None:
@@ -186,23 +187,25 @@ def test_damage_that_the_survey_meets_is_still_reported() -> None:
         values(gzip.GzipFile(fileobj=io.BytesIO(data[:-8] + bytes(8))), **DYNAMODB)
 
 
-def test_a_first_row_that_resembles_the_columns_gets_a_warning(caplog) -> None:
-    values(file_of("id1,Ada"), columns="id, full_name", **COPY)
-    assert not caplog.messages
-    values(file_of("User Id,Full Name\na,Ada"), columns="id, full_name", **COPY)
-    assert "'User Id'" in caplog.text
+@pytest.mark.parametrize("first", ["User Id,Full-Name", "customer,person", "ada,Ada"])
+def test_a_first_row_that_may_be_a_header_is_refused(first: str) -> None:
+    """A header with other names was imported as a row."""
+    options = COPY | {"columns": "id, full_name"}
+    with pytest.raises(UsageError, match=r"header or data.*--as-listed"):
+        values(file_of(f"{first}\na,Ada"), **options)
+    assert len(values(file_of(f"{first}\nid,Ada"), as_listed=True, **options)) == 2
+    assert len(values(file_of(f"7,Bob\n{first}"), **options)) == 2
 
 
-def test_both_orders_of_a_copy_without_a_header_are_shown(caplog) -> None:
-    """With the columns of CREATE TABLE, addresses were stored as names without a word."""
-    data = "0,,\n1,a@b,Ada\n2,c@d,Bob"
-    assert values(file_of(data), columns="id, name, email", **COPY)[1]["name"] == "a@b"
-    (warning,) = caplog.messages
-    assert all(it in warning for it in ("'a@b'", "'name'", "'email'"))
-    (advised,) = shlex.split(warning.rpartition("--columns")[2])
+def test_a_copy_that_fits_two_orders_of_its_columns_is_refused() -> None:
+    """With the columns of CREATE TABLE, addresses were stored as names."""
+    data, options = "0,,\n1,a@b,Ada\n2,c@d,Bob", COPY | {"columns": "id, name, email"}
+    with pytest.raises(UsageError, match=r"'a@b'.*'name'.*'email'.*--as-listed") as caught:
+        values(file_of(data), **options)
+    (advised,) = shlex.split(str(caught.value).rpartition("--columns")[2].partition(";")[0])
     assert values(file_of(data), columns=advised, **COPY)[1]["email"] == "a@b"
-    values(file_of("1,Ada,7"), columns="id, name, age int", **COPY)
-    assert caplog.messages == [warning]
+    assert values(file_of(data), as_listed=True, **options)[1]["name"] == "a@b"
+    assert values(file_of("1,Ada,7"), columns="id, name, age int", **COPY)[0]["age"] == 7
 
 
 @pytest.mark.parametrize("options", [COPY, CSV])
@@ -270,7 +273,7 @@ def test_the_indentation_of_an_item_does_not_count(envelope: str) -> None:
     item = ITEM | {"it": {"L": [{"S": " \n  x"}] * 9000}}
     around = {"Items": [item], "Item": item, "orders": [{"PutRequest": {"Item": item}}]}
     text = json.dumps(
-        ({"Count": 1} if envelope == "Items" else {}) | {envelope: around[envelope]}, indent=100
+        ({"Count": 1} if envelope == "Items" else {}) | {envelope: around[envelope]}, indent=160
     )
     assert len(text) > file_input.ENTRY_CHARACTERS_MAX
     assert values(file_of(text), **JSON) == [{"id": "a", "it": [" \n  x"] * 9000}]

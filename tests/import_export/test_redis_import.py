@@ -117,7 +117,9 @@ def test_counters_go_on_in_an_atomic_bucket(kv: Any, server: RedisServer) -> Non
     assert [counts.get(key) for key in ("n:zip", "n:huge", "other")] == ["007", str(1 << 63), None]
 
 
-def test_what_is_not_copied_is_counted_and_logged(kv: Any, server: RedisServer, caplog) -> None:
+def test_keys_that_are_not_copied_fail_the_import_unless_accepted(
+    kv: Any, server: RedisServer
+) -> None:
     client = server.client
     client.hset("user:1", "name", "Ada")
     client.hset("user:2", "name", "Bob")
@@ -125,15 +127,22 @@ def test_what_is_not_copied_is_counted_and_logged(kv: Any, server: RedisServer, 
     client.mset({"fine": "é", "binary": b"\xff", "": 1, "k" * 1025: 1})
     client.setrange("too large", 2 << 20, "x")
     client.set("too large once encoded", "x" * (1 << 20))
-    assert backup.import_redis(kv, server.url, text=True).unsupported == {
+    with pytest.raises(BackupError, match=r"^8 keys.*list: 1, such as b'queue'.*--accept-missing"):
+        backup.import_redis(kv, server.url, text=True)
+    assert dict(kv) == {"fine": "é"}
+    assert backup.import_redis(kv, server.url, text=True, accept_missing=True).unsupported == {
         "hash": 2,
         "list": 1,
         "not UTF-8": 1,
         "key empty or over 1,024 bytes": 2,
         "value over 1 MiB": 2,
     }
-    assert dict(kv) == {"fine": "é"}
-    assert "Redis keys not copied (list): 1, such as b'queue'" in caplog.text
+
+
+def test_a_pattern_that_matches_nothing_is_refused(kv: Any, server: RedisServer) -> None:
+    server.client.set("user:1", 1)
+    with pytest.raises(UsageError, match="'users:"):
+        backup.import_redis(kv, server.url, match="users:*")
 
 
 def test_keys_may_change_during_the_import(kv: Any, server: RedisServer, monkeypatch) -> None:
@@ -146,7 +155,8 @@ def test_keys_may_change_during_the_import(kv: Any, server: RedisServer, monkeyp
         return read(self, keys)
 
     monkeypatch.setattr(connection.Server, "_read", changed_first)
-    assert backup.import_redis(kv, server.url) == (1, 0, 1, {"type changed meanwhile": 1})
+    done = backup.import_redis(kv, server.url, accept_missing=True)
+    assert done == (1, 0, 1, {"type changed meanwhile": 1})
 
 
 def test_a_socket_a_database_and_a_password_from_the_environment(
@@ -175,10 +185,55 @@ def test_tls_checks_the_certificate(kv: Any, tmp_path: Path) -> None:
         assert backup.import_redis(kv, f"{url}?ssl_ca_certs={certificate}").written == 1
 
 
-def test_one_node_of_a_cluster_is_not_taken_for_all(kv: Any, server, monkeypatch, caplog) -> None:
-    monkeypatch.setattr(type(server.client), "info", lambda *_: {"cluster_enabled": 1})
-    backup.import_redis(kv, server.url)
-    assert "one node of a Redis Cluster" in caplog.text
+def without_info(server: RedisServer) -> str:
+    """The URL for a user who may only read keys."""
+    server.client.execute_command("ACL", "SETUSER", "plain", "on", f">{PASSWORD}", "~*", "+@read")
+    return server.url.replace("//", "//plain")
+
+
+def test_one_node_of_a_cluster_is_not_taken_for_all(kv: Any, server: RedisServer) -> None:
+    with pytest.raises(UsageError, match="omit --one-node"):
+        backup.import_redis(kv, server.url, one_node=True)
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        bus = str(free.getsockname()[1])
+    with redis_server("--cluster-enabled", "yes", "--cluster-port", bus) as node:
+        for url in (node.url, without_info(node)):
+            refusal(kv, url, UsageError, "Redis Cluster.*--one-node")
+            assert backup.import_redis(kv, url, one_node=True).written == 0
+
+
+def test_a_replica_without_its_primary_is_refused(kv: Any) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        with redis_server("--replicaof", "127.0.0.1", str(closed.getsockname()[1])) as replica:
+            refusal(kv, replica.url, BackupError, "REPLICAOF NO ONE")
+            replica.client.replicaof("NO", "ONE")
+            assert backup.import_redis(kv, replica.url).written == 0
+
+
+@pytest.mark.parametrize("may_ask", [True, False])
+def test_a_restart_of_the_server_fails_the_import(kv: Any, server, tmp_path, may_ask) -> None:
+    """The import went on with the cursor of the old process, and missed a quarter of the keys."""
+    (path := tmp_path / "socket").symlink_to(server.folder / "socket")
+    url = f"unix://{'' if may_ask else 'plain'}:{PASSWORD}@{path}"
+    with redis_server() as successor:
+        without_info(server), without_info(successor)
+
+        def restart(_: backup.Progress) -> None:
+            path.unlink()
+            path.symlink_to(successor.folder / "socket")
+            server.client.client_kill_filter(_type="normal", skipme=True)
+
+        with pytest.raises(BackupError, match="restarted"):
+            backup.import_redis(kv, url, progress=restart)
+
+
+def test_a_new_connection_to_the_same_server_fails_nothing(kv: Any, server: RedisServer) -> None:
+    def drop(_: backup.Progress) -> None:
+        server.client.client_kill_filter(_type="normal", skipme=True)
+
+    server.client.set("a", 1)
+    assert backup.import_redis(kv, server.url, progress=drop).written == 1
 
 
 def test_a_refused_command_is_an_error_and_no_empty_result(kv: Any, server: RedisServer) -> None:
@@ -219,14 +274,3 @@ def test_the_files_of_a_server_are_named(kv: Any, server: RedisServer) -> None:
 def test_the_missing_extra_is_named(kv: Any, tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setitem(sys.modules, "redis", None)
     refusal(kv, f"unix://{tmp_path}/socket", UsageError, r"pip install 'dynamokv\[redis\]'")
-
-
-@pytest.mark.slow
-def test_a_move_to_redis_says_that_it_leaves_out_items(
-    kv: Any, server: RedisServer, caplog: pytest.LogCaptureFixture
-) -> None:
-    backup.export_for(kv, server.url, "celery", share=1)
-    assert "ordered items" not in caplog.text
-    kv.bucket("celery").ordered("p").put("s", b"x")
-    backup.export_for(kv, server.url, "celery", share=1)
-    assert ("ordered items" in caplog.text, server.client.dbsize()) == (True, 0)

@@ -233,11 +233,19 @@ def test_keys_have_their_documented_form(format: str, kind: str, cell, key, sort
         ('id,t\na,b"c"', COPY, "--format csv"),
         ('id,t\na,"b', COPY, "cut off"),
         ("a,b", COPY | {"columns": "id text"}, "--columns"),
-        ("a, b", COPY | {"columns": "t, id"}, "space"),
+        ("1, b", COPY | {"columns": "t, id"}, "space"),
         ("id,t\n4.00638E+12,b", COPY, "rounded"),
         ("Users,\nt,id", COPY | {"columns": "id, t"}, "title"),
         ("a|b,c", COPY | {"columns": "id, t"}, "--delimiter"),
         ("id,name\na,b", COPY | {"columns": "id, other"}, "no column 'other'"),
+        ("id,ttl\na,3600", COPY, "'ttl' is data.*--expires-column ''"),
+        ({"key": "a", "value": 1, "ttl": 1_700_000_000_001}, {}, "milliseconds"),
+        ('"key","it"\n"a","[{""S"":""b""}]"', {"format": "csv"}, "--key-column key"),
+        ("", {"format": "csv"}, "empty"),
+        ("", {"key_column": "id"}, "empty"),
+        ("", DYNAMODB, "empty"),
+        ({"key": "a", "value": 1}, {"accept_missing": True}, "--accept-missing applies"),
+        ("id\na", COPY | {"as_listed": True}, "--as-listed needs"),
         ("a,2020-01-02 03:04:05", COPY | {"columns": "id, t timestamp"}, "column 't'"),
     ],
 )
@@ -264,6 +272,14 @@ def test_an_ambiguous_file_is_refused_with_its_cure(data: Any, options: Any, nam
             {"format": "csv", "expires_column": "ttl"},
             [{"n": "2"}],
         ),
+        ("id,ttl\na,0", COPY, [{"id": "a", "ttl": "0"}]),
+        ("key,value\ntotal,5", {"format": "csv"}, ["5"]),
+        ('key,value\n"total",', {"format": "csv"}, [""]),
+        (
+            "ID,Age,Name\na, 7 , Ada",
+            {"format": "csv", "key_column": "id", "columns": "age int"},
+            [{"id": "a", "age": 7, "Name": " Ada"}],
+        ),
         ('key,value\na,{\\"b\\": 1}', {"format": "cassandra"}, ['{"b": 1}']),
         ('key\tvalue\na\t["\\""]', {"format": "csv"}, ['["\\""]']),
     ],
@@ -272,15 +288,16 @@ def test_a_file_with_one_meaning_is_read(data: Any, options: Any, expected: Any)
     assert values(file_of(data), **{"format": "json"} | options) == expected
 
 
-def test_an_export_must_have_what_its_manifests_list(tmp_path: Path, caplog) -> None:
+def test_an_export_must_have_what_its_manifests_list(tmp_path: Path) -> None:
     (data := tmp_path / "AWSDynamoDB/01-a/data").mkdir(parents=True)
     files, summary = (data.parent / f"manifest-{it}.json" for it in ("files", "summary"))
     for name in "ab":
         (data / f"{name}.json.gz").write_bytes(
             gzip.compress(file_of({"Item": {"id": {"S": name}}}).read())
         )
-    assert len(values(data, **DYNAMODB)) == 2
-    assert files.name in caplog.text
+    with pytest.raises(UsageError, match=f"{files.name}.*--accept-missing"):
+        values(data, **DYNAMODB)
+    assert len(values(data, accept_missing=True, **DYNAMODB)) == 2
     files.write_text(
         "\n".join(
             json.dumps({"itemCount": 1, "dataFileS3Key": f"x/data/{it}.json.gz"}) for it in "ab"
@@ -331,7 +348,8 @@ def test_an_expiry_column_that_no_row_has_is_refused_before_any_write(
             "gzip pipe": SimpleNamespace(read=io.BytesIO(path.read_bytes()).read),
             "folder": path.parent,
         }[kind]
-        return backup.import_from(kv, file, bucket=kind, expires_column=column, **DYNAMODB)[1:]
+        options = DYNAMODB | {"expires_column": column, "accept_missing": kind == "folder"}
+        return backup.import_from(kv, file, bucket=kind, **options)[1:]
 
     with pytest.raises(UsageError, match=r"'expires_at'.*'id'.*--expires-column expiresAt,"):
         run("expires_at")
@@ -376,11 +394,14 @@ def test_a_dry_run_counts_expired_rows(tmp_path: Path, capsys) -> None:
 
 
 @pytest.mark.parametrize(
-    ("ttl", "warnings"), [(3600, 0), (50 * 365 * 86_400, 1), (1_577_880_000, 1), (1_700_000_001, 1)]
+    ("ttl", "is_date"), [(3600, False), (50 * 365 * 86_400, False), (1_577_880_000, True)]
 )
-def test_a_ttl_of_decades_is_imported_with_one_warning(kv: Any, caplog, ttl, warnings) -> None:
-    """50 years with their leap days were refused as a date."""
-    file = file_of(f"key,value,ttl\na,1,{ttl}\nb,2,{ttl}")
-    backup.import_from(kv, file, format="csv", bucket=str(ttl))
-    assert kv.bucket(str(ttl)).read("b").ttl == pytest.approx(ttl, abs=600)
-    assert caplog.text.count("--expires-column ttl") == warnings
+def test_a_ttl_that_may_be_a_unix_time_needs_an_option(kv: Any, ttl, is_date) -> None:
+    """Expired sessions were imported for 50 years."""
+    data, options = f"key,value,ttl\na,1,{ttl}", {"format": "csv", "bucket": str(ttl)}
+    if is_date:
+        with pytest.raises(UsageError, match=r"--expires-column ttl.*--expires-column ''"):
+            backup.import_from(kv, file_of(data), **options)
+        assert backup.import_from(kv, file_of(data), expires_column="ttl", **options).expired == 1
+    backup.import_from(kv, file_of(data), expires_column="" if is_date else None, **options)
+    assert kv.bucket(str(ttl)).read("a").ttl == pytest.approx(ttl, abs=600)

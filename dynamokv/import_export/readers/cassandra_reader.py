@@ -10,8 +10,9 @@ Rules:
     - The first row is a header if it has the name of a column that the user has named. It must
       then have them all, so that a misspelt name does not turn the header into a row. The exception
       is a row of data in which a cell happens to equal such a name (``_is_data``).
-    - Without a header, ``--columns`` gives the order. A ``COPY`` of a whole table has another one
-      than ``CREATE TABLE``, so both readings are shown if a row fits that order too.
+    - A first row that may be either a header or data is refused. So is a file without a header
+      whose rows fit both the order of ``--columns`` and that of a ``COPY`` of a whole table, which
+      differs from ``CREATE TABLE``. ``--as-listed`` settles both.
     - The delimiter is the only one with which the first row fits.
     - A cell may double its quotes instead, as with ``ESCAPE='"'``, if it has no backslash.
     - Spaces are data, except around the names of a header.
@@ -25,12 +26,11 @@ from contextlib import suppress
 from functools import cache
 from typing import Any, Final
 
-from dynamokv.import_export.advice import NeedsOption, option
+from dynamokv.import_export.advice import NeedsOption, listed, option
 from dynamokv.import_export.readers.cql_types import TEXT, cell_value, columns_text
 from dynamokv.import_export.readers.csv_reader import DELIMITERS, refuse_rounded, skip_preamble
 from dynamokv.import_export.readers.file_input import Entries, PeekableFile, Text, located
 from dynamokv.import_export.tables import TableSchema, check_header, key_correction
-from dynamokv.util.logs import get_logger
 
 EXCERPT_CHARACTERS: Final = 12
 """What an error shows of a cell, before and after a backslash."""
@@ -41,19 +41,24 @@ _ROW: Final = re.compile(r'(?:[^"\\\r\n]++|\\.|"(?:[^"\\]++|\\.)*+")*+', re.DOTA
 """Matches up to the first line end that is neither escaped nor in quotes."""
 _NAME: Final = re.compile(r" *[^\W\d][\w ]*")
 
-_log = get_logger("dynamokv.backup")
-
 
 def read_copy(
-    content: PeekableFile, schema: TableSchema, delimiter: str | None, backslashes: int | None
+    content: PeekableFile,
+    schema: TableSchema,
+    delimiter: str | None,
+    backslashes: int | None,
+    as_listed: bool,
 ) -> Entries:
-    """The cells of each row that is not blank, by their columns."""
+    """The cells of each row that is not blank, by their columns. ``as_listed`` says that the file
+    has no header, and the columns of the schema in their order."""
     text = Text(content)
     start = 1
-    names = list[str]()
+    names = list(schema.types) if as_listed else []
     is_order_in_doubt = False  # there is no header, and no row has shown the order of the columns
     begins_spaced = False  # in the first row, a space follows each delimiter
     with located(lambda: f"line {start}"):
+        if as_listed:
+            _check_names(names, schema)
         skip_preamble(text)  # what spreadsheets put before the first row
         while True:
             start = text.line
@@ -75,7 +80,7 @@ def read_copy(
                     _check_header(names, schema)
                     continue
                 _check_names(names, schema)
-                _warn_of_similar_names(cells, names)
+                _refuse_possible_header(cells, schema)
                 is_order_in_doubt = names != _default_order(schema)
             if begins_spaced and _is_spaced(row, delimiter):
                 raise NeedsOption(
@@ -150,14 +155,17 @@ def _is_data(cells: list[str], schema: TableSchema) -> bool:
     )
 
 
-def _warn_of_similar_names(cells: list[str], names: list[str]) -> None:
-    """Warn if a first row that counts as data may be a header, with ``User Id`` for ``id``."""
-    found, known = ([re.sub(r"[\W_]", "", it).lower() for it in row] for row in (cells, names))
-    if all(map(str.__contains__, found, known)):
-        _log.warning(
-            "the first row is imported as data. If it is a header, use its names in --columns and "
-            "--key-column, or remove it: %.80r",
-            cells,
+def _refuse_possible_header(cells: list[str], schema: TableSchema) -> None:
+    """Raise unless a first row, which lacks the user's names, is certainly data. It is if a cell
+    cannot be a name. A row of words may be a header with other names, as ``User`` for ``id``."""
+    found, known = (
+        [re.sub(r"[\W_]", "", it).lower() for it in row] for row in (cells, schema.types)
+    )
+    is_text = all(it.is_text for it in schema.types.values())  # other types refuse a header
+    if is_text and (all(map(_NAME.fullmatch, cells)) or all(map(str.__contains__, found, known))):
+        raise NeedsOption(
+            f"the first row may be a header or data: {listed(cells)}. For a header, use its names "
+            "in --columns and --key-column. For data in the order of --columns, pass --as-listed"
         )
 
 
@@ -168,9 +176,9 @@ def _default_order(schema: TableSchema) -> list[str]:
 
 
 def _check_order(cells: list[str], schema: TableSchema, backslashes: int | None) -> bool:
-    """Warn if a row fits both the listed and the default order, and raise ``ValueError`` if it fits
-    only the default. Returns False if the row shows no difference between them."""
-    listed = [*schema.types]
+    """Whether a row fits only the order of ``--columns``; False if the default order reads it the
+    same. Raises ``NeedsOption`` if the default order gives another valid reading."""
+    order = [*schema.types]
     default = _default_order(schema)
     try:
         _typed(default, cells, schema, backslashes)
@@ -178,7 +186,7 @@ def _check_order(cells: list[str], schema: TableSchema, backslashes: int | None)
         return True
     moved = [
         (cell, as_listed, by_default)
-        for cell, as_listed, by_default in zip(cells, listed, default, strict=True)
+        for cell, as_listed, by_default in zip(cells, order, default, strict=True)
         if cell and as_listed != by_default
     ]
     if not moved:
@@ -189,19 +197,16 @@ def _check_order(cells: list[str], schema: TableSchema, backslashes: int | None)
     ).format(*moved[0])
     columns = option("--columns", columns_text({it: schema.types[it] for it in default}))
     try:
-        _typed(listed, cells, schema, backslashes)
+        _typed(order, cells, schema, backslashes)
     except ValueError:
         raise NeedsOption(
             f"the row does not fit the listed types: {readings}. Export WITH HEADER=true, or pass "
             f"{columns}"
         ) from None
-    _log.warning(
-        "the file has no header, so its values may get into the wrong columns: %s. The order of "
-        "--columns is used. If that is wrong, import into an empty bucket with %s",
-        readings,
-        columns,
+    raise NeedsOption(
+        f"the file has no header, and fits two orders of its columns: {readings}. If the first is "
+        f"right, pass --as-listed. Otherwise export WITH HEADER=true, or pass {columns}"
     )
-    return True
 
 
 def _delimiter(row: str, schema: TableSchema) -> str:

@@ -18,8 +18,9 @@ from dynamokv.api.serializers.decimals import decimal_of
 from dynamokv.errors import BackupError
 from dynamokv.import_export.readers.file_input import Entries, PeekableFile, TooLarge, located
 
-ENTRY_BYTES_MAX: Final = 4 * limits.VALUE_BYTES_MAX
-"""An entry with its type tags. Each byte may become a list or dict of 70 bytes in memory."""
+ENTRY_BYTES_MAX: Final = 9 * limits.VALUE_BYTES_MAX
+"""An entry with its type tags, which take eight times the stored size of ``[(), ()]``. Each byte
+may become a list or dict of 70 bytes in memory."""
 
 _DECIMAL: Final = 4
 

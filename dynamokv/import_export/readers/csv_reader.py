@@ -5,16 +5,17 @@ such as ``key``, ``value``, ``bucket`` and ``ttl``. If the user names key column
 each row is one of another store's table, and is yielded whole as a dict.
 
 Rules:
-    - The first row names the columns. The delimiter is the one with which it has a column ``key``.
+    - The first row names the columns, in any letter case. The delimiter is the one with which it
+      has a column ``key``.
     - Cells stay text, so that ``007`` keeps its zeros.
     - Without a column ``value``, the value is a dict of the columns that are no fields of an entry.
     - ``partition_key`` and ``sort_key`` are fields only in place of ``key``, and ``counter`` only
       beside ``value``. In other files, columns of these names are data.
     - A row with more or fewer cells than the first is refused: its cells may be in wrong columns.
-    - Spaces in quotes are data. Those around a cell are layout if the first row has one at each
-      delimiter. In other files they may be either, so they are refused. Only at the end of a value,
-      where spreadsheets often have them, they are kept with a warning.
-    - A number that a spreadsheet may have meant in another way is refused.
+    - Spaces are data, as in RFC 4180. Those around an unquoted cell are only dropped if the first
+      row has one at each delimiter, or if the column holds no text.
+    - A number that a spreadsheet may have meant in another way is refused, and so is its row of
+      totals.
     - So is a cell with a backslash before each quote, which is Cassandra's dialect.
     - If the user names the key columns, a row is one of a table, and no other column is a field.
       Its cells may hold the lists and maps of DynamoDB's console.
@@ -64,6 +65,8 @@ _COUNT: Final = re.compile(r"-?[0-9]+")
 _THOUSANDS: Final = re.compile(r"[1-9]\d{0,2}\.\d{3}")
 _ROUNDED: Final = re.compile(r"\d([.,]\d+)?[Ee]\+\d\d")
 """How a spreadsheet shows and saves a number of many digits."""
+
+_TOTAL: Final = re.compile(r"(?i)((grand|sub) ?)?(totals?|sum):?")
 
 _BARE_QUOTE: Final = re.compile(r'(?<!\\)"')
 _OF_ENTRIES: Final = TableSchema(keys=(), sort_keys=(), expires=None, types={})
@@ -226,6 +229,13 @@ def _columns(header: list[str], fields: tuple[str, ...]) -> list[str]:
     return columns
 
 
+def _as_named(header: list[str], schema: TableSchema) -> list[str]:
+    """The header, with the user's spelling of each name that differs only in its letter case."""
+    named = (*schema.keys, *schema.sort_keys, *schema.types, schema.expires)
+    spellings = {name.lower(): name for name in named if name and name not in header}
+    return [name if name in named else spellings.get(name.lower(), name) for name in header]
+
+
 class _Columns:
     """Makes entries of the rows that follow this first row."""
 
@@ -236,7 +246,7 @@ class _Columns:
         if schema.keys:
             self._fields = self._keys = (*schema.keys, *schema.sort_keys)
             tags = _type_tags(names, schema.keys)
-            self._columns = names = [*tags] or names
+            self._columns = names = _as_named([*tags] or names, schema)
             self._values = CellValues(schema.types, self._keys, tags, is_console)
             check_header([name for name in names if name], schema)
         else:
@@ -246,7 +256,7 @@ class _Columns:
             check_header([name for name in self._columns if name], schema._replace(expires=expires))
         # The header has a space at each delimiter, so spaces around cells are layout.
         self._is_spaced = all(left.after or right.before for left, right in pairwise(header))
-        self._has_warned = self._has_typed_cells = False
+        self._has_warned = False
         # All cells so far had quotes, which suggests a file from DynamoDB's console.
         self._is_quoted = all(cell.is_quoted for cell in header)
 
@@ -264,13 +274,16 @@ class _Columns:
             raise ValueError(
                 "the row has a cell in a column without a name: name or remove the column"
             )
+        if _TOTAL.fullmatch(row[0].text) and not row[0].is_quoted and columns[0] in self._keys:
+            _refuse_totals(row[0].text, [cell.text for name, cell in pairs if name])
         cells = {name: self._text(name, cell, line) for name, cell in pairs if name}
         if self._schema.keys:
             if all(name == cell for name, cell in cells.items()):
                 raise ValueError("the header is repeated: remove this row")
             self._is_quoted = self._is_quoted and all(it.is_quoted for it in row if it.text)
             return {name: self._values.value(name, cell) for name, cell in cells.items()}
-        self._warn_of_typed_cells(cells, line)
+        if self._is_quoted:
+            _refuse_typed_cells(cells)
         expires = self._schema.expires
         entry: dict[str, Any] = {expires: cells.pop(expires.lower()).strip()} if expires else {}
         entry |= {name: _field(name, cell) for name in self._fields if (cell := cells.get(name))}
@@ -280,16 +293,6 @@ class _Columns:
         # ``Foreign`` says that no export wrote the value, so a dict such as ``{"$ref": "a"}`` is
         # plain data, and no type tag.
         return entry | {"value": Foreign(cells.get("value", others))}
-
-    def _warn_of_typed_cells(self, cells: dict[str, str], line: int) -> None:
-        with suppress(RecursionError):  # as text, a cell may have any depth
-            if not self._has_typed_cells and any(map(collection_in, cells.values())):
-                self._has_typed_cells = True
-                _log.warning(
-                    "line %d: a cell has DynamoDB's typed JSON, and is imported as text; with "
-                    "--key-column, it becomes a list or a dict",
-                    line,
-                )
 
     def _text(self, name: str, cell: _Cell, line: int) -> str:
         """The text of a cell in the column of this name, by the rule for spaces."""
@@ -303,20 +306,37 @@ class _Columns:
             raise ValueError(f"a tab or a special space precedes the quote in the column {name!r}")
         if self._is_spaced or cell.is_quoted or not (cell.before or cell.after):
             return cell.text
-        if cell.before or field in ("bucket", *self._keys):
-            raise ValueError(
-                f"the cell in the column {name!r} {'begins' if cell.before else 'ends'} with a "
-                "space: remove the space, or put the cell in quotes to keep it"
-            )
+        if (kind := self._schema.types.get(name)) and not kind.is_text:
+            return cell.text
         if not self._has_warned:
             self._has_warned = True
             _log.warning(
-                "line %d: the cell in the column %r ends with a space; such spaces are imported as "
-                "a part of the value",
+                "line %d: the cell in the column %r %s with a space; such spaces are imported as "
+                "they are written",
                 line,
                 name,
+                "begins" if cell.before else "ends",
             )
-        return cell.text + cell.after
+        return cell.before + cell.text + cell.after
+
+
+def _refuse_totals(key: str, cells: list[str]) -> None:
+    """A row of totals has sums, and leaves the columns of text empty."""
+    if not all(cells):
+        raise ValueError(
+            f"the row {key!r} looks like the totals of a spreadsheet: remove it, or put its key in "
+            "quotes to keep it"
+        )
+
+
+def _refuse_typed_cells(cells: dict[str, str]) -> None:
+    """For a file whose header is in quotes, as that of DynamoDB's console is."""
+    with suppress(RecursionError):  # as text, a cell may have any depth
+        if any(map(collection_in, cells.values())):
+            raise NeedsOption(
+                "a cell has DynamoDB's typed JSON: pass --key-column key to read it as a list or a "
+                "dict, or remove the quotes of the first row to keep it as text"
+            )
 
 
 def _check_key(column: str, cell: _Cell) -> None:

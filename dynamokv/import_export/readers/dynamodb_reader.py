@@ -29,7 +29,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from dynamokv.errors import UsageError
-from dynamokv.import_export.advice import LISTED_NAMES_MAX, listed, option, shell_word
+from dynamokv.import_export.advice import (
+    ACCEPT_MISSING,
+    LISTED_NAMES_MAX,
+    listed,
+    option,
+    shell_word,
+)
 from dynamokv.import_export.readers.dynamodb_envelopes import (
     FULL_EXPORT,
     UNNAMED,
@@ -48,7 +54,6 @@ from dynamokv.import_export.readers.file_input import (
     opened,
 )
 from dynamokv.import_export.readers.json_reader import read_objects
-from dynamokv.util.logs import get_logger
 
 _FILES: Final = "manifest-files.json"
 _SUMMARY: Final = "manifest-summary.json"
@@ -56,8 +61,6 @@ _SUMMARY: Final = "manifest-summary.json"
 SURVEY_ITEMS: Final = 10_000
 """After this many items without a table's name, the file counts as a plain scan or export. The
 survey then ends, so that a large pipe is not copied to disk."""
-
-_log = get_logger("dynamokv.backup")
 
 
 class ItemReader:
@@ -92,7 +95,9 @@ class ItemReader:
                 f"the option, or name another table. The file has {listed(names)}"
             )
         if self._envelopes.keys and is_whole and not names:
-            _log.warning("the file is a NoSQL Workbench model without items")
+            raise UsageError(
+                "the file is a NoSQL Workbench model without items: import a scan of its table"
+            )
         return self._envelopes.keys.get(self._table or "", ())
 
     @property
@@ -102,8 +107,6 @@ class ItemReader:
 
     def read_file(self, content: PeekableFile) -> Entries:
         """The attributes of each item of a file."""
-        if not content.head:  # as are the data files of empty partitions
-            _log.warning("the file is empty: if it should hold a scan, that scan has failed")
         self._envelopes.rewind()
         yield from self._read(content)
         self._check_last_page()
@@ -215,8 +218,9 @@ def _content(path: Path) -> Iterator[PeekableFile]:
         raise InvalidEntry(f"{path.name}, {error}") from error.__cause__
 
 
-def data_files(folder: Path) -> list[tuple[Path, int | None]]:
-    """The files to read, each with its number of items if a manifest has that."""
+def data_files(folder: Path, accept_missing: bool) -> list[tuple[Path, int | None]]:
+    """The files to read, each with its number of items if a manifest has that. Only with
+    ``accept_missing`` may the folder lack its manifests."""
     places = ["", "*/", "AWSDynamoDB/*/"]
     if folder.resolve().name == "data":
         places.append("../")
@@ -229,7 +233,11 @@ def data_files(folder: Path) -> list[tuple[Path, int | None]]:
     patterns = ("[!.]*.json", "[!.]*.json.gz", "data/[!.]*.json", "data/[!.]*.json.gz")
     if not (paths := [path for it in patterns for path in folder.glob(it)]):
         raise UsageError(f"{folder} has no {_FILES} and no .json.gz files: name an export's folder")
-    _log.warning("%s has no %s, so a missing data file would go unnoticed", folder, _FILES)
+    if not accept_missing:
+        raise UsageError(
+            f"{folder} has no {_FILES}, so a missing data file would go unnoticed: download the "
+            f"export's whole folder, or pass {ACCEPT_MISSING} to import the files that it has"
+        )
     # Page 9 precedes page 10.
     return [(path, None) for path in sorted(paths, key=lambda it: (len(it.name), it))]
 

@@ -149,7 +149,6 @@ class CellValues:
         self._keys = keys
         self._tags = tags
         self._is_console = is_console or bool(tags)
-        self._has_warned = False
         self._fitting: dict[str, list[CqlType]] = {}  # by column, the types that fit all cells
 
     def value(self, column: str, cell: str) -> Any:
@@ -174,7 +173,7 @@ class CellValues:
         if tag == "NULL":
             return None
         if found := collection_in(cell):
-            self._warn(column, cell, found)
+            self._is_console = True  # so from now on, ``[]`` and ``{}`` are collections too
             return found
         return json.loads(cell) if self._is_console and _EMPTY_COLLECTION.fullmatch(cell) else cell
 
@@ -193,19 +192,6 @@ class CellValues:
                 "numbers, booleans and sets stay text, in which 10 precedes 9. To convert them, "
                 "import into an empty bucket with %s",
                 option("--columns", columns_text(self._declared | found)),
-            )
-
-    def _warn(self, column: str, cell: str, found: Any) -> None:
-        """Warn once that a cell is read as a typed collection. Such a cell shows that the file is
-        the console's, so from now on ``[]`` and ``{}`` are collections too."""
-        if not self._has_warned:
-            self._has_warned = self._is_console = True
-            _log.warning(
-                "the file looks like the CSV of DynamoDB's console, so the column %r is read as "
-                "%.80r. To keep the text %.80r, declare it as text in --columns",
-                column,
-                found,
-                cell,
             )
 
 

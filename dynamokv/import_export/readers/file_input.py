@@ -30,8 +30,9 @@ from typing import IO, Any, BinaryIO, Final, TypeAlias
 from dynamokv import limits
 from dynamokv.errors import BackupError, UsageError
 
-ENTRY_CHARACTERS_MAX: Final = 8 * limits.VALUE_BYTES_MAX
-"""An entry as text. JSON needs up to seven characters for a byte of a stored list or string."""
+ENTRY_CHARACTERS_MAX: Final = 17 * limits.VALUE_BYTES_MAX
+"""An entry as text. An export needs up to 16 characters for a stored byte, as for each item of
+``[b"", b""]``. The rest is for the key."""
 
 INDENTATION_MAX: Final = 256 * limits.MiB
 """What is dropped of one entry. An item of DynamoDB may have a million indented lines."""

@@ -46,7 +46,6 @@ class Layout(ABC):
     Args:
         prefix: the key prefix in the library's settings; None for the library's default.
         bucket: the adapter's bucket; empty for the one that it has by default.
-        is_guessed: the prefix was not given. A key that fits no longer one ends the doubt.
     """
 
     DEFAULT_PREFIX: ClassVar[bytes] = b""
@@ -56,12 +55,13 @@ class Layout(ABC):
     IS_LASTING: ClassVar[bool] = False
     """Whether large entries without an expiry stay even if they are not read."""
 
-    def __init__(
-        self, prefix: bytes | None = None, bucket: bytes = b"", is_guessed: bool = False
-    ) -> None:
-        self.is_guessed = is_guessed
+    EVICTS: ClassVar[bool] = False
+    """Whether ``may_evict`` holds for any value."""
+
+    def __init__(self, prefix: bytes | None = None, bucket: bytes = b"") -> None:
         self.prefix = self.DEFAULT_PREFIX if prefix is None else prefix
         self.bucket = bucket or self.default_bucket()
+        self.is_prefix_given = prefix is not None
         self.is_bucket_given = bool(bucket)
 
     @abstractmethod
@@ -80,6 +80,13 @@ class Layout(ABC):
     @abstractmethod
     def to_redis(self, key: bytes, value: Any) -> tuple[bytes, bytes]:
         """The reverse of ``to_ring``, for a key of the bucket."""
+
+    def may_own(self, key: bytes) -> bool:
+        """Whether a key whose value is not read, such as a list, may be the library's."""
+        try:
+            return self.to_ring(key, b"") is not None
+        except LeftOut:
+            return True
 
     def needs_json(self, value: Any) -> bool:
         """Whether the adapter reads this value of the bucket only with a serializer for JSON."""
@@ -108,7 +115,7 @@ class Django(Layout):
     """Django's ``RedisCache`` and django-redis: ``PREFIX:VERSION:KEY`` on both sides. With a bucket
     given, a key may have any form, as under a ``KEY_FUNCTION``."""
 
-    HAS_LARGE_ENTRIES = True
+    HAS_LARGE_ENTRIES = EVICTS = True
     _VERSION: Final = re.compile(rb"(?=:-?\d+:)")
     _SESSION: Final = re.compile(rb"(.*?):-?\d+:django\.contrib\.sessions\.cache", re.DOTALL)
 
@@ -128,6 +135,15 @@ class Django(Layout):
         return None
 
     @classmethod
+    def prefixes_that_fit(cls, key: bytes) -> list[bytes]:
+        """Each ``KEY_PREFIX`` that may have made a key: ``site:1:1:page`` fits two. No prefix
+        begins with a version, or has the name of a session in it."""
+        if session := cls._SESSION.match(key):
+            return [session[1]]
+        found = [key[: version.start()] for version in cls._VERSION.finditer(key)]
+        return [b""] if b"" in found else found
+
+    @classmethod
     def prefix_in_ring(cls, bucket: bytes, key: bytes) -> bytes | None:
         """The ``KEY_PREFIX`` whose bucket this is. Of a long one, only the keys have the text."""
         in_key = [key[: version.start()] for version in cls._VERSION.finditer(key)]
@@ -142,8 +158,6 @@ class Django(Layout):
         has_prefix = key.startswith(self.prefix) and self._VERSION.match(key, len(self.prefix))
         if not (has_prefix or (self.is_bucket_given and self._is_unclaimed(key, data))):
             return None
-        if not self._VERSION.search(key, len(self.prefix) + 1):
-            self.is_guessed = False
         # django-redis may compress a value, and its ``HerdClient`` wraps it in a tuple. Undo both.
         if (plain := without_herd(decompressed(data))) is None:
             raise LeftOut(UNKNOWN_VALUE)
@@ -173,7 +187,7 @@ class Cachelib(Layout):
     """cachelib's ``RedisCache``. The prefix begins each key in Redis, and names the bucket.
     cachelib writes ``!`` before each pickle."""
 
-    HAS_LARGE_ENTRIES = True
+    HAS_LARGE_ENTRIES = EVICTS = True
 
     def default_bucket(self) -> bytes:
         name = b"cachelib:" + self.prefix if self.prefix else b"cachelib"
@@ -325,6 +339,9 @@ class KeyValue(Layout):
     @classmethod
     def resembles(cls, key: bytes, data: bytes) -> bool:
         return b"::" in key and cls._redis_key(_json(data)) == key
+
+    def may_own(self, key: bytes) -> bool:
+        return key.startswith(self.prefix) and b"::" in key
 
     @staticmethod
     def _redis_key(document: Any) -> bytes | None:

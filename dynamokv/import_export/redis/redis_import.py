@@ -2,8 +2,6 @@
 
 Rules:
     - The server is only read.
-    - A key that cannot be copied is counted by its reason, and logged. It does not stop the import,
-      because a running server cannot be corrected like a file.
     - No adapter reads what this import writes. So it warns of keys that look like an adapter's,
       which ``redis_moves`` copies.
 """
@@ -20,7 +18,7 @@ from dynamokv.api.plumbing.calls import Key
 from dynamokv.bulk.pace import Pacer
 from dynamokv.bulk.progress import Report
 from dynamokv.bulk.ring_writes import RingWrites
-from dynamokv.errors import InvalidKey, ValueTooLarge
+from dynamokv.errors import InvalidKey, UsageError, ValueTooLarge
 from dynamokv.import_export.entries import FirstEntry, OnFirst, bucket_scope, row_of
 from dynamokv.import_export.redis.layouts import adapter_of
 from dynamokv.import_export.redis.redis_server import INVALID_KEY, TOO_LARGE, Server
@@ -61,6 +59,8 @@ def import_redis(
     bucket: Key = "",
     atomic: bool = False,
     text: bool = False,
+    one_node: bool = False,
+    accept_missing: bool = False,
     overwrite: bool = False,
     share: float = 1.0,
     progress: Report = lambda _: None,
@@ -68,8 +68,8 @@ def import_redis(
 ) -> Copied:
     """Copy the strings of a Redis server into the ring, with their expiry. It is safe to repeat.
 
-    Values become ``bytes``, as redis-py returns them. Keys of other types are counted and logged,
-    but not copied. For the keys of Django and other libraries, use ``import_for``. Needs
+    Values become ``bytes``, as redis-py returns them. Keys of other types cannot be copied.
+    For the keys of Django and other libraries, use ``import_for``. Needs
     ``pip install 'dynamokv[redis]'``.
 
     Args:
@@ -80,7 +80,9 @@ def import_redis(
         bucket: the bucket that gets the keys.
         atomic: make atomic keys. Strings that are integers become ``int``, so that ``incr`` goes on
             counting.
-        text: make the values ``str``, decoded as UTF-8. Other values are counted, but not copied.
+        text: make the values ``str``, decoded as UTF-8. Other values cannot be copied.
+        one_node: the server is one primary of a Redis Cluster, and you import each of them.
+        accept_missing: succeed even if some keys cannot be copied.
         overwrite: replace the values of keys that already exist in the ring. By default, existing
             keys are skipped.
         share: the fraction of time spent sending requests, above 0 and at most 1.
@@ -91,8 +93,10 @@ def import_redis(
         A ``Copied`` with the numbers of written, skipped, expired and unsupported keys.
 
     Raises:
-        UsageError: an argument is invalid, or the package redis is missing.
-        BackupError: the server cannot be reached, or refuses a command.
+        UsageError: an argument is invalid, no key has the pattern ``match``, or the package redis
+            is missing.
+        BackupError: the server cannot be reached, refuses a command, or has restarted. Or some keys
+            cannot be copied; all others were.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
     scope = Internals(store).scope
@@ -101,7 +105,7 @@ def import_redis(
     first = FirstEntry(on_first)
     writes = RingWrites(store, Pacer(store, share), overwrite=overwrite)
     adapters: Counter[str] = Counter()
-    with Server(url) as server:
+    with Server(url, one_node=one_node) as server:
         for key, data, ttl in server.strings(match, progress):
             if adapter := adapter_of(key, data):
                 adapters[adapter] += 1
@@ -109,20 +113,22 @@ def import_redis(
                 entry = {"key": key, "value": _value(data, atomic, text), "ttl": ttl}
                 row = row_of(scope, entry, defaults)
             except UnicodeDecodeError:
-                server.leave_out(key, NOT_TEXT)
+                server.left_out.add(key, NOT_TEXT)
             except ValueTooLarge:
-                server.leave_out(key, TOO_LARGE)
+                server.left_out.add(key, TOO_LARGE)
             except InvalidKey:
-                server.leave_out(key, INVALID_KEY)
+                server.left_out.add(key, INVALID_KEY)
             else:
                 # A row is a storage name and a record. Only the first is shown to ``on_first``.
                 first.offer(*row)
                 writes.add(*row)
     writes.finish()
     _warn_of(adapters)
-    # ``gone`` counts the keys that vanished between their listing and their read. ``report`` logs
-    # the keys that were left out, and returns their numbers by reason.
-    return Copied(writes.written, writes.kept, writes.expired + server.gone, server.report("Redis"))
+    unsupported = server.left_out.checked(writes.written + writes.kept, accept_missing)
+    done = Copied(writes.written, writes.kept, writes.expired + server.gone, unsupported)
+    if not (any(done) or one_node or match in ("*", b"*")):
+        raise UsageError(f"no key has the pattern {match!r}: check --match and the URL's database")
+    return done
 
 
 def _warn_of(adapters: Counter[str]) -> None:

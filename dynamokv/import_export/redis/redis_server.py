@@ -6,6 +6,10 @@ Rules:
       takes is never fetched.
     - Redis counts expiries from now. So each is converted when it is handed over, because a wait
       for the ring would otherwise prolong it.
+    - A copy fails if the server has restarted meanwhile. redis-py connects again without a word,
+      but a cursor of ``SCAN`` means nothing to another process, and written keys may be lost.
+    - A server that has only a part of the keys is refused: a node of a cluster, or a replica
+      without its primary.
     - No message has the URL, and no error has a cause, because either may hold the password.
 """
 
@@ -13,7 +17,6 @@ from __future__ import annotations
 
 import os
 import re
-from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, Final
@@ -24,7 +27,7 @@ from dynamokv.api.plumbing.calls import Key
 from dynamokv.bulk.progress import Progress, Report
 from dynamokv.errors import BackupError, UsageError
 from dynamokv.import_export.entries import NO_TTL
-from dynamokv.util.logs import get_logger
+from dynamokv.import_export.redis.left_out import LeftOutKeys
 from dynamokv.util.real_time import monotonic
 
 SCAN_KEYS: Final = 500
@@ -45,8 +48,6 @@ _URL: Final = re.compile(r"(rediss?|unix)://", re.IGNORECASE)
 
 _WRONG_TYPE: Final = object()
 
-_log = get_logger("dynamokv.backup")
-
 
 def is_redis_url(text: str) -> bool:
     """Whether this names a Redis server, and not a file."""
@@ -58,34 +59,52 @@ class Server:
 
     Args:
         action: ``"read"`` or ``"written"``, for the text of errors.
+        one_node: the caller knows that the server is one node of a cluster.
 
     Attributes:
+        left_out: the keys that are not copied.
         gone: the number of keys that were listed, but no longer there to be read.
     """
 
-    def __init__(self, url: str, action: str = "read") -> None:
+    def __init__(self, url: str, action: str = "read", *, one_node: bool = False) -> None:
         try:
             import redis
         except ImportError:
             raise UsageError(
                 "a copy from or to Redis needs the package redis: pip install 'dynamokv[redis]'"
             ) from None
-        self._unsupported: Counter[str] = Counter()
-        self._examples: dict[str, bytes] = {}
+        self.left_out = LeftOutKeys()
         self.gone = 0
+        self._one_node = one_node
+        self._connections = 0
         self._action = action
         self._library: Any = redis
         self._options = options = _options_of(url, self._library.connection.parse_url)
         self._name = options.get("path") or f"{options['host']}:{options.get('port', 6379)}"
         with self._explained():
-            self._pool = self._library.ConnectionPool(**options)
+            self._pool = self._library.ConnectionPool(redis_connect_func=self._connect, **options)
             self._client = self._library.Redis(connection_pool=self._pool)
 
     def __enter__(self) -> Server:
+        try:
+            facts = self._facts()
+            self._check_whole(facts)
+        except BaseException:
+            self._pool.disconnect()
+            raise
+        self._run = self._run_in(facts)
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self._pool.disconnect()
+    def __exit__(self, failure: object, *_: object) -> None:
+        try:
+            if not failure and self._run_in(self._facts()) != self._run:
+                raise BackupError(
+                    f"Redis at {self._name} has restarted or failed over while it was "
+                    f"{self._action}, so keys may be missing: check that it has its data, and run "
+                    "the copy again"
+                )
+        finally:
+            self._pool.disconnect()
 
     def strings(
         self, match: Key, progress: Report = lambda _: None, bytes_max: int = limits.VALUE_BYTES_MAX
@@ -108,23 +127,36 @@ class Server:
                 pipeline.set(key, value, px=ttl_ms, nx=not overwrite)
             return sum(_checked(it) is True for it in pipeline.execute(raise_on_error=False))
 
-    def ping(self) -> None:
-        """Raise ``BackupError`` unless the server answers."""
+    def _connect(self, connection: Any) -> None:
+        self._connections += 1
+        connection.on_connect()
+
+    def _facts(self) -> dict[str, Any]:
+        """The fields of ``INFO``. A user who may not ask for them gets the mode from ``HELLO``."""
         with self._explained():
-            self._client.ping()
+            with suppress(self._library.ResponseError):
+                return dict(self._client.info())
+            fields = self._client.execute_command("HELLO", 2)
+        return {"cluster_enabled": fields[fields.index(b"mode") + 1] == b"cluster"}
 
-    def leave_out(self, key: bytes, reason: str) -> None:
-        """Count a key that is not copied."""
-        self._unsupported[reason] += 1
-        self._examples.setdefault(reason, key)
+    def _run_in(self, facts: dict[str, Any]) -> object:
+        """What differs after a restart. Without ``INFO``, each new connection may mean one."""
+        return facts.get("run_id", self._connections)
 
-    def report(self, source: str) -> dict[str, int]:
-        """Log the keys that were left out of this source, and return their numbers by reason."""
-        counts = dict(sorted(self._unsupported.items()))
-        for reason, number in counts.items():
-            example = self._examples[reason][:100]
-            _log.warning("%s keys not copied (%s): %d, such as %r", source, reason, number, example)
-        return counts
+    def _check_whole(self, facts: dict[str, Any]) -> None:
+        if facts.get("master_link_status") == "down":
+            raise BackupError(
+                f"Redis at {self._name} is a replica that is not in step with its primary, so it "
+                "may lack keys: name the primary, or promote this server with REPLICAOF NO ONE"
+            )
+        is_node = bool(facts.get("cluster_enabled"))
+        if is_node and not self._one_node and self._action == "read":
+            raise UsageError(
+                f"{self._name} is one node of a Redis Cluster, and has only a part of the keys: "
+                "import each primary with --one-node (in Python, one_node=True)"
+            )
+        if self._one_node and not is_node:
+            raise UsageError(f"{self._name} is no node of a Redis Cluster: omit --one-node")
 
     def _size(self) -> int:
         """The number of keys in the database; 0 if this user may not ask for it."""
@@ -134,7 +166,6 @@ class Server:
 
     def _pages(self, match: Key) -> Iterator[list[bytes]]:
         """The keys that match, some at a time."""
-        self._warn_of_cluster()
         cursor = None
         while cursor != 0:
             with self._explained():
@@ -148,9 +179,9 @@ class Server:
         room = READ_BYTES
         for key, size, kind in self._ask(keys, "STRLEN", "TYPE"):
             if kind not in (b"string", b"none"):
-                self.leave_out(key, kind.decode())
+                self.left_out.add(key, kind.decode())
             elif size is not _WRONG_TYPE and size > bytes_max:
-                self.leave_out(key, TOO_LARGE)
+                self.left_out.add(key, TOO_LARGE)
             else:
                 batch.append(key)
                 room -= 0 if size is _WRONG_TYPE else size
@@ -165,7 +196,7 @@ class Server:
         for key, value, ttl_ms in self._ask(keys, "GET", "PTTL"):
             ttl = ttl_ms / 1000 + asked - monotonic()
             if value is _WRONG_TYPE:
-                self.leave_out(key, "type changed meanwhile")
+                self.left_out.add(key, "type changed meanwhile")
             elif value is None or (ttl <= 0 and ttl_ms != NO_TTL):
                 self.gone += 1
             else:
@@ -179,16 +210,6 @@ class Server:
                 pipeline.execute_command(first, key).execute_command(second, key)
             answers = [_checked(answer) for answer in pipeline.execute(raise_on_error=False)]
         return zip(keys, answers[::2], answers[1::2], strict=True)
-
-    def _warn_of_cluster(self) -> None:
-        # A user may lack the right to ask, and still read all keys.
-        with self._explained(), suppress(self._library.ResponseError):
-            if self._client.info("cluster").get("cluster_enabled"):
-                _log.warning(
-                    "%s is one node of a Redis Cluster, and has only a part of the keys: import "
-                    "each primary",
-                    self._name,
-                )
 
     @contextmanager
     def _explained(self) -> Iterator[None]:
