@@ -13,6 +13,7 @@ Rules:
     - Callers that start from each other's writes leave no gap in which another process could read
       and write. So they pause after ``STREAK_MAX`` writes.
     - Each attempt gets a value of its own, also of the default. The function may change it.
+    - The write keeps the stored fields that the bucket's class lacks (``typed/revisions.py``).
 """
 
 from __future__ import annotations
@@ -30,7 +31,8 @@ from dynamokv.api.plumbing.markers import apply_to_marker, changeable, refuse_lo
 from dynamokv.api.plumbing.replies import is_shed
 from dynamokv.api.plumbing.single_use import refuse_single_use
 from dynamokv.api.plumbing.turns import TURN_SECONDS, Seen, Turn, next_number
-from dynamokv.api.serializers.values import PLAIN
+from dynamokv.api.serializers.values import PLAIN, TypedSerializer
+from dynamokv.api.typed.revisions import revised
 from dynamokv.util.durations import Duration
 from dynamokv.wire.messages.atomic import Action, AtomicDone
 
@@ -75,6 +77,7 @@ def update(
     refuse_single_use("update", fn)
     if type(default) not in PLAIN:
         refuse_lost_class(default, scope.serializer)
+    is_typed = type(scope.serializer) is TypedSerializer
 
     def value_of(content: bytes) -> Any:
         return calls.decode(scope, content) if content else changeable(default, scope.serializer)
@@ -83,6 +86,7 @@ def update(
         if must_exist and not content:
             raise KeyError(key)
         found = value_of(content)
+        unknown = calls.unknown_of(scope, content, found) if is_typed else None
         # ``PLAIN`` types are immutable. ``changeable`` copies any other default, unless it is a
         # sentinel. If the function changes a sentinel, ``apply_to_marker`` restores it.
         if found is default and type(found) not in PLAIN:
@@ -98,7 +102,7 @@ def update(
                 "update() does not await its function, so nothing was written. For async code, "
                 "read() the key, and call compare_and_set() with the .version of that read"
             )
-        return calls.encode(scope, value), value
+        return calls.encode(scope, revised(value, unknown) if unknown else value), value
 
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
     return Attempts(session, scope, key, timeout).run(change, ttl_ms, keeps_expiry=not renew)

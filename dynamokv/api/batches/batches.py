@@ -35,12 +35,14 @@ from dynamokv.api.plumbing.calls import (
     Scope,
     Writing,
 )
-from dynamokv.api.plumbing.concurrent_calls import NEXT_ROUND_SECONDS
+from dynamokv.api.plumbing.concurrent_calls import NEXT_ROUND_SECONDS, together
 from dynamokv.api.plumbing.markers import unshared
 from dynamokv.api.plumbing.replies import error_of, put_error, receipt_of
+from dynamokv.api.plumbing.updates import revision
 from dynamokv.api.receipts import REPLACE_NOTHING, BatchResult, Entry, Receipt
 from dynamokv.api.serializers.values import encode_value, evictable_value
 from dynamokv.api.siblings.resolvers import keep_all
+from dynamokv.api.typed.revisions import may_lack_fields
 from dynamokv.records.context import SEAL_BYTES
 from dynamokv.runtime.calls.reservation import Reservation, ReservedNames
 from dynamokv.types import SLOPPY
@@ -265,6 +267,8 @@ def batch_put(
     given = pairs_of(items)
     names = names_of(options.scope, given, result)
     tokens = _contexts_of(names, contexts, result, delete=False)
+    if contexts is not None and may_lack_fields(options.scope.serializer):
+        given = yield from _revised(options, given, tokens, result)
     parts = _encoded(options.scope, tokens, given, result)
     return (yield from _batch_write(session, options, names, tokens, parts, timeout, result))
 
@@ -316,6 +320,26 @@ def _contexts_of(
         except errors.InvalidContext as error:
             result.errors[key] = error
     return contexts
+
+
+def _revised(
+    options: Writing, given: dict[Key, Any], tokens: dict[Key, bytes], result: BatchResult[Receipt]
+) -> Call[dict[Key, Any]]:
+    """The values, with the stored fields that their class lacks. A key that cannot be read moves
+    from ``tokens`` to the result's errors."""
+    values = {}
+
+    def revise(key: Key) -> Call[None]:
+        try:
+            values[key] = yield from revision(options, key, given[key], tokens[key])
+        except errors.DynamoKVError as error:
+            result.errors[key] = error
+            del tokens[key]
+
+    keys = [*tokens]
+    for start in range(0, len(keys), limits.CALLS_AT_ONCE):
+        yield from together([*map(revise, keys[start : start + limits.CALLS_AT_ONCE])])
+    return values
 
 
 def _encoded(

@@ -38,6 +38,8 @@ from dynamokv.api.siblings.resolvers import (
     resolve,
     resolver_of,
 )
+from dynamokv.api.typed.revisions import remember
+from dynamokv.causality.vector_clock import Version
 from dynamokv.ports import Clock, Serializer
 from dynamokv.records import key_kinds
 from dynamokv.records import keys as row_keys
@@ -247,7 +249,7 @@ class Scope(NamedTuple):
         if self.resolver is keep_all:
             raise errors.SiblingsError(values, context, *whole_key(name))
         try:
-            return resolve(self.resolver, values, self.serializer, name, context)
+            return resolve(self.resolver, values, self.serializer)
         except Exception as error:  # a resolver of the application may raise anything
             raise_interrupt(error)
             name_key(error, name, "resolving the siblings of")
@@ -468,15 +470,12 @@ def entry_of(
     versions = records.newest_first(record) if record else []
     scope.lookups.with_siblings += len(versions) > 1
     alive = [version for version in versions if version.alive(wall_ms)]
-    # Under ``latest`` only the newest version counts. If that is a tombstone or has expired, the
-    # key is ``hidden``: it reads as missing, although older siblings are alive.
-    shown = alive
-    if scope.resolver is latest:
-        shown = [version for version in versions[:1] if version.alive(wall_ms)]
-    # The entry expires with the last version that it shows, and never if one of those has no expiry
-    # (0).
-    ends = [version.expires_ms for version in shown]
-    expires_ms = max(ends) if ends and all(ends) else 0
+    # Under ``latest``, the key may be ``hidden``: it reads as missing, although older siblings are
+    # alive.
+    shown = shown_versions(scope, versions, wall_ms)
+    expires_ms = last_expiry_ms(shown)
+    if type(scope.serializer) is TypedSerializer:
+        remember(scope.serializer, name, receipt.context, [version.value for version in shown])
     entry = Entry(
         values=_decoded(scope, name, [version.value for version in alive]),
         ttl=(expires_ms - wall_ms) / 1000 if expires_ms else None,
@@ -487,6 +486,19 @@ def entry_of(
         _name=name,
     )
     return entry, expires_ms
+
+
+def shown_versions(scope: Scope, versions: list[Version], wall_ms: int) -> list[Version]:
+    """Those of a key's versions, newest first, from which a read makes its value. Under ``latest``
+    only the newest counts, also if it is a tombstone or has expired."""
+    candidates = versions[:1] if scope.resolver is latest else versions
+    return [version for version in candidates if version.alive(wall_ms)]
+
+
+def last_expiry_ms(versions: list[Version]) -> int:
+    """When the last of these versions expires; 0 for never."""
+    ends = [version.expires_ms for version in versions]
+    return max(ends) if ends and all(ends) else 0
 
 
 def value_of(scope: Scope, record: bytes, default: Any, seal: bytes, key: Key = "") -> Any:

@@ -18,6 +18,8 @@ Rules:
       meanwhile, its coordinator takes the later expiry.
     - If the old value expires while the function runs, nothing is written. With ``latest``, the
       write would hide values that were put meanwhile.
+    - The write keeps the stored fields that the bucket's class lacks. So does any ``put`` with a
+      context, which is the second half of an update (``typed/revisions.py``).
     - Nothing is written for a result that is probably a mistake: ``None`` where there is no value,
       and ``None`` after the function has changed the value in place.
 """
@@ -25,11 +27,10 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from inspect import iscoroutine
 from math import inf
 from random import Random
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv import errors, limits
 from dynamokv.api.plumbing import calls
@@ -39,13 +40,20 @@ from dynamokv.api.plumbing.replies import error_of, is_shed
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.plumbing.single_use import refuse_single_use
 from dynamokv.api.plumbing.turns import TURN_SECONDS, Turn
-from dynamokv.api.receipts import Receipt
+from dynamokv.api.receipts import Entry, Receipt
 from dynamokv.api.serializers.values import PLAIN, decode_value, encode_value
 from dynamokv.api.siblings.resolvers import Resolver, ResolverName, resolver_of
+from dynamokv.api.typed.revisions import may_lack_fields, revised, unknown_in
+from dynamokv.causality.vector_clock import Version
 from dynamokv.ports import Serializer
+from dynamokv.records import record as records
+from dynamokv.records.context import NOTHING_SEEN, token_of
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
+
+if TYPE_CHECKING:
+    from dynamokv.api.typed.unknown_fields import UnknownFields
 
 NO_RESOLVER: Final = (
     "update() of an ordinary key needs a resolver, because the default would drop one of two "
@@ -119,14 +127,15 @@ def _attempt(
 ) -> Call[Receipt | errors.DynamoKVError]:
     """One read and one write. A refusal that is worth another attempt is returned."""
     scope = options.scope._replace(level=options.level, budget_ms=options.budget_ms)
-    read = partial(calls.read_expiring, scope, key, default, consistency=None, timeout=None)
     try:
-        entry, expires_ms = yield from read()
+        entry, expires_ms, unknown = yield from _read(scope, key, default)
     except errors.Overloaded as error:
         if is_shed(error):
             return error
         raise
     found = entry.value if entry.exists else changeable(default, scope.serializer)
+    if unknown:
+        unknown.prefer(found)
     # Encoded before the function runs, which may change it in place. ``PLAIN`` types are immutable.
     before = None if type(found) in PLAIN else encoded(found, scope.serializer)
     # ``changeable`` copies a default unless it is a sentinel. If the function changes a sentinel,
@@ -149,16 +158,68 @@ def _attempt(
     if entry.exists and not (options.ttl_ms if renew is None else renew):
         if 0 < expires_ms <= scope.clock.wall_ms():
             # The value has expired meanwhile, unless an ``extend`` has kept this very version.
-            again, expires_ms = yield from read()
+            again, expires_ms = yield from calls.read_expiring(scope, key, default, None, None)
             if not again.exists or again.context != entry.context:
                 return entry.receipt
         options = options._replace(ttl_ms=0, expires_ms=expires_ms, keeps_expiry=bool(expires_ms))
     try:
-        return (yield from calls.put(options, key, value, entry.context))
+        return (yield from calls.put(options, key, revised(value, unknown), entry.context))
     except errors.DynamoKVError as error:
         if is_shed(error) or isinstance(error, errors.TooManySiblings):
             return error
         raise
+
+
+def _read(scope: Scope, key: Key, default: Any) -> Call[tuple[Entry, int, UnknownFields | None]]:
+    """``calls.read_expiring``, and the stored fields that the bucket's class lacks."""
+    started = scope.clock.monotonic()
+    reply = yield from _sealed_get(scope, key)
+    record = reply.records[0]
+    receipt = calls.receipt_of_read(scope, reply, 0, started)
+    wall_ms = scope.clock.wall_ms()
+    entry, expires_ms = calls.entry_of(scope, scope.name(key), record, receipt, default, wall_ms)
+    if not (record and may_lack_fields(scope.serializer)):
+        return entry, expires_ms, None
+    stored = [it.value for it in calls.shown_versions(scope, records.newest_first(record), wall_ms)]
+    return entry, expires_ms, unknown_in(scope.serializer, stored, entry.values, scope.resolver)
+
+
+def versions_of(scope: Scope, key: Key) -> Call[tuple[list[Version], bytes]]:
+    """The undecoded versions of a key, newest first, and their context."""
+    reply = yield from _sealed_get(scope, key)
+    record = reply.records[0]
+    return records.newest_first(record) if record else [], token_of(record, reply.seals[0])
+
+
+def _sealed_get(scope: Scope, key: Key) -> Call[m.GetDone]:
+    names = [scope.name(key)]
+    reply = yield m.GetRequest(
+        id=0, version=0, budget_ms=scope.budget_ms, level=scope.level, sealed=True, names=names
+    )
+    if type(reply) is not m.GetDone:
+        raise error_of(reply)
+    return reply
+
+
+def put_revised(options: Writing, key: Key, value: Any, context: bytes) -> Call[Receipt]:
+    """A put with a context, in a typed bucket."""
+    value = yield from revision(options, key, value, calls.checked_context(context))
+    return (yield from calls.put(options, key, value, context))
+
+
+def revision(options: Writing, key: Key, value: Any, token: bytes) -> Call[Any]:
+    """What to encode for a value that is put with this checked context."""
+    scope = options.scope._replace(level=options.level, budget_ms=options.budget_ms)
+    typed = scope.serializer
+    if not may_lack_fields(typed) or token in (b"", NOTHING_SEEN):
+        return value
+    if (stored := typed.recent.get((scope.name(key), token))) is None:
+        try:
+            versions, _ = yield from versions_of(scope, key)
+        except errors.ReadFailed as failure:  # nothing is written
+            raise errors.Unavailable(*failure.args) from None
+        stored = [it.value for it in calls.shown_versions(scope, versions, scope.clock.wall_ms())]
+    return revised(value, unknown_in(typed, stored, resolver=scope.resolver))
 
 
 def extend(

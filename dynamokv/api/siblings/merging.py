@@ -1,7 +1,7 @@
 """The structural merge behind the resolvers ``union`` and ``merge``.
 
 A merge starts from the newest sibling, and lists the changes that add what the older ones have.
-A typed bucket can then leave out a change that its type forbids (``typed/merging.py``).
+A typed bucket validates the result only if there are any (``typed/merging.py``).
 
 Rules:
     - At each place, the newest value decides the kind: set, sequence, mapping, number, or a class.

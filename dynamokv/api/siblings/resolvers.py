@@ -10,24 +10,16 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from functools import lru_cache, partial
+from functools import partial
 from typing import Any, Final, Literal, TypeAlias
 
-from dynamokv.api.serializers.key_names import whole_key
 from dynamokv.api.serializers.values import CBOR, TypedSerializer
-from dynamokv.errors import UsageError, key_phrase, repr_of
+from dynamokv.errors import UsageError, repr_of
 from dynamokv.ports import Serializer
-from dynamokv.records.context import context_in
 from dynamokv.util.interrupts import ignoring, raise_interrupt
-from dynamokv.util.logs import get_logger
-
-log = get_logger("dynamokv.resolvers")
 
 Resolver: TypeAlias = Callable[[list[Any]], Any]
 ResolverName: TypeAlias = Literal["latest", "keep_all", "union", "merge"]
-
-WARNED_CONFLICTS_MAX: Final = 1024
-"""Conflicts that are remembered as logged. An older one is logged again when it is read."""
 
 _CURE: Final = "pass an ordinary function that takes the list of values and returns one value"
 
@@ -79,38 +71,19 @@ def resolver_of(given: str | Resolver | None) -> Resolver:
     )
 
 
-def resolve(
-    resolver: Resolver, values: list[Any], serializer: Serializer, name: bytes, context: bytes
-) -> Any:
-    """The one value for the siblings of the key with this storage name and context."""
+def resolve(resolver: Resolver, values: list[Any], serializer: Serializer) -> Any:
+    """The one value for the siblings of a key."""
     if type(serializer) is TypedSerializer and resolver in (union, merge):
         from dynamokv.api.typed.merging import merged  # it imports pydantic
 
         kind = serializer.value_type
         prefer_json = serializer.inner is not CBOR
-        value, problem = merged(kind, values, greatest=resolver is merge, prefer_json=prefer_json)
-        if problem is not None:
-            versions = frozenset(context_in(context).items())
-            _warn_once(name, versions, resolver, f"{kind.name} ({problem})")
-        return value
+        return merged(kind, values, greatest=resolver is merge, prefer_json=prefer_json)
     value = resolver([*values])  # a copy, which the function may sort or empty
     if inspect.iscoroutine(value):
         value.close()
         raise UsageError(f"the resolver returned a coroutine, which is never awaited: {_CURE}")
     return value
-
-
-@lru_cache(WARNED_CONFLICTS_MAX)
-def _warn_once(name: bytes, versions: object, resolver: Resolver, problem: str) -> None:
-    """The cache keeps further reads of the same siblings from repeating the warning."""
-    log.warning(
-        "the %s of the siblings of %s does not fit %s. Reads take the offending parts from the "
-        "newest sibling, and the next write drops the rest, which read().values still has: give "
-        "the bucket a resolver function of your own",
-        resolver.__name__,
-        key_phrase(*whole_key(name)),
-        problem,
-    )
 
 
 def _merged(values: list[Any], *, greatest: bool) -> Any:

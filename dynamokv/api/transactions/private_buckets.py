@@ -15,6 +15,7 @@ from functools import partial, wraps
 from typing import Any, Final, NoReturn, cast
 
 from dynamokv import errors
+from dynamokv.api.atomic import calls
 from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket, AsyncOrderedAtomicBucket
 from dynamokv.api.atomic.blocking import AtomicBucket, OrderedAtomicBucket
 from dynamokv.api.generics import V
@@ -27,7 +28,8 @@ from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.plumbing.sessions.turnstile import Turnstile
 from dynamokv.api.plumbing.sessions.view import for_tasks, for_threads
 from dynamokv.api.transactions.workspace import KeyCopy, Workspace
-from dynamokv.wire.messages.atomic import AtomicDone, AtomicRequest
+from dynamokv.api.typed.revisions import may_lack_fields, revised
+from dynamokv.wire.messages.atomic import ANY_VERSION, Action, AtomicDone, AtomicRequest
 
 _RESERVED: Final = "dynamokv."
 
@@ -116,6 +118,8 @@ class PrivateSession(Access):
         key that it needs and that is still unread, so the step must write last."""
         space = self._space
         name = request.names[0]
+        if name in space.named and request.content and may_lack_fields(scope.serializer):
+            request = _revising(scope, request, space)
         done, after = space.decide(request)  # the answer, and the key's new state if it gets one
         if after is not None:
             if upkeep is not None:
@@ -134,6 +138,18 @@ class PrivateSession(Access):
         )
 
     running = scheduler = call_all = admit_thread = _refuse
+
+
+def _revising(scope: Scope, request: AtomicRequest, space: Workspace) -> AtomicRequest:
+    """A put of a key that the function has used, with the stored fields that its class lacks. A
+    write with a version has them already."""
+    name = request.names[0]
+    is_put = request.action == Action.WRITE and request.expected == ANY_VERSION
+    is_read = name in space.reads or name in space.writes
+    if not (is_put and is_read and (unknown := calls.unknown_of(scope, space[name].content))):
+        return request
+    value = calls.decode(scope, request.content)
+    return request._replace(content=calls.encode(scope, revised(value, unknown)))
 
 
 class _Private:

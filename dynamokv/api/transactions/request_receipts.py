@@ -23,6 +23,7 @@ from typing import Any, Final
 import cbor2
 
 from dynamokv import errors, limits
+from dynamokv.api.atomic import calls
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.held_keys import HeldKeys
 from dynamokv.api.plumbing.key_errors import describe_key
@@ -34,6 +35,7 @@ from dynamokv.records import evictable
 from dynamokv.records.intents import Release
 from dynamokv.records.keys import RECEIPT_BUCKET, atomic_name
 from dynamokv.wire.messages.atomic import (
+    ANY_VERSION,
     VALUE,
     Action,
     AtomicDone,
@@ -129,6 +131,9 @@ def _value_of(scope: Scope, request: AtomicRequest) -> object:
     inner = serializer.inner if type(serializer) is TypedSerializer else serializer
     content = request.content
     is_value = request.action == Action.WRITE and content.startswith((VALUE, evictable.VALUE))
+    # A retry finds another version, so it lacks the stored fields that the first call has kept.
+    if is_value and request.expected != ANY_VERSION and calls.unknown_of(scope, content):
+        content = calls.encode(scope, calls.decode(scope, content))
     if is_value and inner is CBOR:
         return [CBOR.loads(content[len(VALUE) :])]
     return content

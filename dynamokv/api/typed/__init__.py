@@ -1,1 +1,1 @@
-"""Typed buckets. The first bucket with ``type=`` imports these modules, which need pydantic."""
+"""Typed buckets. All modules but ``revisions`` need pydantic, and wait for the first ``type=``."""

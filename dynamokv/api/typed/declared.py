@@ -42,6 +42,25 @@ class DeclaredType:
         """A number that is equal for dicts of the same ``TypedDict``."""
         return next((id(it) for it in self._choices(value) if it["type"] == "typed-dict"), None)
 
+    def stored_names(self, value: object) -> dict[str, list[list[Any]]]:
+        """For each field of an object or a ``TypedDict``, the paths in the stored dict from which
+        it is read: those of its aliases, and then its name. Empty for any other value."""
+        found = {}
+        for schema in self._choices(value):
+            fields = schema.get("fields", {})
+            if isinstance(fields, list):  # of a dataclass
+                fields = {it["name"]: it for it in fields}
+            found |= {name: [*_aliases(field), [name]] for name, field in fields.items()}
+        return found
+
+    def of_items(self, value: object) -> DeclaredType:
+        """The type of the items of a list, a set, or a tuple of any length."""
+        schemas = []
+        for schema in self._choices(value):
+            items = schema.get("items_schema", [])
+            schemas += items if isinstance(items, list) else [items]
+        return DeclaredType(schemas, self._definitions)
+
     def at(self, value: object, step: Any) -> DeclaredType:
         """The type of the value's part with this key, position or field name."""
         parts = [_part(it, value, step) for it in self._choices(value)]
@@ -126,6 +145,14 @@ def _is_open(schema: Any, path: list[str]) -> bool:
     how = schema.get("serialization", {})
     is_used = how.get("type") == "function-plain" and "json" not in how.get("when_used", "")
     return is_used and schema["type"] != "lax-or-strict"  # those are pydantic's own
+
+
+def _aliases(field: Any) -> list[list[Any]]:
+    """A schema gives an alias as a name, a path, or a list of paths."""
+    alias: Any = field.get("validation_alias") or []
+    if isinstance(alias, str):
+        return [[alias]]
+    return [alias] if alias and not isinstance(alias[0], list) else alias
 
 
 def _is_fixed(schema: Any, value: tuple[Any, ...]) -> bool:

@@ -12,8 +12,8 @@ Rules:
       dict does: an object cannot leave a field out.
     - A fixed tuple, such as a position, keeps the newest numbers, because a mix would be a position
       that nobody wrote. Collections inside it are merged.
-    - If a constraint or a validator rejects the result, the offending parts stay as in the newest
-      sibling, and the caller is told. So valid writes never make a key unreadable.
+    - If a constraint or a validator rejects the result, the read raises. Any value that it could
+      return would lack an acknowledged write, which the next update would erase.
 """
 
 from __future__ import annotations
@@ -21,75 +21,45 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Hashable, Iterator, Mapping
-from copy import copy
 from enum import Enum
 from numbers import Number, Real
 from typing import Any, Final
 
-from pydantic import BaseModel, Secret
+from pydantic import Secret
 from pydantic_core import SchemaSerializer, SchemaValidator
 
 from dynamokv.api.siblings.merging import Change, Path, ValueMerger
 from dynamokv.api.typed.declared import DeclaredType
-from dynamokv.api.typed.differences import fields_of, origin_of
+from dynamokv.api.typed.differences import fields_of, origin_of, with_fields
 from dynamokv.api.typed.value_type import ValueType
-from dynamokv.util.interrupts import raise_interrupt
-
-ATTEMPTS_MAX: Final = 256
-"""Bounds the time of one read: each attempt at a valid result validates the whole value."""
+from dynamokv.errors import InvalidValue
 
 _LIBRARIES: Final = sys.stdlib_module_names | {"pydantic", "pydantic_core"}
 
 
-def merged(
-    value_type: ValueType, values: list[Any], *, greatest: bool, prefer_json: bool
-) -> tuple[Any, str | None]:
-    """The merged value, and the reason if it lacks something of the older siblings. ``prefer_json``
-    is as for ``ValueType.to_plain``."""
-    failures: list[Exception] = []
-    merger = TypedMerger(DeclaredType([value_type.schema], {}), failures, greatest=greatest)
-    changes = [*merger.changes(values, ())]
-    result = values[0]
-    problems = [*map(value_type.describe, failures)]
-    accepted: list[int] = []
-    rejected: list[list[int]] = []
-    has_progressed = False
-    # Bisection finds the changes that the type forbids. Usually the first attempt takes all.
-    groups = deque([[*range(len(changes))]] if changes else [])
-    for _ in range(ATTEMPTS_MAX):
-        if not groups and has_progressed:
-            # A change may be valid only after another, as with ``low <= high``.
-            groups = deque(rejected)
-            rejected = []
-            has_progressed = False
-        if not groups:
-            break
-        group = groups.popleft()
-        try:
-            chosen = (changes[at] for at in sorted(accepted + group))
-            result = value_type.read_back(merger.applied(values[0], chosen), prefer_json)
-        except Exception as error:  # the application's classes may raise anything
-            problems.append(value_type.describe(error))
-            if half := len(group) // 2:
-                groups += group[:half], group[half:]
-            else:
-                rejected.append(group)
-        else:
-            accepted += group
-            has_progressed = True
-    return result, problems[0] if problems else None
+def merged(value_type: ValueType, values: list[Any], *, greatest: bool, prefer_json: bool) -> Any:
+    """The merged value. Raises ``InvalidValue`` if it does not fit the type. ``prefer_json`` is as
+    for ``ValueType.to_plain``."""
+    merger = TypedMerger(DeclaredType([value_type.schema], {}), greatest=greatest)
+    try:
+        if not (changes := [*merger.changes(values, ())]):
+            return values[0]
+        return value_type.read_back(merger.applied(values[0], changes), prefer_json)
+    except Exception as error:  # the application's classes may raise anything
+        problem = value_type.describe(error)
+    raise InvalidValue(
+        f"the merged siblings do not fit {value_type.name}: {problem}. Combine read(key).values, "
+        "and put() the result with the .context of that read, or give the bucket a resolver "
+        "function of your own"
+    )
 
 
 class TypedMerger(ValueMerger):
-    """A merger that knows classes, and the declared type of its place. It adds the errors of the
-    application's conversions to ``failures``."""
+    """A merger that knows classes, and the declared type of its place."""
 
-    def __init__(
-        self, declared: DeclaredType, failures: list[Exception], *, greatest: bool
-    ) -> None:
+    def __init__(self, declared: DeclaredType, *, greatest: bool) -> None:
         super().__init__(greatest=greatest)
         self._declared = declared
-        self._failures = failures
         # Whether its place is a position in a plain tuple, or a field: a part of any other value.
         self._is_field = self._is_position = False
 
@@ -107,15 +77,11 @@ class TypedMerger(ValueMerger):
         if not _is_opaque(values[0]):
             yield from super().changes_within(values, path)
         elif schema := self._declared.schema():
-            try:
-                dump = SchemaSerializer(schema).to_python
-                plain = [dump(value, round_trip=True, warnings=False) for value in values]
-                joined = ValueMerger(greatest=self.greatest).merged(plain)
-                if joined is not plain[0]:
-                    yield path, SchemaValidator(schema).validate_python(joined)
-            except Exception as error:  # the application's classes may raise anything
-                raise_interrupt(error)
-                self._failures.append(error)
+            dump = SchemaSerializer(schema).to_python
+            plain = [dump(value, round_trip=True, warnings=False) for value in values]
+            joined = ValueMerger(greatest=self.greatest).merged(plain)
+            if joined is not plain[0]:
+                yield path, SchemaValidator(schema).validate_python(joined)
 
     def kind_of(self, value: Any) -> Hashable:
         """Each class and ``TypedDict`` is a kind of its own. An enum of numbers is a number."""
@@ -133,7 +99,7 @@ class TypedMerger(ValueMerger):
     def merger_at(self, value: Any, step: Any) -> TypedMerger:
         """The merger that has the declared type of this part."""
         declared = self._declared if isinstance(value, Secret) else self._declared.at(value, step)
-        merger = TypedMerger(declared, self._failures, greatest=self.greatest)
+        merger = TypedMerger(declared, greatest=self.greatest)
         merger._is_position = type(value) is tuple
         merger._is_field = not merger._is_position
         return merger
@@ -149,16 +115,9 @@ class TypedMerger(ValueMerger):
         """A changed copy, which has yet to be validated."""
         if isinstance(value, Secret):
             return type(value)(changed["secret"])
-        if isinstance(value, BaseModel):
-            return value.model_copy(update=changed)
-        if (fields := _stored_fields(value)) is None:
+        if fields_of(value) is None:
             return super().with_parts(value, changed)
-        if hasattr(value, "__struct_fields__"):  # msgspec refuses ``object.__setattr__``
-            return type(value)(**fields | changed)
-        made = copy(value)
-        for name, part in changed.items():
-            object.__setattr__(made, name, part)  # the class may be frozen
-        return made
+        return with_fields(value, changed)
 
     def sequence_like(self, newest: Any, items: list[Any]) -> Any:
         """Also keep a deque."""

@@ -24,7 +24,7 @@ import pytest
 from pydantic import BaseModel, Field, PlainSerializer, PlainValidator, RootModel, Secret
 from typing_extensions import TypedDict
 
-from dynamokv import UsageError
+from dynamokv import InvalidValue, UsageError
 from dynamokv.api.plumbing.calls import NO_SEAL, Scope
 from dynamokv.api.serializers.values import CBOR, decode_value, encode_value
 from dynamokv.api.siblings.resolvers import merge, union
@@ -221,15 +221,14 @@ TYPED = [
 
 @pytest.mark.sampled
 @pytest.mark.parametrize(("kind", "newer", "older", "expected"), TYPED)
-def test_typed_values_are_merged_whatever_their_stored_form(kind, newer, older, expected, caplog):
+def test_typed_values_are_merged_whatever_their_stored_form(kind, newer, older, expected):
     for serializer in (CBOR, JSON):
         assert repr(resolved(merge, [newer, older], kind, serializer)) == repr(expected)
-    assert not caplog.records
 
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(25))
-def test_fields_are_merged_independently_at_any_depth(seed, caplog):
+def test_fields_are_merged_independently_at_any_depth(seed):
     rng = Random(seed)
 
     def case(depth):
@@ -242,14 +241,12 @@ def test_fields_are_merged_independently_at_any_depth(seed, caplog):
     kind, newer, older, expected = case(3)
     assert repr(resolved(merge, [newer, older, older], kind)) == repr(expected)
     assert repr(resolved(union, [older, older], kind)) == repr(older)
-    assert not caplog.records
 
 
 @pytest.mark.sampled
 @pytest.mark.parametrize(("kind", "value"), [form[:2] for form in FORMS])
-def test_equal_siblings_of_every_stored_form_stay_as_they_are(kind, value, caplog):
+def test_equal_siblings_of_every_stored_form_stay_as_they_are(kind, value):
     assert resolved(merge, [value, value], kind) == value
-    assert not caplog.records
 
 
 def test_a_msgspec_struct_is_merged_by_its_annotations():
@@ -278,16 +275,21 @@ class Limited(BaseModel):
         return self
 
 
-def test_a_constraint_costs_only_its_field_and_is_logged_once(caplog):
+def test_a_merge_that_breaks_a_constraint_raises_until_a_put_settles_it():
+    """Reads left out the older sibling's part, and the next update erased it."""
     older = Limited(low=5, few=["hush"], same=[1], tags={"a"}, high=6)
     newer = Limited(low=1, few=["b"], same=["x"], tags={"b"}, high=2)
     with Ring(1) as ring:
         carts = ring[0].bucket("carts", type=Limited, resolver="merge")
         siblings(carts, "ada", older, newer)
         for read in READS:
-            assert read(carts) == Limited(low=5, few=["b"], same=["x"], tags={*"ab"}, high=6)
-    assert caplog.text.count(NAMED) == 1
-    assert "hush" not in caplog.text
+            with pytest.raises(InvalidValue, match=f"{NAMED}.* few: ") as caught:
+                read(carts)
+            assert "hush" not in str(caught.value)
+        entry = carts.read("ada")
+        assert entry.values == [newer, older]
+        carts.put("ada", older, context=entry.context)
+        assert carts["ada"] == older
 
 
 @pytest.mark.parametrize("max_stale", [None, 5])

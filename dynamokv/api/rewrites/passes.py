@@ -1,0 +1,127 @@
+"""The pass of ``rewrite`` over a bucket: one listing of its plain keys and ordered items.
+
+Rules:
+    - The *cursor* is the stored key up to which all keys are done. A listing has a fixed
+      order, so any process can go on from there.
+    - A value that cannot be rewritten stops no other. Its error is raised at the end, and the
+      cursor does not pass it, so a call that returns has left no old form behind.
+    - It obeys rate limits. Any other failure of the ring is tried once more, and then raised.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from functools import partial
+from inspect import iscoroutinefunction
+from typing import Final, TypeAlias
+
+from dynamokv import errors, limits
+from dynamokv.api.atomic.pacing import each_of, paced, within_rate
+from dynamokv.api.listings.listing import Pages
+from dynamokv.api.plumbing.calls import Call, Scope, T
+from dynamokv.api.plumbing.concurrent_calls import NEXT_ROUND_SECONDS
+from dynamokv.api.plumbing.key_errors import name_key
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.rewrites.forms import NewForms
+from dynamokv.api.rewrites.items import AtomicRewrite, OrdinaryRewrite
+from dynamokv.records.key_kinds import KeyKind, kind_of
+from dynamokv.records.keys import atomic_name
+
+Progress: TypeAlias = Callable[[str], object] | None
+
+KEYS_AT_ONCE: Final = limits.TRANSACTIONS_AT_ONCE
+"""In a bucket with indexes, each write is a transaction."""
+
+NO_RESOLVER: Final = (
+    "rewrite() of an ordinary bucket needs a resolver, as update() does, because it replaces the "
+    "siblings of each key by one value. Nothing was written. Pass the resolver of the bucket's "
+    'readers to kv.bucket(), also if that is "latest"'
+)
+
+_OF_THE_VALUE: Final = (
+    errors.SerializationError,
+    errors.ValueTooLarge,
+    errors.SiblingsError,
+    errors.UniqueViolation,
+)
+
+
+class Rewrite:
+    """One call. Mistakes in its arguments raise ``UsageError`` at once."""
+
+    def __init__(
+        self,
+        session: Access,
+        scope: Scope,
+        drop: Iterable[str],
+        after: str | None,
+        progress: Progress,
+    ) -> None:
+        self._is_atomic = scope.prefix >= atomic_name(b"", b"")
+        if not (self._is_atomic or scope.chose_resolver):
+            raise errors.UsageError(NO_RESOLVER)
+        if progress is not None and (not callable(progress) or iscoroutinefunction(progress)):
+            raise errors.UsageError(
+                f"progress must be a plain function, not {errors.repr_of(progress):.60}"
+            )
+        self._session = session
+        self._scope = scope.of_any_kind()
+        self._forms = NewForms(scope, drop)
+        self._progress = progress
+        self._pages = Pages(self._scope, b"", _key_in(after))
+        self._first_error: errors.DynamoKVError | None = None
+        self._failures = 0
+
+    def run(self) -> Call[int]:
+        """The number of keys that were written."""
+        scope = self._scope
+        count = 0
+        while not self._pages.over:
+            names = yield from self._persist(partial(self._pages.names, self._session))
+            keys = [it[len(scope.prefix) :] for it in names if kind_of(it) is not KeyKind.COUNTER]
+            for first in range(0, len(keys), KEYS_AT_ONCE):
+                count += yield from self._rewrite_all(keys[first : first + KEYS_AT_ONCE])
+        if error := self._first_error:
+            error.add_note(
+                f"rewrite() has written {count:,} keys, and could not write {self._failures:,}, of "
+                "which this is the first: correct or delete them, and call it again"
+            )
+            raise error
+        return count
+
+    def _rewrite_all(self, keys: list[bytes]) -> Call[int]:
+        starts = [partial(self._noting_errors, it, self._rewrite_of(it).run) for it in keys]
+        written = yield from each_of(starts, KEYS_AT_ONCE, self._persist)
+        if self._progress and not self._failures:
+            self._progress(keys[-1].hex())
+        yield NEXT_ROUND_SECONDS  # a lone member answers at once, so this lets the event loop run
+        return sum(written)
+
+    def _rewrite_of(self, key: bytes) -> AtomicRewrite | OrdinaryRewrite:
+        if self._is_atomic:
+            return AtomicRewrite(self._session, self._scope, self._forms, key)
+        return OrdinaryRewrite(self._scope, self._forms, key)
+
+    def _noting_errors(self, key: bytes, start: Callable[[], Call[bool]]) -> Call[bool]:
+        try:
+            return (yield from start())
+        except _OF_THE_VALUE as error:
+            name_key(error, self._scope.name(key), "rewriting")
+            self._first_error = self._first_error or error
+            self._failures += 1
+            return False
+
+    def _persist(self, start: Callable[[], Call[T]]) -> Call[T]:
+        """Run a call, and wait where a rate limit refuses it."""
+        return paced(self._scope, lambda: within_rate(start(), lambda seconds, _: [seconds]))
+
+
+def _key_in(cursor: str | None) -> bytes | None:
+    if cursor is None:
+        return None
+    if isinstance(cursor, str) and re.fullmatch("([0-9a-f]{2})+", cursor):
+        return bytes.fromhex(cursor)
+    raise errors.UsageError(
+        f"after must be a cursor that progress has got, not {errors.repr_of(cursor):.60}"
+    )

@@ -1,0 +1,68 @@
+"""Writes that revise what was read: they keep the stored fields that the bucket's class lacks.
+
+These are ``update``, ``compare_and_set``, a put with a context, and a put in a transaction that has
+read the key. Any other put replaces the whole value, and reads nothing. This module needs no
+pydantic, so that every bucket may import it.
+
+Rule: a write with a version or context needs the stored form that was read. The bucket object
+remembers its last reads, so that the usual pair of read and write sends no further request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, Final, TypeGuard
+
+from dynamokv import errors, limits
+from dynamokv.api.serializers.values import CBOR, Revision, TypedSerializer
+from dynamokv.api.siblings.resolvers import Resolver, latest, merge, union
+from dynamokv.ports import Serializer
+from dynamokv.util.interrupts import ignoring
+
+if TYPE_CHECKING:
+    from dynamokv.api.typed.unknown_fields import UnknownFields
+
+RECENT_READS_MAX: Final = 64
+RECENT_BYTES_MAX: Final = 16 * limits.KiB
+"""The reads that a bucket object remembers, and the size of each: 1 MiB in all. A larger value
+takes longer to convert than to read again."""
+
+
+def may_lack_fields(serializer: Serializer) -> TypeGuard[TypedSerializer]:
+    """Whether this is the serializer of a type that contains classes."""
+    return type(serializer) is TypedSerializer and serializer.value_type.has_fields
+
+
+def remember(typed: TypedSerializer, name: bytes, token: int | bytes, stored: list[bytes]) -> None:
+    """Note the stored values that a read has found with this version or context."""
+    if sum(map(len, stored)) <= RECENT_BYTES_MAX:
+        if len(typed.recent) >= RECENT_READS_MAX:
+            typed.recent.clear()  # one step, which is safe among threads
+        typed.recent[name, token] = stored
+
+
+def unknown_in(
+    serializer: Serializer,
+    stored: Sequence[bytes],
+    values: Sequence[Any] | None = None,
+    resolver: Resolver = latest,
+) -> UnknownFields | None:
+    """The unknown fields of a key's stored values, newest first; None if there are none. ``values``
+    are the objects that the application gets for them, which it must not have changed yet."""
+    if not may_lack_fields(serializer) or not stored:
+        return None
+    from dynamokv.api.siblings.merging import ValueMerger
+    from dynamokv.api.typed.unknown_fields import UnknownFields  # it imports pydantic
+
+    merger = ValueMerger(greatest=resolver is merge) if resolver in (union, merge) else None
+    unknown = UnknownFields(serializer.value_type, serializer.inner is not CBOR, merger)
+    for at, data in enumerate(stored[:1] if resolver is latest else stored):
+        with ignoring(errors.SerializationError):  # a value that does not fit can be overwritten
+            value = serializer.loads(data) if values is None else values[at]
+            unknown.note(value, serializer.plain_in(data))
+    return unknown if unknown.siblings else None
+
+
+def revised(value: Any, unknown: UnknownFields | None) -> Any:
+    """What to encode for a value, so that these fields stay."""
+    return value if unknown is None else Revision(value, unknown.completed)

@@ -1,0 +1,214 @@
+"""Unknown fields, as in Protocol Buffers: a write keeps the stored fields that its class lacks.
+
+In a rolling deploy, an old process reads and writes values to which a new one has added fields, at
+any depth. The application returns a new value, perhaps made of copies. So each of its objects is
+*paired* with the one that was read, and gets the unknown fields of that. The first rule that
+applies decides:
+
+1. It is the very object that was read, wherever it is now.
+2. It is in the same field, or under the same key of a dict.
+3. It is equal to an item that was read, in the same list or else in one beside it.
+4. It has the *identifier* of such an item: the field ``id``, or else the first field that tells
+   all stored items apart. A number is a quantity, unless its name ends in ``_id``.
+5. Its class has no identifier, and it has the same position in a list of the same length.
+
+Rules:
+    - Objects of different classes are never paired.
+    - An item that may be a changed one as well as a new one is refused, if that makes a difference.
+    - A field that changes how the value is read is not unknown: a validator reads it. It is left
+      out, or it would override the new value.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Callable, Hashable, Iterator
+from copy import deepcopy
+from numbers import Number
+from typing import Any, TypeAlias
+
+from dynamokv.api.siblings.merging import ValueMerger
+from dynamokv.api.typed import problems
+from dynamokv.api.typed.objects import IN_LIST, IN_SET, StoredObject, objects_in
+from dynamokv.api.typed.value_type import ValueType
+from dynamokv.errors import InvalidValue
+from dynamokv.util.interrupts import ignoring
+
+Pairs: TypeAlias = dict[StoredObject, StoredObject]
+"""By an object of the new value, the one that was read."""
+
+_fingerprint = ValueMerger(greatest=False).fingerprint
+
+
+class UnknownFields:
+    """Those of a key's values.
+
+    Args:
+        merger: combines the values of a field that several siblings have. Without one, the first
+            sibling's counts.
+
+    Attributes:
+        siblings: the objects of each value that has unknown fields.
+    """
+
+    def __init__(self, kind: ValueType, prefer_json: bool, merger: ValueMerger | None) -> None:
+        self._kind = kind
+        self._prefer_json = prefer_json
+        self._merger = merger
+        self.siblings: list[StoredObject] = []
+
+    def note(self, value: object, stored: Any) -> None:
+        """Take those of a value that was just read from this plain form, before it is changed."""
+        with ignoring(InvalidValue):  # it cannot be written as it is, so it can only be replaced
+            plain = self._kind.to_plain(value, prefer_json=self._prefer_json)
+            if plain != stored:
+                root = objects_in(self._kind, value, plain, stored)
+                if _has_unknown(root):
+                    self.siblings.append(root)
+
+    def prefer(self, value: object) -> None:
+        """Put this sibling first, if it is one. A resolver may choose an older one."""
+        self.siblings.sort(key=lambda root: all(it.value is not value for it in root.children()))
+
+    def completed(self, value: object, plain: Any) -> Any:
+        """The plain form of a new value, with the unknown fields. Raises ``InvalidValue`` if it
+        cannot be told to which item some belong."""
+        root = objects_in(self._kind, value, plain)
+        found = defaultdict[Any, dict[StoredObject, list[Any]]](dict)
+        for sibling in self.siblings:
+            for new, old in _Pairing(self._kind, sibling, root).pairs(root, sibling):
+                for name in [it for it in old.unknown if it not in new.plain]:
+                    found[name].setdefault(new, []).append(old.unknown[name])
+
+        def added(names: list[Any]) -> bool:
+            """Add the fields with these names, unless the value would be read differently."""
+            places = [(new.plain, name, it) for name in names for new, it in found[name].items()]
+            for fields, name, parts in places:
+                fields[name] = self._merger.merged(parts) if self._merger else parts[0]
+            with ignoring(InvalidValue):
+                self._kind.check(value, deepcopy(plain))
+                return True
+            for fields, name, _ in places:
+                del fields[name]
+            return False
+
+        if found and not added([*found]):
+            for name in found:
+                added([name])
+        return plain
+
+
+class _Pairing:
+    """Pairs the objects of a new value with those of one that was read."""
+
+    def __init__(self, kind: ValueType, old: StoredObject, new: StoredObject) -> None:
+        self._kind = kind
+        self._by_identity = {id(it.value): it for it in old.tree()}
+        self._present = {id(it.value) for it in new.tree()}
+
+    def pairs(
+        self, new: StoredObject, old: StoredObject | None
+    ) -> Iterator[tuple[StoredObject, StoredObject]]:
+        """The pairs within a new object, which is paired with ``old``."""
+        found = self._pair_children(new, old) if old else {}
+        for child in new.children():
+            if other := self._by_identity.get(id(child.value)) or found.get(child):
+                yield child, other
+            yield from self.pairs(child, other)
+
+    def _pair_children(self, new: StoredObject, old: StoredObject) -> Pairs:
+        """The rules from the second on."""
+        news = [it for it in new.children() if id(it.value) not in self._by_identity]
+        placed = {(it.kind, it.route): it for it in old.children() if not it.is_item}
+        found = {it: other for it in news if (other := placed.get((it.kind, it.route)))}
+        taken = {*found.values()}
+        news = [it for it in news if it not in found]
+        olds = [
+            it for it in old.children() if id(it.value) not in self._present and it not in taken
+        ]
+        identifiers = _identifiers(old)
+
+        def content(it: StoredObject) -> Hashable:
+            return _fingerprint(it.plain)
+
+        def identifier(it: StoredObject) -> Hashable:
+            name = identifiers.get(it.kind)
+            return _fingerprint([it.plain[name]]) if it.is_item and name in it.plain else it
+
+        def is_positional(it: StoredObject) -> bool:
+            lengths = {len(parent.within.get(it.route, ())) for parent in (old, new)}
+            return len(lengths) == 1 and it.kind not in identifiers and IN_SET not in it.route
+
+        # Objects with equal keys are paired. A key that contains the object itself equals no other.
+        keys: list[Callable[[StoredObject], Hashable]] = [
+            lambda it: (it.route, it.position, content(it)),
+            lambda it: (it.route, content(it)),
+            lambda it: (it.route, identifier(it)),
+            content,
+            identifier,
+            lambda it: (it.route, it.position) if is_positional(it) else it,
+        ]
+        for key in keys:
+            if not (news and olds):
+                return found
+            waiting = defaultdict[Hashable, deque[StoredObject]](deque)
+            for it in olds:
+                waiting[it.kind, key(it)].append(it)
+            for it in news:
+                if equals := waiting.get((it.kind, key(it))):
+                    found[it] = equals.popleft()
+            news = [it for it in news if it not in found]
+            olds = [it for equals in waiting.values() for it in equals]
+        for gone in filter(_has_unknown, olds):
+            is_told_apart = gone.kind in identifiers or is_positional(gone)
+            if any(_may_be_changed(gone, it, is_told_apart) for it in news):
+                raise self._refusal(gone)
+        return found
+
+    def _refusal(self, item: StoredObject) -> InvalidValue:
+        path = tuple(item.position if it in (IN_LIST, IN_SET) else it for it in item.route)
+        problem = (
+            "the stored item has fields that its class lacks, and it is unclear whether the item "
+            "was changed or replaced, so nothing was written. In update(), change the item in "
+            "place, or remove it and add the other in two calls. Or give its class a field id"
+        )
+        where = problems.at(path, problem, self._kind.schema)
+        return InvalidValue(f"the value cannot be stored as {self._kind.name}: {where}")
+
+
+def _has_unknown(root: StoredObject) -> bool:
+    return any(it.unknown for it in root.tree())
+
+
+def _may_be_changed(gone: StoredObject, new: StoredObject, is_told_apart: bool) -> bool:
+    """Whether a new item may be a changed copy of one that is gone."""
+    if (gone.kind, gone.route) != (new.kind, new.route):
+        return False
+    if not is_told_apart:
+        return True
+    is_in_its_place = gone.position == new.position and IN_SET not in gone.route
+    return is_in_its_place and any(gone.plain.get(name) == it for name, it in new.plain.items())
+
+
+def _identifiers(parent: StoredObject) -> dict[Hashable, Any]:
+    """By class, the identifier of the items in an object's lists and sets, if they have one."""
+    by_kind = defaultdict[Hashable, list[StoredObject]](list)
+    for it in parent.children():
+        if it.is_item:
+            by_kind[it.kind].append(it)
+    found = {}
+    for kind, items in by_kind.items():
+        for name in sorted(items[0].plain, key=lambda it: it != "id"):
+            values = [it.plain.get(name) for it in items]
+            if all(_may_identify(name, it) for it in values) and len(items) == len(
+                {*zip((it.route for it in items), values, strict=True)}
+            ):
+                found[kind] = name
+                break
+    return found
+
+
+def _may_identify(name: object, value: object) -> bool:
+    if isinstance(value, Number):
+        return f"_{name}".endswith("_id")
+    return value is not None and not isinstance(value, (dict, list, tuple, set, frozenset))

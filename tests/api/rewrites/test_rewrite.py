@@ -1,0 +1,241 @@
+"""``rewrite`` brings all items into the form of the present class, and loses no write."""
+
+import asyncio
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from functools import partial
+from uuid import UUID
+
+import pytest
+from pydantic import BaseModel, ConfigDict, Field, TypeAdapter
+
+from dynamokv import Index, InvalidValue, UsageError
+from dynamokv.api.plumbing.atomic_request import ask
+from dynamokv.api.plumbing.updates import versions_of
+from dynamokv.api.rewrites.forms import NewForms
+from dynamokv.records import evictable
+from dynamokv.testing import Ring
+from dynamokv.wire.messages.atomic import Action
+from tests.api.conftest import siblings
+
+
+@dataclass
+class User:
+    name: str
+    plan: str = "free"
+
+
+OLD = {"name": "Ann", "fax": "1", "later": True}
+NEW = {"name": "Ann", "plan": "free", "later": True}
+
+
+@pytest.fixture
+def ring():
+    with Ring(1, partitions=8) as made:
+        yield made
+
+
+@pytest.fixture(params=["atomic", "ordinary"])
+def users(request, ring):
+    """Returns the bucket with these options."""
+    kv = ring.client()
+    if request.param == "atomic":
+        return lambda **options: kv.atomic("users", **options)
+    return lambda **options: kv.bucket("users", **{"resolver": "latest"} | options)
+
+
+@pytest.mark.parametrize("is_awaited", [False, True])
+def test_plain_and_ordered_items_are_rewritten_once(users, is_awaited):
+    places = [users(), users().ordered("red"), users().ordered(b"\xff")]
+    for place in places:
+        place.batch_put({"a": OLD, b"\xfe": OLD, "done": NEW})
+    typed = users(type=User)
+    for expected in (6, 0):
+        call = (typed.asyncio if is_awaited else typed).rewrite(drop=["fax"])
+        assert (asyncio.run(call) if is_awaited else call) == expected
+    assert [value for place in places for _, value in place.items()] == [NEW] * 9
+
+
+def test_an_ordered_bucket_rewrites_only_its_own_items(users):
+    places = [users().ordered("red"), users().ordered("redder"), users()]
+    for place in places:
+        place["a"] = OLD
+    assert users(type=User).ordered("red").rewrite(drop=["fax"]) == 1
+    assert [it["a"] for it in places] == [NEW, OLD, OLD]
+
+
+def test_expiries_and_marks_for_eviction_stay_whatever_the_bucket_says(users):
+    users().put("short", OLD, ttl=1000)
+    users().put("lasting", OLD)
+    users(evict=True).put("cached", OLD)
+    before = users().read("short").ttl
+    assert users(type=User, ttl=5).rewrite() == 3
+    assert before - 60 < users().read("short").ttl <= before
+    assert users().read("lasting").ttl is None
+    assert [is_evictable(users(), it) for it in ("cached", "lasting")] == [True, False]
+
+
+def is_evictable(bucket, key):
+    if hasattr(bucket, "compare_and_set"):
+        found = bucket._run(ask(bucket._scope, key, None, Action.READ))
+        return found.content.startswith(evictable.VALUE)
+    [version], _ = bucket._run(versions_of(bucket._scope, key))
+    return version.value.startswith(evictable.HEADER)
+
+
+def test_sets_and_counters_of_the_bucket_are_left_alone(ring):
+    kv = ring[0]
+    kv.sets("users").add("tags", "a")
+    kv.counters("users").incr("visits")
+    assert kv.bucket("users", type=User, resolver="union").rewrite() == 0
+    assert (kv.sets("users").get("tags"), kv.counters("users").get("visits")) == ({"a"}, 1)
+
+
+def test_a_call_goes_on_from_the_cursor_of_one_that_died(users, monkeypatch):
+    monkeypatch.setattr("dynamokv.api.rewrites.passes.KEYS_AT_ONCE", 10)
+    users().batch_put({f"k{at}": OLD for at in range(40)})
+    cursors = []
+
+    def die(cursor):
+        cursors.append(cursor)
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        users(type=User).rewrite(progress=die)
+    done = [key for key, value in users().items() if "plan" in value]
+    assert 0 < len(done) < 40
+    users()[done[0]] = OLD  # which shows that it is not read again
+    assert users(type=User).rewrite(after=cursors[0]) == 40 - len(done)
+    assert [key for key, value in users().items() if "plan" not in value] == done[:1]
+
+
+def test_an_item_that_does_not_fit_is_named_after_all_others_are_done(users):
+    users().batch_put({f"k{at}": OLD for at in range(20)} | {"odd": 5})
+    with pytest.raises(InvalidValue, match="'odd'") as caught:
+        users(type=User).rewrite(drop=["fax"])
+    assert "20 keys" in caught.value.__notes__[0]
+    assert dict(users().items()) == {f"k{at}": NEW for at in range(20)} | {"odd": 5}
+
+
+def during_the_rewrite(monkeypatch, *writes):
+    """Make one of these writes between each read of the rewrite and its write."""
+    left = [*writes]
+    plain_of = NewForms.plain_of
+
+    def interrupted(self, value):
+        if left:
+            left.pop(0)()
+        return plain_of(self, value)
+
+    monkeypatch.setattr(NewForms, "plain_of", interrupted)
+    return left
+
+
+@pytest.mark.parametrize("names", [["Bob"], [None], ["Bob", "Cy"], ["Bob", None]])
+def test_concurrent_writes_and_deletes_win(ring, users, monkeypatch, names):
+    """In an ordinary bucket, the rewritten value was the newer sibling, and hid them."""
+    typed = users(type=User)
+    other = (ring[0].atomic if hasattr(typed, "add") else ring[0].bucket)("users")
+    other["a"] = OLD
+    left = during_the_rewrite(
+        monkeypatch,
+        *(
+            partial(other.put, "a", {"name": it}) if it else partial(other.delete, "a")
+            for it in names
+        ),
+    )
+    typed.rewrite()
+    assert not left
+    assert other.get("a") == (names[-1] and {"name": names[-1], "plan": "free"})
+
+
+def test_siblings_are_resolved_and_an_item_that_is_removed_meanwhile_stays_so(ring, monkeypatch):
+    plain = ring[0].bucket("carts")
+    siblings(plain, "a", {"items": [1], "fax": 0}, {"items": [2]})
+    siblings(plain, "b", {"items": [1], "fax": 0})
+    carts = ring.client().bucket("carts", resolver="union")
+    assert carts.rewrite(drop=["fax"]) == 2
+    assert plain.read("a").values == [{"items": [1, 2]}]
+    plain.delete("a")
+    during_the_rewrite(monkeypatch, partial(plain.put, "b", {"more": []}))
+    carts.rewrite(drop=["items"])
+    assert plain.read("b").values == [{"more": []}]
+
+
+def test_paths_lead_through_lists_and_dicts(users):
+    room = {"size": 1, "note": "x"}
+    users()["a"] = {"lines": [room, room], "rooms": {"x": room}, "home": room, "note": "y"}
+    assert users().rewrite(drop=["lines.note", "rooms.*.note", "home.size", "no.such"]) == 1
+    bare = {"size": 1}
+    expected = {"lines": [bare, bare], "rooms": {"x": bare}, "home": {"note": "x"}, "note": "y"}
+    assert users()["a"] == expected
+
+
+class Renamed(BaseModel):
+    model_config = ConfigDict(extra="allow")
+    full_name: str = Field(validation_alias="name")
+
+
+def test_an_alias_is_read_before_it_is_dropped_and_extra_fields_are_dropped_too(users):
+    users()["a"] = OLD
+    users(type=Renamed).rewrite(drop=["name", "fax"])
+    assert users()["a"] == {"full_name": "Ann", "later": True}
+
+
+def test_an_equal_number_of_another_type_is_rewritten(users):
+    users()["a"] = {"price": 1}
+    assert users(type=dict[str, float]).rewrite() == 1
+    assert type(users()["a"]["price"]) is float
+
+
+@pytest.mark.parametrize(
+    ("options", "named"),
+    [
+        ({"drop": ["plan"]}, "'plan'"),
+        ({"drop": ["name"]}, "'name'"),
+        ({"drop": "fax"}, "drop"),
+        ({"drop": ["a..b"]}, "drop"),
+        ({"drop": [1]}, "drop"),
+        ({"after": "ann"}, "cursor"),
+        ({"progress": asyncio.sleep}, "progress"),
+    ],
+)
+def test_mistakes_are_refused_and_change_nothing(users, options, named):
+    users()["a"] = OLD | {"plan": "paid"}
+    with pytest.raises(UsageError, match=named):
+        users(type=User).rewrite(**options)
+    assert users()["a"] == OLD | {"plan": "paid"}
+
+
+def test_it_needs_something_to_do_a_resolver_and_no_transaction(ring):
+    kv = ring[0]
+    with pytest.raises(UsageError, match="type="):
+        kv.atomic("users").rewrite()
+    with pytest.raises(UsageError, match="resolver"):
+        kv.bucket("users", type=User).rewrite()
+    with pytest.raises(UsageError, match="transaction"):
+        kv.transact(lambda tx: tx[kv.atomic("users", type=User)].rewrite())
+
+
+@dataclass(frozen=True)
+class Coupon:
+    code: str
+
+
+@dataclass
+class Order:
+    customer: UUID
+    placed: datetime
+    coupons: set[Coupon] = field(default_factory=set)
+
+
+def test_a_value_that_was_stored_as_json_is_read_and_gets_into_its_index(ring):
+    """A set of dataclasses turned the whole order into JSON's types, and queries missed it."""
+    order = Order(UUID(int=7), datetime(2027, 1, 1, tzinfo=UTC), {Coupon("WINTER")})
+    ring[0].atomic("orders")["old"] = TypeAdapter(Order).dump_python(order, mode="json")
+    orders = ring[0].atomic("orders", type=Order)
+    assert orders["old"] == order
+    assert orders.rewrite() == 1
+    orders.create_index(Index("customer", field="customer", sort_by="placed"))
+    orders["new"] = order
+    assert [it.key for it in orders.query("customer", order.customer)] == ["new", "old"]
