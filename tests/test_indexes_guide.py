@@ -28,6 +28,10 @@ class Release:
     used: tuple = ()
 
 
+def staged(index):
+    return index.key and Index(index.name, index.key, unique=index.unique, staged=True)
+
+
 class Worker:
     """Writes the players of its own team, and compares each query with what it has written."""
 
@@ -85,10 +89,11 @@ class Site:
             worker.start(self.release)
 
     def declare(self, index):
-        self.deploy(declared=(*self.release.declared, *[index] * bool(index.key)))
+        self.deploy(declared=(*self.release.declared, *[staged(index)] * bool(index.key)))
 
     def use(self, index):
-        self.deploy(used=(*self.release.used, index))
+        declared = tuple(index if it.name == index.name else it for it in self.release.declared)
+        self.deploy(declared=declared, used=(*self.release.used, index))
 
     def stop_using(self, index):
         self.deploy(used=tuple(it for it in self.release.used if it is not index))

@@ -28,6 +28,7 @@ from dynamokv import (
     UsageError,
 )
 from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.indexes.index_entries import UnfinishedIndex
 from dynamokv.api.ordered.sort_keys import is_sort_key, sort_key_parts
 from dynamokv.api.plumbing.calls import Key
 from dynamokv.api.serializers.key_names import shown
@@ -158,6 +159,11 @@ def _create(client: connection.Store, arguments: argparse.Namespace) -> int:
         text = "is not ready: change its duplicates (check lists all), and repeat this command"
         _print_report(arguments, text, latest[0], error.duplicates)
         return EXIT_INCOMPLETE
+    except UnfinishedIndex as error:
+        print(printable(f"dynamokv: {error}"), file=sys.stderr)
+        text = "is not ready: correct the items that it leaves out, and repeat this command"
+        _print_report(arguments, text, latest[0], [])
+        return EXIT_INCOMPLETE
     read = f": {report.items:,} items were read" if report.items else ""
     _print_report(arguments, f"is ready{read}", report, [])
     return 0
@@ -176,7 +182,8 @@ def _check(client: connection.Store, arguments: argparse.Namespace) -> int:
     if report.missing or report.stale:
         text += ", which are repaired" if arguments.repair else ": add --repair to correct them"
     _print_report(arguments, text, report, report.duplicates)
-    return EXIT_INCOMPLETE if report.duplicates or (report.missing and not arguments.repair) else 0
+    lacks_items = report.duplicates or report.left_out or (report.missing and not arguments.repair)
+    return EXIT_INCOMPLETE if lacks_items else 0
 
 
 def _drop(client: connection.Store, arguments: argparse.Namespace) -> int:

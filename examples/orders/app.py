@@ -35,6 +35,7 @@ Status = Literal["open", "declined", "paid"]
 Limit = Annotated[int, Query(ge=1, le=100)]
 CENTS: dict[Product, int] = {"bread": 320, "coffee": 890, "milk": 110, "tea": 450}
 POLL_SECONDS = 1
+INDEX_RETRY_SECONDS = 10
 RETRIES = 3
 
 log = logging.getLogger("orders")
@@ -97,8 +98,7 @@ def outbox(kv: AsyncStore) -> AsyncOrderedAtomicBucket[Order]:
 
 
 def users(kv: AsyncStore) -> AsyncAtomicBucket[User]:
-    """``store_indexes`` makes every writer keep the index. The declaration only covers the first
-    requests of a new ring, which may come before that."""
+    """On a new ring, the declaration refuses writes until ``store_indexes`` has run."""
     return kv.atomic("users", type=User, indexes=[by_email])
 
 
@@ -110,11 +110,14 @@ def invoices(kv: AsyncStore) -> AsyncAtomicBucket[Invoice]:
 async def store_indexes(kv: AsyncStore) -> None:
     """From then on, no script or command can bypass them. This waits while the ring is split, so
     it runs beside the service."""
-    try:
-        await users(kv).create_index(by_email)
-        await invoices(kv).create_index(unpaid)
-    except dynamokv.DynamoKVError as error:
-        log.warning("the indexes will be stored at the next start, after %r", error)
+    while True:
+        try:
+            await users(kv).create_index(by_email)
+            await invoices(kv).create_index(unpaid)
+            return
+        except dynamokv.DynamoKVError as error:
+            log.warning("the indexes are not ready: %r", error)
+            await asyncio.sleep(INDEX_RETRY_SECONDS)
 
 
 async def save(order: Order, bucket: AsyncOrderedBucket[Order]) -> dynamokv.Receipt:

@@ -22,6 +22,7 @@ from dynamokv.cli import main
 from dynamokv.import_export.entries import row_of
 from dynamokv.testing import Ring
 from tests.bulk.test_key_kinds import exported, load
+from tests.support.indexed import put_as_declared
 
 GOLDEN = (Path(__file__).parents[1] / "golden" / "export-v5.jsonl").read_bytes()
 EMAIL = Index("email", field="email", unique=True)
@@ -58,10 +59,11 @@ def save(request, tmp_path):
 
 
 def fill(kv, index=None, **emails):
-    users = kv.atomic("users", indexes=[index] if index and index.key else [])
+    users = kv.atomic("users")
     for name, email in emails.items():
         users[name] = {"email": email}
     if index:
+        users = kv.atomic("users", indexes=[index] if index.key else [])
         users.create_index(index)
     return users
 
@@ -99,7 +101,7 @@ def test_an_index_comes_back_with_its_fence(kv, other, save):
 @slow
 def test_a_ready_index_stays_complete_whatever_the_entries_of_the_file_say(kv, other, save):
     """The file has a stale entry for b, which would replace that of bob."""
-    kv.atomic("users", indexes=[EMAIL])["ada"] = {"email": "b"}
+    put_as_declared(kv, "users", EMAIL, {"ada": {"email": "b"}})
     fill(kv, ada="a")
     fill(other, EMAIL, ada="old", bob="b")
     save(kv)(other, overwrite=True)
@@ -168,7 +170,7 @@ def test_the_definitions_of_the_ring_stay(kv, other, save, caplog):
 def test_a_dropped_index_and_its_entries_stay_dropped(kv, save, was_stored):
     """A restore brought back an index whose function was gone, and all writes failed."""
     users = kv.atomic("users", indexes=[BY_FUNCTION])
-    users["ada"] = {"email": "a"}
+    put_as_declared(kv, "users", BY_FUNCTION, {"ada": {"email": "a"}})
     if was_stored:
         users.create_index(BY_FUNCTION)
     copy = save(kv)
@@ -220,6 +222,8 @@ def test_an_index_by_a_function_stays_building(kv, other, save, caplog):
     assert "create_index" in caplog.text
     with pytest.raises(UsageError, match="declare"):
         fill(other, bob="b")
+    with pytest.raises(dynamokv.IndexNotReady, match="create_index"):  # it took a duplicate
+        other.atomic("users", indexes=[BY_FUNCTION])["eve"] = {"email": "a"}
     assert [it.key for it in fill(other, BY_FUNCTION).query("email", "a")] == ["ada"]
     caplog.clear()
     copy(other)

@@ -17,6 +17,7 @@ from tests.chaos.member import Worker
 ACCOUNTS: Final = [f"account-{number}" for number in range(12)]
 OPENING: Final = {"balance": 100, "transfers": 0}
 TOTAL: Final = OPENING["balance"] * len(ACCOUNTS)
+BY_BALANCE: Final = dynamokv.Index("balance", lambda account: ("all", account["balance"]))
 
 PAUSE_SECONDS_MAX: Final = 0.8
 AUDIT_SHARE: Final = 0.1
@@ -24,8 +25,7 @@ AUDIT_SHARE: Final = 0.1
 
 def books(kv):
     """The accounts and the ledger."""
-    index = dynamokv.Index("balance", lambda account: ("all", account["balance"]))
-    return kv.atomic("accounts", indexes=[index]), kv.atomic("ledger").ordered("receipts")
+    return kv.atomic("accounts", indexes=[BY_BALANCE]), kv.atomic("ledger").ordered("receipts")
 
 
 def after(account, amount):

@@ -18,7 +18,7 @@ import dynamokv
 from dynamokv.api.transactions.commit import PATIENCE_MS
 from tests import waiting
 from tests.chaos.ring import Ring, another, assert_no_internal_errors
-from tests.chaos.teller import ACCOUNTS, OPENING, TOTAL, after, books, main
+from tests.chaos.teller import ACCOUNTS, BY_BALANCE, OPENING, TOTAL, after, books, main
 from tests.support.soak import SOAK
 
 KILLS: Final = 100
@@ -51,6 +51,7 @@ def run_bank(folder, kills, rng):
                 process = another(folder / f"{role}-{number}.log", main=main, **options)
                 roles[stack.enter_context(process).wait_ready()] = role
         with dynamokv.connect(ring.seeds) as kv:
+            books(kv)[0].create_index(BY_BALANCE)
             books(kv)[0].batch_put(dict.fromkeys(ACCOUNTS, OPENING)).raise_for_errors()
         for teller in roles:
             teller.ask("begin_work")

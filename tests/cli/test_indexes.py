@@ -84,8 +84,8 @@ def test_duplicates_and_odd_items_are_named(kv, run):
     assert "IndexNotReady" in run("query email x --bucket users --timeout 500ms", 1).err
     [duplicate] = json.loads(run("index check email --bucket users --json", 4).out)["duplicates"]
     del users[duplicate["key"]]
-    assert "left out: odd: " in run(create).out
-    [odd] = json.loads(run("index check email --bucket users --json").out)["left_out"]
+    assert "left out: odd: " in run(create, 4).out
+    [odd] = json.loads(run("index check email --bucket users --json", 4).out)["left_out"]
     assert odd["key"] == "odd"
     refused = run("""put new '{"email": "x"}' --json --atomic --bucket users""", 1)
     assert "UniqueViolation" in refused.err

@@ -20,6 +20,7 @@ from dynamokv.cli.commands import main
 from tests.cli.commands import start
 from tests.support import needs
 from tests.support.dead_callers import BEFORE, abandon_transfer
+from tests.support.indexed import indexed
 from tests.waiting import until
 
 pytestmark = [pytest.mark.usefixtures("without_settings"), pytest.mark.slow]
@@ -175,7 +176,7 @@ def test_an_atomic_item_is_watched(kv, tmp_path):
 
 def test_a_sample_counts_all_atomic_items(kv, run):
     kv.atomic("events").batch_put({str(it): it for it in range(50)}).raise_for_errors()
-    events = kv.atomic("events", indexes=[dynamokv.Index("number", lambda it: it)])
+    events = indexed(kv, "events", [dynamokv.Index("number", lambda it: it)])
     for name in ("ada", *"bcdefghij"):
         events.ordered(name).batch_put(dict.fromkeys(name, 1)).raise_for_errors()
     found = Internals(kv).run(census(kv, 1, 5, lambda *_: None))

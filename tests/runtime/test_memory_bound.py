@@ -10,6 +10,7 @@ import dynamokv
 from dynamokv.limits import KiB, MiB
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import BoundedMemoryEngine
+from tests.support.indexed import indexed
 from tests.support.ports import free_addresses
 from tests.waiting import until
 
@@ -199,7 +200,7 @@ def test_a_full_member_drops_the_partitions_that_it_gives_away(tmp_path, monkeyp
 def test_a_store_whose_reserve_is_used_up_deletes_indexed_items(tmp_path, on_disk):
     bound = {"data_dir": tmp_path, "data_bytes_max": "8MiB"}
     with dynamokv.join(**(bound if on_disk else {"memory_bytes_max": "1MiB"})) as kv:
-        users = kv.atomic("users", indexes=[dynamokv.Index("city", str)])
+        users = indexed(kv, "users", [dynamokv.Index("city", str)])
         users["ada"] = "Rome" * 30
         fill(kv, os.urandom(1000 * KiB))
         assert users.delete("ada")

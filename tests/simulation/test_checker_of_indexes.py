@@ -54,10 +54,9 @@ def test_only_a_short_ttl_for_the_present_value_excuses_a_miss():
 
 
 @pytest.mark.parametrize("times", [{"may_be_ready": 21, "is_ready": 22}, {"is_dropped": 9}])
-def test_a_query_needs_a_ready_index_unless_it_declares_one(times):
+def test_a_query_needs_a_ready_index(times):
     query, times = Query("i", "x", 10, 20, []), times | {"may_be_dropped": 8}
     assert first_finding([], [query], **times) == "no index was ready for a query"
-    assert first_finding([HAS_X], [query._replace(declares=True)], **times) == ""
 
 
 def test_a_value_is_unique_while_its_index_is_ready():

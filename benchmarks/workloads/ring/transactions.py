@@ -146,8 +146,10 @@ def calls_of(kv: DistributedKVStore) -> dict[str, Call]:
     """The atomic put and the ``KINDS``, each as a function of a key."""
     plain, accounts, numbers = kv.atomic("plain"), kv.atomic("accounts"), itertools.count()
     items = functools.cache(kv.atomic("items").ordered)
-    kept = kv.atomic("kept", indexes=[dynamokv.Index("size", len)])
-    moved = kv.atomic("moved", indexes=[dynamokv.Index("number", int)])
+    kept = kv.atomic("kept", indexes=[by_size := dynamokv.Index("size", len)])
+    moved = kv.atomic("moved", indexes=[by_number := dynamokv.Index("number", int)])
+    kept.create_index(by_size)
+    moved.create_index(by_number)
     return {
         "put": lambda key: plain.put(key, _value(next(numbers))),
         "item": lambda key: items(key).put("item", _value(next(numbers))),

@@ -24,6 +24,8 @@ Rules:
     - In a unique index, the checkpoint never passes a duplicate, which would lack its entry once
       the other item is deleted. The pass goes on all the same, since only an entry keeps a new item
       from taking a value.
+    - An index is ready only if it has every item. So the checkpoint passes no odd item either, and
+      the next call looks at it again.
 """
 
 from __future__ import annotations
@@ -37,9 +39,10 @@ from typing import Final, TypeVar
 from dynamokv import errors, limits
 from dynamokv.api.atomic.pacing import PAUSE_SECONDS_MIN, Persistence, each_of
 from dynamokv.api.indexes import index_catalog as catalogs
+from dynamokv.api.indexes.index_catalog import IndexCatalog
 from dynamokv.api.indexes.index_checkpoints import BuildCheckpoint, SharedCheckpoint
 from dynamokv.api.indexes.index_checks import IndexCheck, IndexReport, Progress, changed_meanwhile
-from dynamokv.api.indexes.index_entries import MARGIN_MS, FoundIndex
+from dynamokv.api.indexes.index_entries import MARGIN_MS, FoundIndex, UnfinishedIndex
 from dynamokv.api.indexes.index_queries import keys_of
 from dynamokv.api.listings.listing import Pages
 from dynamokv.api.listings.read_ahead import ReadAhead
@@ -110,7 +113,10 @@ class IndexBuild(IndexCheck):
         backoff = Backoff(PAUSE_SECONDS_MIN, POLL_SECONDS_MAX)
         has_led = False
         while (yield from self._is_building()):
-            self._checkpoint = found = yield from self._persist(self._shared.read)
+            found = yield from self._persist(self._shared.read)
+            if found.left_out:  # an earlier release has passed odd items
+                found = BuildCheckpoint(adding=found.adding, saved_ms=found.saved_ms)
+            self._checkpoint = found
             self._tally = found.tally()
             # A recent checkpoint shows that another caller builds. Otherwise the caller that saves
             # it first, by a compare-and-set, takes over.
@@ -133,7 +139,6 @@ class IndexBuild(IndexCheck):
     def _is_building(self) -> Call[bool]:
         """Read the catalog, and tag the checkpoint with its version. False once the index is ready.
         Raises ``UsageError`` if it was dropped."""
-        assert self._stored is not None
         name = catalogs.catalog_name(self._items)
         found = yield from self._persist(partial(ask, self._raw_scope, name, None, Action.READ))
         catalog = catalogs.catalog_in(self._items, found.content)
@@ -145,22 +150,22 @@ class IndexBuild(IndexCheck):
     def _lead(self) -> Call[None]:
         """Build, until the index is ready or another builder is ahead."""
         stored = self._stored
-        assert stored is not None
         try:
             if not ((yield from self._remove_stale()) and (yield from self._fill())):
                 return
-            if self._tally.duplicates:
-                raise self.violation()
+            if self._tally.duplicates or self._tally.left_out:
+                # All other values are entered now, and the cure may need new ones.
+                if stored.awaits_rebuild:
+                    yield from self._change(lambda it: it.with_unfinished(stored))
+                raise self._violation() if self._tally.duplicates else self._incomplete()
         except Exception:  # also of ``progress``
             with suppress(errors.DynamoKVError):  # so that the next caller need not wait
                 yield from self._shared.save(self._checkpoint, goes_on=False)
             raise
-        # ``key`` is the index's function, if it has one. The catalog notes that it has failed for
-        # some items, because it may succeed in another process.
-        leaves_out = bool(self._tally.left_out and self._entries.index.key)
-        yield from self._persist(
-            partial(catalogs.change, self._items, lambda it: it.with_ready(stored, leaves_out))
-        )
+        yield from self._change(lambda it: it.with_ready(stored))
+
+    def _change(self, step: Callable[[IndexCatalog], IndexCatalog]) -> Call[IndexCatalog]:
+        return self._persist(partial(catalogs.change, self._items, step))
 
     def _save_progress(self, saved: bytes) -> Call[bool]:
         """Save the checkpoint, and return True. But return False if the index is ready, or another
@@ -178,7 +183,7 @@ class IndexBuild(IndexCheck):
         yield from self._persistence.wait(0.0, f"{self._tally.counts['items']:,} items are done")
 
     def _remove_stale(self) -> Call[bool]:
-        """Examine the entries that a dead builder, or a declared index, may have left. False
+        """Examine the entries that a dead builder, or an earlier release, may have left. False
         if this builder has given way."""
         entries = self._entries
         yield from self._examine_all(self._checkpoint.adding, self._fault_of_entry)
@@ -212,10 +217,8 @@ class IndexBuild(IndexCheck):
             self.last_entries = names
             yield from self._add(wanted, states, heads)
             tally.duplicates = dict(islice(tally.duplicates.items(), DUPLICATES_MAX))
-            if not tally.duplicates:
-                self._checkpoint = BuildCheckpoint(
-                    position=following, counts=[*tally.counts.values()], left_out={**tally.left_out}
-                )
+            if not (tally.duplicates or tally.left_out):
+                self._checkpoint = BuildCheckpoint(following, counts=[*tally.counts.values()])
             if self._pages.over:
                 self._report_progress()
             else:
@@ -358,7 +361,17 @@ class IndexBuild(IndexCheck):
             start = page.following
         return [row[ROW_PREFIX_BYTES:] for row, head in heads.items() if now.get(row) != head]
 
-    def violation(self) -> errors.UniqueViolation:
+    def _incomplete(self) -> UnfinishedIndex:
+        """The error for the odd items that it has met."""
+        count = self._tally.counts["odd"]
+        return UnfinishedIndex(
+            f"the index {self._stored.name!r} stays unfinished, because it cannot take {count:,} "
+            f"of the items. For example, {next(iter(self._tally.left_out.values()))}. Then call "
+            "create_index() again. check_index() names more of them, and drop_index() gives the "
+            "index up"
+        )
+
+    def _violation(self) -> errors.UniqueViolation:
         """The error for the duplicates that it has met."""
         found = [*self._tally.duplicates.items()][:DUPLICATES_MAX]
         name = self._entries.index.name

@@ -9,7 +9,8 @@ compare-and-set, with the steps of ``IndexCatalog``. ``docs/formats/indexes.md``
                      ^------------ renewed ---'
 For the sake of the stored format, the flag ``was_declared`` has a meaning for each state:
 
-    ready       the index's function has failed for some items, so they have no entries
+    building    a unique index that was ready: it takes no new value until all old ones are entered
+    ready       an earlier release has left out some items, so it counts as building
     dropping    the drop has ended, and only the name is remembered
 
 Rules:
@@ -21,7 +22,7 @@ Rules:
     - A catalog is written before its fence is raised. So a catalog can be below its fence only
       after the ring has lost rows, which raises all fences. Entries may be lost too, so whoever
       reads such a catalog first sends its indexes back to building.
-    - A dropped name stays until its place is needed, so that no declaration brings it back.
+    - A dropped name stays until its place is needed, so that its declaration refuses no write.
     - Each step may be repeated, so any process can finish the work of one that died.
     - What is read is checked. A writer that misread a definition would hide items from queries.
 """
@@ -86,6 +87,22 @@ class StoredIndex(NamedTuple):
         return self.was_declared and self.state == "dropping"
 
     @property
+    def is_complete(self) -> bool:
+        """Whether every item has its entries, so that it answers queries."""
+        return self.state == "ready" and not self.was_declared
+
+    @property
+    def awaits_rebuild(self) -> bool:
+        """Whether it is unique, and a loss or a restore has left its values without entries."""
+        return self.state == "building" and self.unique and self.was_declared
+
+    def rebuilding(self, created: int) -> StoredIndex:
+        """This index as a new one, after a loss or a restore."""
+        was_ready = self.state == "ready" or self.awaits_rebuild
+        mark = self.unique and was_ready
+        return self._replace(state="building", created=created, was_declared=mark)
+
+    @property
     def definition(self) -> Index[Any] | None:
         """The ``Index``; None for one by a function, which is not stored."""
         if self.field is None and self.each is None:
@@ -130,21 +147,31 @@ class IndexCatalog(NamedTuple):
             )
         return self
 
-    def with_ready(self, index: StoredIndex, leaves_out: bool = False) -> IndexCatalog:
-        """With this very index as ready, unless its drop has begun. ``leaves_out``: its function
-        has failed for some items. That is noted, because another process may succeed."""
+    def with_ready(self, index: StoredIndex) -> IndexCatalog:
+        """With this very index as ready, unless its drop has begun."""
         if self.state_of(index) in (None, "dropping"):
             return self
-        return self._with(index._replace(state="ready", was_declared=leaves_out))
+        return self._with(index._replace(state="ready", was_declared=False))
+
+    def with_unfinished(self, index: StoredIndex) -> IndexCatalog:
+        """With this index as building, and taking new values, unless it has changed."""
+        if index not in self.indexes:
+            return self
+        return self._with(index._replace(state="building", was_declared=False))
+
+    def with_restored(self, index: StoredIndex) -> IndexCatalog:
+        """With an index of a backup or an export. An export has no states, so each counts as one
+        that was ready."""
+        version = self.version + 1
+        return self._with(index._replace(state="ready").rebuilding(version), version)
 
     def with_dropping(self, name: str) -> IndexCatalog:
-        """With the index of this name as dropping. An unknown name counts as dropped, if the bucket
-        has ever had an index: a stored catalog may lack a dropped name whose entries remain."""
+        """With the index of this name as dropping. An unknown name is noted as dropped."""
         found = self.named(name)
         version = self.version + 1
         if found and found.state != "dropping":
             return self._with(found._replace(state="dropping", was_declared=False), version)
-        if found or not (name and self.version):
+        if found or not name:
             return self
         return self._with(
             StoredIndex(
@@ -169,10 +196,8 @@ class IndexCatalog(NamedTuple):
     def renewed(self, version: int) -> IndexCatalog:
         """With all indexes as new ones that are building, in at least this version."""
         version = max(self.version + 1, version)
-        # The first five fields are the definition.
         indexes = tuple(
-            it if it.state == "dropping" else StoredIndex(*it[:5], "building", version)
-            for it in self.indexes
+            it if it.state == "dropping" else it.rebuilding(version) for it in self.indexes
         )
         return IndexCatalog(version, indexes)
 

@@ -38,7 +38,7 @@ class BuildCheckpoint(NamedTuple):
         position: the row before which all items have their entries; empty at the start.
         counts: up to there, the numbers of items, of missing entries, of stale entries, and of
             items that cannot be indexed.
-        left_out: by storage name, why the first of those items cannot be indexed.
+        left_out: empty, unless an earlier release has passed items that cannot be indexed.
         adding: the entries that the next step adds. Some may be stale if its builder dies.
         saved_ms: the time of its builder; 0 if that has stopped.
     """
@@ -51,7 +51,7 @@ class BuildCheckpoint(NamedTuple):
 
     def tally(self) -> IndexTally:
         """The counts from which a builder goes on."""
-        return IndexTally(self.counts, self.left_out)
+        return IndexTally(self.counts)
 
 
 class SharedCheckpoint:

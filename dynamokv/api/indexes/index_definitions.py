@@ -6,8 +6,7 @@ application.
 Rules:
     - The keys of an index by fields depend on the stored bytes alone, and not on the ``type`` or
       the serializer of a handle. Otherwise two processes would keep the same index differently.
-    - A ``type`` that does not suit such an index only gets a warning. Other types may share the
-      bucket, and the stored form of a type is a guess.
+    - A ``type`` that would make such an index wrong is refused (``index_trials.py``).
 """
 
 from __future__ import annotations
@@ -16,24 +15,15 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, Generic
 
 from dynamokv.api.generics import V
-from dynamokv.api.ordered.first_times import note_if_first
-from dynamokv.api.plumbing.calls import Scope
-from dynamokv.api.serializers.values import TypedSerializer
 from dynamokv.errors import UsageError, repr_of
-from dynamokv.util.interrupts import ignoring
-from dynamokv.util.logs import get_logger
 
 ELEMENTS_MAX: Final = 100
 """The distinct elements of a list in an index by ``each``. One transaction holds their entries."""
 
-_AS_TEXT: Final = ("timedelta", "fraction", "function-plain")
-"""The kinds of pydantic's schemas whose values are stored as text that sorts in another order.
-IP addresses are "function-plain"."""
-
 
 class Index(Generic[V]):
-    """A secondary index, for ``create_index`` or for ``kv.atomic(name, indexes=[...])``. It takes
-    one of ``field``, ``each`` and ``key``.
+    """A secondary index, which exists once ``create_index`` has stored it. It takes one of
+    ``field``, ``each`` and ``key``.
 
     A field is named by its path, such as ``"address.city"``, and may hold anything that
     ``sort_key`` takes. If a field is missing or None, or the value is no dict, the index leaves the
@@ -41,21 +31,23 @@ class Index(Generic[V]):
     raises ``UsageError``.
 
     Fields are those of the stored value: for a dataclass or a pydantic model, what a bucket without
-    ``type`` reads. They need the default serializer; with another one, use ``key``. A bucket with
-    ``type`` logs a warning for a field that it never stores, or stores as text of another order.
+    ``type`` reads. They need the default serializer; with another one, use ``key``. A ``type`` that
+    would make the index wrong, as by renaming or retyping its field, gets ``UsageError``.
 
     Args:
         name: what ``query`` and ``check_index`` call it.
         key: takes a value, and returns its partition key, or the tuple of its partition key and its
             sort key. Each may be anything that ``sort_key`` takes. With None for either, the index
             leaves the item out. The result must depend on the value alone. A function is never
-            stored, so each process that writes or queries must declare it.
+            stored, so each process that writes or queries must pass it in ``indexes=``.
         field: the field by which ``query`` finds an item.
         each: a field with a list, tuple or set. ``query`` finds the item by each of its elements,
             of which at most 100 may be distinct.
         sort_by: the field, or a list of fields, by which the matches are sorted.
         unique: a write raises ``UniqueViolation`` if another item has the same keys, including
             those of ``sort_by``.
+        staged: for ``indexes=`` in the deploy before the one that calls ``create_index``. Writes
+            then pass while the index does not exist, also if it is unique.
     """
 
     def __init__(
@@ -67,6 +59,7 @@ class Index(Generic[V]):
         each: str | None = None,
         sort_by: str | Sequence[str] | None = None,
         unique: bool = False,
+        staged: bool = False,
     ) -> None:
         is_named = isinstance(name, str) and name
         has_one_source = len([it for it in (key, field, each) if it is not None]) == 1
@@ -76,14 +69,16 @@ class Index(Generic[V]):
                 "Index('email', field='email') or Index('email', lambda user: user['email']). "
                 "For a range over all items, let the function return ('all', sort key)"
             )
-        if type(unique) is not bool:
-            raise UsageError(f"unique must be True or False, not {repr_of(unique):.60}")
+        for option, given in ("unique", unique), ("staged", staged):
+            if type(given) is not bool:
+                raise UsageError(f"{option} must be True or False, not {repr_of(given):.60}")
         order: Any = () if sort_by is None else sort_by
         self.name = name
         self.key = key
         self.field = field
         self.each = each
         self.unique = unique
+        self.staged = staged
         self.sort_by: tuple[str, ...] = (*order,) if isinstance(order, (list, tuple)) else (order,)
         if key is not None and self.sort_by:
             raise UsageError(
@@ -137,44 +132,6 @@ def keys_in(index: Index[Any], value: object) -> list[tuple[Any, Any]]:
     if len(elements := {*first} - {None}) > ELEMENTS_MAX:
         raise ValueError(f"{len(elements):,} distinct elements, the limit is {ELEMENTS_MAX}")
     return [(it, second) for it in elements]
-
-
-def warn_if_mistyped(index: Index[Any], scope: Scope) -> None:
-    """Say once which fields of an index do not suit the ``type`` of a bucket object."""
-    typed = scope.serializer
-    # ``note_if_first`` is true only the first time that this process checks this type and index in
-    # this bucket.
-    if type(typed) is not TypedSerializer or not note_if_first(
-        scope, (typed.value_type, repr(index))
-    ):
-        return
-    from dynamokv.api.typed.declared import DeclaredType  # it imports pydantic
-
-    for path in index._paths:
-        kinds = {"any"}
-        with ignoring(Exception):  # the application's classes may bring any schema
-            # The kinds of pydantic schema that the field may have; none if the type lacks it.
-            kinds = {*DeclaredType([], {}).kinds_at(typed.value_type.schema, path)}
-        if not kinds:
-            problem = (
-                "is never stored, so the index leaves out each item that this type writes: index "
-                "a field by its present name and not by an alias, or use a function"
-            )
-        elif kinds.intersection(_AS_TEXT):
-            problem = (
-                "is stored as text, and so is sorted and found as text: index a field with a "
-                "number, or use a function"
-            )
-        else:
-            continue
-        get_logger("dynamokv.indexes").warning(
-            "%s does not suit the bucket %r with type=%s, whose field %r %s",
-            index,
-            scope.bucket,
-            typed.value_type.name,
-            ".".join(path),
-            problem,
-        )
 
 
 def _steps_of(path: object) -> list[str]:

@@ -19,7 +19,7 @@ Rules:
       is there can be replaced or deleted, and blocks no other. But an item that a bucket object
       cannot decode keeps its unique value, because that object may have another ``type``.
     - An entry is only a pointer. It counts if the present value of its item has this very entry. So
-      one that is *stale*, after a write without the index, neither shows nor blocks anything.
+      one that is *stale*, as a build may leave it, neither shows nor blocks anything.
     - An entry expires a little after its item, because other members keep its time.
 """
 
@@ -33,7 +33,6 @@ from dynamokv import errors
 from dynamokv.api.atomic import calls
 from dynamokv.api.indexes.index_catalog import IndexCatalog, StoredIndex, catalogs_of, load
 from dynamokv.api.indexes.index_definitions import Index, keys_in
-from dynamokv.api.ordered.first_times import note_if_first
 from dynamokv.api.ordered.sort_keys import SortKeyPart, sort_key
 from dynamokv.api.plumbing.calls import ITEM, ORDINARY, Call, Scope
 from dynamokv.api.plumbing.key_errors import describe_key
@@ -45,7 +44,6 @@ from dynamokv.records.keys import INDEX_BUCKET, atomic_name, split_name
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
-from dynamokv.util.logs import get_logger
 
 MARGIN_MS: Final = 5000
 """By this much, an entry outlives its item."""
@@ -60,6 +58,10 @@ _FIELDS_NEED_CBOR: Final = (
 NO_ENTRY: Final = KeyCopy(version=1)
 """The state of a deleted entry: it has no content. As in ``pointer_to``, the version is only
 provisional, and the commit gives the real one."""
+
+
+class UnfinishedIndex(errors.IndexNotReady, errors.UsageError):
+    """An index is not ready, and waiting does not help: the application has to act."""
 
 
 class IndexEntries:
@@ -110,6 +112,15 @@ class IndexEntries:
         except errors.UsageError:
             return set()
 
+    def entries_as_read(self, item: bytes, content: bytes) -> set[bytes] | None:
+        """The entries of an item once the bucket object's class has read it and written it again.
+        None if the class cannot do that."""
+        try:
+            rewritten = calls.encode(self.items, calls.decode(self.items, content))
+        except errors.UsageError:
+            return None
+        return self.present_entries(item, rewritten)
+
     def _refusal(self, item: bytes, error: Exception) -> errors.UsageError:
         cause = f"{type(error).__name__}: {error}"
         cure = "correct the value, or let the index's function return None for it"
@@ -126,6 +137,10 @@ class IndexEntries:
         """The item that an entry points at."""
         key: bytes = calls.decode(self.scope, entry_content)
         return self.items.prefix + key
+
+    def points_at(self, entry_content: bytes, item: bytes) -> bool:
+        """Whether an entry exists, and points at this item."""
+        return bool(entry_content) and self.item_in(entry_content) == item
 
     def pointer_to(self, item: bytes, state: KeyCopy) -> KeyCopy:
         """The state of the entry of an item in this state."""
@@ -153,7 +168,9 @@ class IndexEntries:
         is_unique = self.is_unique
         changes = {}
         new = old = self.present_entries(item, before.content)
-        if after.version != before.version:  # more than the expiry changes
+        # If only the expiry changes, an odd item passes. But a complete index by a function has no
+        # odd item: this process cannot compute its entries, which would then expire without it.
+        if after.version != before.version or (is_complete and self.index.key):
             new = self.entries_of(item, after.content)
         keeps_expiry = not after.ttl_ms and after.expires_ms == before.expires_ms
         if is_complete and keeps_expiry and new == old:
@@ -198,15 +215,15 @@ class FoundIndex(NamedTuple):
     """An index of a bucket object.
 
     Attributes:
-        stored: its state and its identity; None if it is only declared.
+        stored: its state and its identity.
     """
 
     entries: IndexEntries
-    stored: StoredIndex | None
+    stored: StoredIndex
 
 
 def index_named(scope: Scope, name: str, timeout: Duration | None = None) -> Call[FoundIndex]:
-    """The stored or declared index with this name, in whatever state, by the present catalog.
+    """The stored index with this name, in whatever state, by the present catalog.
     Mistakes in the arguments raise ``UsageError`` at once, and an unknown name in the call."""
     check_whole_bucket(scope)
     if not isinstance(name, str):
@@ -219,51 +236,40 @@ def index_named(scope: Scope, name: str, timeout: Duration | None = None) -> Cal
 
 
 def index_in(catalog: IndexCatalog, scope: Scope, name: str) -> FoundIndex:
-    """``index_named`` by this catalog. A declared index with the name of a stored one is that
-    index: it only supplies the function, if one is needed."""
-    declared = {it.name: it for it in scope.indexes}
-    index = declared.get(name)
+    """``index_named`` by this catalog. A declaration only supplies the function of an index."""
+    declared = next((it for it in scope.indexes if it.name == name), None)
     stored = catalog.named(name)
-    if stored is not None and stored.is_dropped:
-        index = None
-    elif stored is not None:
-        warn_if_overruled(index, stored, scope)
-        index = stored.definition or _with_function(stored, index, scope)
-    if index is None:
-        names = sorted({*declared, *(it.name for it in catalog.stored)} - {name})
-        raise errors.UsageError(
-            f"the bucket {scope.bucket!r} has the indexes {names}, and not {name!r}: call "
-            "create_index(), which is also the only way to bring back one that was dropped"
+    if stored is None or stored.is_dropped:
+        kind = UnfinishedIndex if declared else errors.UsageError
+        raise kind(
+            f"the bucket {scope.bucket!r} has the indexes {[it.name for it in catalog.stored]}, "
+            f"and not {name!r}: call create_index(), which is also the only way to bring back one "
+            "that was dropped"
         )
-    return FoundIndex(IndexEntries(index, scope), stored)
+    check_declaration(declared, stored, scope)
+    return FoundIndex(IndexEntries(stored.definition or declared, scope), stored)  # type: ignore[arg-type]
 
 
-def warn_if_overruled(declared: Index | None, stored: StoredIndex, scope: Scope) -> None:
-    """Say once that a stored index by fields takes the place of another declaration."""
-    if declared is None or not (stored.field or stored.each):
-        return
-    own = declared.name, declared.field, declared.each, declared.sort_by, declared.unique
-    # The first fields of a ``StoredIndex`` are its definition, in this order.
-    if own != stored[: len(own)] and note_if_first(scope, (stored.name, "overruled")):
-        get_logger("dynamokv.indexes").warning(
-            "the bucket %r stores %s, which counts in place of the declared %s: remove the "
-            "declaration, or give it another name",
-            scope.bucket,
-            stored.definition,
-            declared,
-        )
-
-
-def _with_function(stored: StoredIndex, declared: Index | None, scope: Scope) -> Index:
-    """The declaration that supplies the function of a stored index. Raises ``UsageError``."""
-    if declared is None or declared.unique != stored.unique:
-        unique = ", unique=True" if stored.unique else ""
-        raise errors.UsageError(
-            f"the bucket {scope.bucket!r} has the index {stored.name!r} by a function, which this "
-            f"bucket object lacks, so the call was refused: declare it in kv.atomic("
-            f"{scope.bucket!r}, indexes=[Index({stored.name!r}, function{unique})])"
-        )
-    return declared
+def check_declaration(declared: Index | None, stored: StoredIndex, scope: Scope) -> None:
+    """Raise ``UsageError`` if a bucket object lacks the function of a stored index, or declares
+    another index under its name, on which the application would rely in vain."""
+    if stored.field is None and stored.each is None:
+        if declared is None or declared.unique != stored.unique:
+            unique = ", unique=True" if stored.unique else ""
+            raise errors.UsageError(
+                f"the bucket {scope.bucket!r} has the index {stored.name!r} by a function, which "
+                "this bucket object lacks, so the call was refused: declare it in kv.atomic("
+                f"{scope.bucket!r}, indexes=[Index({stored.name!r}, function{unique})])"
+            )
+    elif declared is not None:
+        own = declared.name, declared.field, declared.each, declared.sort_by, declared.unique
+        # The first fields of a ``StoredIndex`` are its definition, in this order.
+        if own != stored[: len(own)]:
+            raise errors.UsageError(
+                f"the bucket {scope.bucket!r} stores {stored.definition}, and this bucket object "
+                "declares another index of that name, so the call was refused: remove the "
+                "declaration, or give it another name"
+            )
 
 
 def whole_bucket(scope: Scope) -> Scope:

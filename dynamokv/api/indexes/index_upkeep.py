@@ -1,8 +1,7 @@
 """Index maintenance: which indexes a write has to update, or *keep*, along with its item.
 
-These are the indexes that its bucket object declares, and the stored ones in the bucket's catalog.
-A handle caches that catalog, and its writes name the cached version. It does not ask in advance, so
-buckets without an index cost nothing::
+These are the indexes in the bucket's catalog. A handle caches that catalog, and its writes name the
+cached version. It does not ask in advance, so buckets without an index cost nothing::
 
     write -> the bucket's fence refuses the version -> ``learn`` loads the catalog -> write again
 
@@ -12,8 +11,11 @@ Rules:
       ring refuses even the present version, the bucket has no fence: the creator of the index has
       died, or the last index is gone. Writes then name no version.
     - The cache is emptied with each new topology, so also with a new ring.
-    - A dropped index may have left no fence. So a bucket object that declares indexes does ask in
-      advance, once for each topology, and then writes no entries for a dropped name.
+    - A declaration in ``indexes=`` only supplies a function. If the catalog lacks its name, and it
+      is unique or has entries, the application relies on an index that does not exist. Writes are
+      then refused, unless the declaration is staged.
+    - A class is tried on each index before it writes (``index_trials.py``). A write cannot wait
+      within its step, so it is refused as ``_Untried``, and ``reload`` makes the trial.
     - A write that an index refuses is never sent, so no fence tests its catalog. Therefore its
       error is raised only after the catalog is found unchanged. Otherwise a dropped unique index
       would refuse values for ever.
@@ -23,20 +25,24 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import suppress
+from functools import partial
 from math import inf
-from typing import Final
+from typing import Any, Final
 
 from dynamokv import errors
-from dynamokv.api.indexes.index_catalog import IndexCatalog, catalog_in, catalog_name, load
-from dynamokv.api.indexes.index_definitions import Index, warn_if_mistyped
+from dynamokv.api.indexes.index_catalog import IndexCatalog, StoredIndex, load
+from dynamokv.api.indexes.index_definitions import Index
 from dynamokv.api.indexes.index_entries import (
     IndexEntries,
+    UnfinishedIndex,
+    check_declaration,
     check_serializer,
-    index_in,
-    warn_if_overruled,
+    whole_bucket,
 )
+from dynamokv.api.indexes.index_traces import has_entries
+from dynamokv.api.indexes.index_trials import AllowedWrites, TrialResult, run_trial
 from dynamokv.api.plumbing.atomic_request import TO_PREFIX_BYTES
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.held_keys import REQUEST_SECONDS_MIN
@@ -50,6 +56,9 @@ from dynamokv.wire.messages.causes import Cause
 REFRESH_SECONDS: Final = 1.0
 """How often a writer reads a catalog that has an unfinished index."""
 
+TRIAL_SECONDS: Final = 10.0
+"""How long the result of a trial counts that is not final. A trial may list all partitions."""
+
 REFUSALS_MAX: Final = 8
 """Of one call under the same catalog. Two are usual, and more only while a fence changes."""
 
@@ -57,7 +66,7 @@ PAUSE_SECONDS: Final = 0.02
 """After the third such refusal. It doubles."""
 
 BUCKETS_MAX: Final = 1024
-"""If a handle knows the catalogs of more, it forgets all."""
+"""If a handle knows the catalogs or the trials of more, it forgets all."""
 
 REFUSALS: Final = (errors.UsageError, errors.UniqueViolation)
 """What a write raises if an index does not take it."""
@@ -113,11 +122,15 @@ class KnownCatalog:
             for it in catalog.indexes
             if (index := it.definition)
         }
-        if any(it.state != "ready" for it in catalog.stored):
+        if any(not it.is_complete for it in catalog.stored):
             self.due = scope.clock.monotonic() + REFRESH_SECONDS
 
 
 _UNKNOWN: Final = KnownCatalog(IndexCatalog(), Scope())
+
+
+class _Untried(errors.UsageError):
+    """A write needs the result of a trial. It never reaches the caller."""
 
 
 class IndexUpkeep:
@@ -128,6 +141,7 @@ class IndexUpkeep:
     """
 
     _loaded = IndexCatalog()  # what ``learn`` has last read
+    _is_untried = False  # the last write lacked the result of a trial
     _refusals = 0  # how often in a row it has read that
 
     def __init__(self, scope: Scope) -> None:
@@ -135,16 +149,15 @@ class IndexUpkeep:
         # The bucket's own prefix, a length byte and its name, without any partition key. The first
         # byte of an atomic name, less ``TO_PREFIX_BYTES``, is the length of that prefix.
         self._prefix = scope.prefix[: scope.prefix[0] - TO_PREFIX_BYTES]
+        self._results: dict[Hashable, TrialResult] = {}  # of the trials that this call has made
         self.recall()
 
     def recall(self) -> None:
         """Take the catalog from the handle's cache."""
         catalogs = self._scope.catalogs
-        self._ring = catalogs.ring()
-        if (topology := self._ring.topology) is not catalogs.topology:
+        if (topology := catalogs.ring().topology) is not catalogs.topology:
             catalogs.clear()
             catalogs.topology = topology
-        self._topology = topology
         self.known: KnownCatalog = catalogs.get(self._prefix, _UNKNOWN)
 
     @property
@@ -154,48 +167,130 @@ class IndexUpkeep:
 
     def write(self, space: Workspace, item: bytes, after: KeyCopy) -> None:
         """A step that changes an item and its entries. If it raises, it has written nothing."""
-        if (scope := self._scope).indexes and self._ring.topology is not self._topology:
-            # An idle client hears of a topology only now, and may have missed a whole index.
-            catalog = catalog_in(scope, space[catalog_name(scope)].content)
-            self.recall()
-            self.note(catalog)
         changes = {item: after}
         version = self.known.version
-        if kept := self._kept():
+        for index in self._unstored() if self._scope.indexes else ():
+            if index.unique or self._result(index.name).problem:
+                raise _not_created(index, self._scope)
+        for entries, stored, is_complete in self._kept():
             # If the version stays, only the expiry changes. That is allowed for any value.
-            if after.content.startswith(_UNFIT) and after.version != space[item].version:
-                raise _unfit(item, after.content)
-            for entries, is_complete in kept:
-                if type(self._scope.serializer) is TypedSerializer:  # spares the others a call
-                    warn_if_mistyped(entries.index, self._scope)
-                changes |= entries.changes(space, item, after, is_complete=is_complete)
+            if after.content and after.version != space[item].version:
+                if after.content.startswith(_UNFIT):
+                    raise _unfit(item, after.content)
+                if stored.was_declared or type(self._scope.serializer) is TypedSerializer:
+                    self._check_value(entries, stored, item, space[item].content, after.content)
+            changes |= entries.changes(space, item, after, is_complete=is_complete)
         space.writes |= changes
         # The commit names the oldest version that any write of this bucket has used.
         versions = space.catalog_versions
         bucket = self._prefix[1:]
         versions[bucket] = min(version, versions.get(bucket, version))
 
-    def _kept(self) -> list[tuple[IndexEntries, bool]]:
+    def _unstored(self) -> list[Index]:
+        """The declarations that are not staged, and whose names the catalog lacks."""
+        named = self.known.catalog.named
+        return [it for it in self._scope.indexes if not (it.staged or named(it.name))]
+
+    def _kept(self) -> list[tuple[IndexEntries, StoredIndex, bool]]:
         """The indexes to keep, and whether each is complete. Raises for a missing function."""
         known = self.known
         scope = self._scope
         kept = []
-        declared = {**scope.indexes.entries} if scope.indexes else {}
+        declared = scope.indexes.entries if scope.indexes else {}
         for stored in known.catalog.indexes:
-            own = declared.pop(stored.name, None)
             if stored.state != "dropping":
+                own = declared.get(stored.name)
                 entries = known.by_fields.get(stored.name, own)
-                if own is not None and own is not entries:
-                    warn_if_overruled(own.index, stored, scope)
-                if entries is None or entries.is_unique != stored.unique:
-                    # The index needs a function, and this bucket object declares none that fits.
-                    # ``index_in`` raises the error for that.
-                    entries = index_in(known.catalog, scope, stored.name).entries
-                # Of a ready index, ``was_declared`` says that some items have no entries.
-                kept += [(entries, stored.state == "ready" and not stored.was_declared)]
-        for entries in declared.values():
-            kept += [(entries, False)]
+                if own is not None or entries is None:
+                    check_declaration(own and own.index, stored, scope)
+                assert entries is not None
+                kept += [(entries, stored, stored.state == "ready" and not stored.was_declared)]
         return kept
+
+    def _check_value(
+        self, entries: IndexEntries, stored: StoredIndex, item: bytes, before: bytes, after: bytes
+    ) -> None:
+        """Raise if the index is not ready for a new value, or if the class may not write it."""
+        scope = self._scope
+        result = TrialResult()
+        if type(scope.serializer) is TypedSerializer:
+            result = self._result((stored, scope.serializer.value_type))
+        if result.writes is AllowedWrites.ALL and not stored.awaits_rebuild:
+            return
+        old, new = (entries.present_entries(item, it) for it in (before, after))
+        if stored.awaits_rebuild and new - old:
+            raise UnfinishedIndex(
+                f"the unique index {stored.name!r} of the bucket {scope.bucket!r} takes no new "
+                "value until it is built again after a restore or a loss of data, so "
+                f"{describe_key(item)} was not written: call create_index()"
+            )
+        if result.writes is AllowedWrites.WITHOUT_NEW_KEYS and before:
+            if new in (old, IndexEntries(entries.index, scope).entries_as_read(item, before)):
+                return
+        elif result.writes is AllowedWrites.ALL or (
+            result.writes is AllowedWrites.WITHOUT_KEYS and not new
+        ):
+            return
+        raise errors.UsageError(result.problem)
+
+    def check_query(self, entries: IndexEntries, stored: StoredIndex) -> Call[None]:
+        """Raise ``UsageError`` if the bucket object's class would miss matches in this index."""
+        if type(typed := self._scope.serializer) is TypedSerializer:
+            subject = stored, typed.value_type
+            yield from self._try(subject, partial(run_trial, entries=entries, stored=stored), True)
+            if problem := self._result(subject).problem:
+                raise errors.UsageError(problem)
+
+    def _result(self, subject: Hashable) -> TrialResult:
+        """That of the trial of a declared name, or of a pair of an index and a class."""
+        if (result := self._results.get(subject)) is not None:
+            return result
+        result, until = self._scope.catalogs.trials.get((self._prefix, subject), (None, 0))
+        if result is None or (until < inf and until <= self._scope.clock.monotonic()):
+            self._is_untried = True
+            raise _Untried
+        return result  # type: ignore[no-any-return]
+
+    def _make_trials(self, *, doubts_problems: bool) -> Call[bool]:
+        """Make the trials that a write needs. Returns whether there was one."""
+        scope = self._scope
+        count = len(self._results)
+
+        def find_entries(name: str, session: Any) -> Call[TrialResult]:
+            is_found = yield from has_entries(session, whole_bucket(scope), name)
+            return TrialResult("it has entries" if is_found else "")
+
+        try:
+            for index in self._unstored():
+                if not index.unique:
+                    yield from self._try(
+                        index.name, partial(find_entries, index.name), doubts_problems
+                    )
+            if type(typed := scope.serializer) is TypedSerializer:
+                for kept, stored, _ in self._kept():
+                    entries = IndexEntries(kept.index, scope)  # with this bucket object's class
+                    start = partial(run_trial, entries=entries, stored=stored)
+                    yield from self._try((stored, typed.value_type), start, doubts_problems)
+        except (errors.ReadFailed, errors.Indeterminate) as error:
+            raise errors.Unavailable(*error.args) from None  # of a write: nothing was written
+        return len(self._results) > count
+
+    def _try(
+        self, subject: Hashable, start: Callable[[Any], Call[TrialResult]], doubts_problems: bool
+    ) -> Call[None]:
+        """Make a trial, unless its result is known. With ``doubts_problems``, a problem that an
+        earlier call has found does not count, because it may be mended by now."""
+        with suppress(_Untried):
+            known = self._result(subject)
+            is_doubted = doubts_problems and known.problem and not known.is_final
+            if subject in self._results or not is_doubted:
+                return
+        catalogs = self._scope.catalogs
+        result = self._results[subject] = yield from start(catalogs.session())
+        if len(catalogs.trials) > BUCKETS_MAX:
+            catalogs.trials.clear()
+        until = inf if result.is_final else self._scope.clock.monotonic() + TRIAL_SECONDS
+        catalogs.trials[self._prefix, subject] = result, until
 
     def learn(self, refused_version: int, until: float) -> Call[None]:
         """Load the catalog, after the fence has refused a write that named this version of it.
@@ -218,12 +313,21 @@ class IndexUpkeep:
             raise error
         # If even the present version was refused, the bucket has no fence, so name no version.
         self._remember(catalog, 0 if catalog.version == refused_version else catalog.version)
+        with suppress(*REFUSALS):  # the write raises these itself
+            yield from self._make_trials(doubts_problems=False)
         if self._refusals > 2:
             yield PAUSE_SECONDS * 2 ** (self._refusals - 3)
 
     def reload(self, until: float) -> Call[bool]:
-        """Read the catalog again, unless writes are plain. Returns whether it has changed."""
-        return not self.is_plain and self.note((yield from self._load(until)))
+        """After one of the ``REFUSALS``, read the catalog again, and make the trials that are
+        missing or may be outdated. Returns whether there is news, so that the write may pass."""
+        was_untried, self._is_untried = self._is_untried, False
+        if self.is_plain and not was_untried:
+            return False
+        if self.note((yield from self._load(until))):
+            return True
+        # Another call may have made the missing trial meanwhile.
+        return (yield from self._make_trials(doubts_problems=True)) or was_untried
 
     def note(self, catalog: IndexCatalog) -> bool:
         """Use and cache this catalog, which has just been read. Returns whether it has changed."""
@@ -233,8 +337,6 @@ class IndexUpkeep:
 
     def is_due(self) -> bool:
         """Whether it is time to ``refresh``."""
-        if self.known is _UNKNOWN:
-            return bool(self._scope.indexes)
         return self.known.due < inf and self.known.due <= self._scope.clock.monotonic()
 
     def refresh(self) -> Call[None]:
@@ -243,9 +345,7 @@ class IndexUpkeep:
         self.known.due = now + REFRESH_SECONDS
         with suppress(errors.QuorumError, errors.Overloaded):
             # With the deadline ``now``, the read gets the shortest timeout.
-            yield from self.reload(now)
-        if self.known is _UNKNOWN:
-            self._remember(IndexCatalog(), 0)
+            self.note((yield from self._load(now)))
 
     def _load(self, until: float) -> Call[IndexCatalog]:
         # Only requests with equal timeouts share a message.
@@ -261,6 +361,15 @@ class IndexUpkeep:
         self.known = catalogs[self._prefix] = KnownCatalog(catalog, self._scope, version)
         if self.is_plain:
             catalogs.pop(self._prefix, None)
+
+
+def _not_created(index: Index, scope: Scope) -> UnfinishedIndex:
+    risk = "could take a unique value twice" if index.unique else "would pass its entries by"
+    return UnfinishedIndex(
+        f"the bucket {scope.bucket!r} declares the index {index.name!r}, which the ring does not "
+        f"store, so a write {risk}, and was refused: call create_index(). If a later deploy does "
+        "that, declare it with staged=True until then"
+    )
 
 
 _UNFIT: Final = (*HEAD_KINDS, evictable.VALUE)

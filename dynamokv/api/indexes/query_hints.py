@@ -1,15 +1,15 @@
-"""Warnings for a query whose arguments have other types than the entries of its index.
+"""Refuses a query whose arguments have other types than the entries of its index.
 
-``start=20`` selects all of the totals ``"5"`` and ``"30"``, and the partition key ``7`` does not
-find ``"7"``. That is no error, because an index may have entries of several types.
+``start=20`` would select all of the totals ``"5"`` and ``"30"``, and the partition key ``7`` would
+not find ``"7"``.
 
 Rules:
-    - Bounds are compared with the ends of the first page. If that is empty, further requests list
-      the partition key without bounds, and its *lookalikes*: the same value in other types, and
-      the first parts of a tuple.
+    - Bounds are compared with each match.
+    - If the first page is empty, further requests list the partition key without bounds, and its
+      *lookalikes*: the same value in other types, and the first parts of a tuple.
     - Those requests end once a query with the same types has listed entries, or after ``LOOKS``
       queries. Otherwise each miss would cost twice as much.
-    - Each warning is logged once. It names types and no values, which may be secrets.
+    - An error names types and no values, which may be secrets.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from itertools import islice
 from typing import Any, Final
 
 from dynamokv.api.indexes.index_entries import place_of_entries
-from dynamokv.api.ordered.first_times import note_if_first
+from dynamokv.api.ordered.first_times import is_noted, note_if_first
 from dynamokv.api.ordered.sort_keys import is_sort_key, sort_key, sort_key_parts
 from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.errors import UsageError
 from dynamokv.util.interrupts import raise_interrupt
-from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages.ranges import ListRange, RangeListed
 
 SAMPLE_KEYS: Final = 8
@@ -43,9 +43,7 @@ _TYPES: Final = {"s": "text", "b": "bytes", "t": "time", "d": "timedelta", "u": 
 """By the first letter of an encoded part. All other letters are numbers."""
 
 SAMPLE_BUDGET_MS: Final = 500
-"""The caller's result is ready, and should not wait long for a hint."""
-
-_log: Final = get_logger("dynamokv.ranges")
+"""The caller's result is ready, and should not wait long for this check."""
 
 
 class QueryHints:
@@ -62,31 +60,34 @@ class QueryHints:
         # Equal for the queries of one index whose arguments have the same types.
         self._shape = (index, *_types(partition_key), *types)
 
-    def check(self, request: ListRange, keys: list[bytes]) -> Call[None]:
-        """Log what is wrong, given the first request and the entries that it has listed."""
-        scope = self._bucket
-        if keys:
-            if note_if_first(scope, (self._shape, "listed")):
+    def check_matches(self, keys: list[bytes]) -> None:
+        """Raise ``UsageError`` if a bound cannot be compared with one of these entries."""
+        for key in keys if self._bounds else ():
+            self._refuse(self._wrong_bound(key))
+
+    def check_listing(self, request: ListRange, *, is_empty: bool) -> Call[None]:
+        """Raise ``UsageError`` if the first request has listed nothing because of a wrong type."""
+        if not is_empty:
+            if note_if_first(self._bucket, (self._shape, "listed")):
                 self._use_looks(LOOKS)  # these types can find entries, so no miss is examined
-            mistake = self._wrong_bound(keys)
-        elif self._use_looks(1):
-            mistake = yield from self._look_around(request)
-        else:
-            return
-        if mistake and note_if_first(scope, (self._shape, "warning")):
-            _log.warning(
-                "a query of the index %r of the bucket %r is probably wrong: %s",
-                self._index,
-                scope.bucket,
-                mistake,
+        elif not is_noted(self._bucket, (self._shape, LOOKS - 1)):
+            self._refuse((yield from self._look_around(request)))
+            self._use_looks(1)
+
+    def _refuse(self, mistake: str) -> None:
+        if mistake:
+            raise UsageError(
+                f"a query of the index {self._index!r} of the bucket {self._bucket.bucket!r} was "
+                f"refused, because {mistake}"
             )
 
-    def _use_looks(self, count: int) -> bool:
-        """Use up this many of the ``LOOKS``. False if none was left."""
+    def _use_looks(self, count: int) -> None:
+        """Use up this many of the ``LOOKS``."""
         # ``note_if_first`` is true once for each number in this process, so it counts across
         # queries.
         unused = (it for it in range(LOOKS) if note_if_first(self._bucket, (self._shape, it)))
-        return bool([*islice(unused, count)])
+        for _ in range(count):
+            next(unused, None)
 
     def _look_around(self, request: ListRange) -> Call[str]:
         """After an empty page, list without bounds and under the lookalikes. Returns the mistake
@@ -108,7 +109,8 @@ class QueryHints:
             if type(reply) is not RangeListed or not reply.sort_keys:
                 continue
             if parts == given:
-                return self._wrong_bound(reply.sort_keys)
+                mistakes = [*map(self._wrong_bound, reply.sort_keys)]
+                return mistakes[0] if all(mistakes) else ""  # an index may have several types
             cure = "pass the same types"
             if len(parts) < len(given):
                 cure = "pass the partition key alone, and the sort key as equals="
@@ -118,15 +120,13 @@ class QueryHints:
             )
         return ""
 
-    def _wrong_bound(self, keys: list[bytes]) -> str:
+    def _wrong_bound(self, key: bytes) -> str:
+        # An entry's key is the item's sort key in the index, a space, and a tie-breaker.
+        order = key.decode(errors="replace").partition(" ")[0]
         for name, bound in self._bounds.items():
-            for key in keys[0], keys[-1]:  # entries of one type stand together
-                # An entry's key is the item's sort key in the index, a space, and a tie-breaker.
-                order = key.decode(errors="replace").partition(" ")[0]
-                if cure := _cure(name, bound, order):
-                    found = f"the sort key {_described(order)}" if order else "no sort key"
-                    given = f"the bound {name}= is {_described(bound)}"
-                    return f"{given}, and entries have {found}: {cure}"
+            if cure := _cure(name, bound, order):
+                found = f"the sort key {_described(order)}" if order else "no sort key"
+                return f"the bound {name}= is {_described(bound)}, and entries have {found}: {cure}"
         return ""
 
 

@@ -13,6 +13,11 @@ REMEMBERED_MAX: Final = 4096
 _done: Final[set[object]] = set()
 
 
+def is_noted(scope: Scope, action: Hashable) -> bool:
+    """Whether ``note_if_first`` has noted this."""
+    return _entry(scope, action) in _done
+
+
 def note_if_first(scope: Scope, action: Hashable) -> bool:
     """Note that this process does this in this bucket. Returns whether it is the first time."""
     # ``lookups`` tells simulated processes apart.

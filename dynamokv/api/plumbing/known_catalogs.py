@@ -24,10 +24,15 @@ class Catalogs(dict[bytes, Any]):
     Attributes:
         topology: the one under which the catalogs were read. They count in no other.
         session: a weak reference to the handle's session, for any thread. It returns None at first.
+        trials: what the handle's classes may do with each index (``indexes/index_trials.py``), and
+            until when that counts. They outlast a topology.
     """
 
     topology: object = None
     session: Callable[[], Any] = NoneType
+
+    def __init__(self) -> None:
+        self.trials: dict[Any, tuple[Any, float]] = {}
 
     def follow(self, session: object) -> None:
         """Use the ring of this session. That of ``kv.blocking`` or ``kv.asyncio`` stands for its

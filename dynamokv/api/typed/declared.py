@@ -22,6 +22,8 @@ from dynamokv.util.interrupts import ignoring
 _WRAPPED: Final = ("schema", "json_schema", "lax_schema", "arguments_schema")
 """Where a class, a field, a default or a validator has the schema that it wraps."""
 
+_ANY: Final = {"type": "any"}
+
 _NAMED_TUPLES: Final = ("arguments", "named-tuple")
 """The kind of a named tuple's schema, which depends on the release of pydantic. Named tuples are
 stored as lists, without their names."""
@@ -79,19 +81,23 @@ class DeclaredType:
         definitions = [*self._definitions.values()]
         return {"type": "definitions", "schema": self._schemas[0], "definitions": definitions}
 
-    def kinds_at(self, schema: Any, path: list[str]) -> Iterator[str]:
-        """The kinds of schema that the stored values of a schema, or their elements, may have at
-        this path: none if no value has the path, and "any" where the type does not tell."""
+    def stored_at(self, schema: Any, path: list[str]) -> Iterator[Any]:
+        """The schemas that the stored values of a schema, or their elements, may have at this path:
+        none if no value has the path, and that of ``Any`` where the type does not tell."""
         kind = schema["type"]
         if _is_open(schema, path):
-            yield "any"
+            yield _ANY
         elif inner := self._inner(schema):
-            for it in inner:
-                yield from self.kinds_at(it, path)
+            found = [each for it in inner for each in self.stored_at(it, path)]
+            # A class's own serializer may add fields that the class does not declare.
+            is_wrapped = schema.get("serialization", {}).get("type") == "function-wrap"
+            yield from found or ([_ANY] if is_wrapped and kind in ("model", "dataclass") else [])
+        elif not path and kind in ("list", "set", "frozenset"):
+            yield from self.stored_at(schema.get("items_schema", _ANY), path)
         elif not path or kind == "any":
-            yield schema["items_schema"]["type"] if kind in ("list", "set", "frozenset") else kind
+            yield schema
         elif kind not in _NAMED_TUPLES and (part := _part(schema, None, path[0])):
-            yield from self.kinds_at(part, path[1:])
+            yield from self.stored_at(part, path[1:])
 
     def _choices(self, value: object) -> Iterator[Any]:
         for schema in self._schemas:

@@ -19,7 +19,9 @@ from dynamokv.wire.messages import ReadPage, scan_of
 from dynamokv.wire.messages.atomic import Action, AtomicRequest
 from tests.api.atomic.callers import SteppedCaller
 from tests.api.indexes.test_index_builds import CITY, EMAIL, USERS, Died, filled, in_rome, states
+from tests.api.indexes.test_indexed_writes import Operator
 from tests.support.handles import scope_of, session_of
+from tests.support.indexed import put_as_declared
 
 pytestmark = pytest.mark.slow
 
@@ -159,7 +161,7 @@ def test_a_duplicate_gets_its_entry_once_the_other_item_is_gone(ring, small_step
 
 def test_an_entry_that_would_expire_before_its_item_is_renewed(ring):
     users = filled(ring[0])
-    ring[0].atomic("users", indexes=[CITY]).put("u0", USERS["u0"], ttl=5)
+    put_as_declared(ring[0], "users", CITY, {"u0": USERS["u0"]}, ttl=5)
     users.expire("u0")
     users.put("u1", USERS["u1"], ttl=5)
     users.create_index(CITY)
@@ -202,11 +204,12 @@ def test_a_frozen_drop_spares_a_later_index_of_the_same_name(ring):
 
 
 def test_a_frozen_repair_spares_a_later_index_of_the_same_name(ring):
-    filled(ring[0])
-    ring[0].atomic("users", indexes=[CITY]).check_index("city", repair=True)
-    users = ring[0].atomic("users", indexes=[Index("city", field="town")])
+    put_as_declared(ring[0], "users", CITY, USERS)
+    Operator(ring, "users").create(Index("city", field="town"), is_ready=False)
+    users = ring[0].atomic("users")
 
     def store():
+        Operator(ring, "users").drop("city")
         ring[1].atomic("users").create_index(CITY)
 
     with pytest.raises(UsageError, match="another caller"):
@@ -289,4 +292,5 @@ def test_an_index_for_which_the_ring_has_no_room_is_not_stored(ring, monkeypatch
     users.put("u0", USERS["u0"])
     with pytest.raises(UsageError, match="1 buckets"):
         users.create_index(CITY)
-    assert (users.indexes(), in_rome(users)) == ([], {"u0"})
+    users.put("u1", USERS["u1"])
+    assert users.indexes() == []

@@ -7,6 +7,7 @@ import pytest
 
 from dynamokv import Index, IndexNotReady, UniqueViolation, UsageError
 from dynamokv.testing import Ring
+from tests.support.indexed import put_as_declared
 
 CITY = Index("city", field="city")
 EMAIL = Index("email", field="email", unique=True)
@@ -59,22 +60,29 @@ def test_an_index_is_built_listed_and_dropped(store, key):
 def test_a_declared_index_keeps_its_entries_and_loses_stale_ones(store, key):
     by_function = Index("city", lambda user: user["city"])
     filled(store, key)
-    users = store.atomic(key, indexes=[by_function])
-    users.check_index("city", repair=True)
+    users = store.atomic(key)
+    put_as_declared(store, key, by_function, USERS)
     store.atomic(key).put("u0", {"city": "Oslo"})
     assert users.create_index(CITY) == (24, 1, 1, [])
 
 
-def test_odd_items_are_left_out_and_reported(store, key, monkeypatch, caplog):
+def test_odd_items_keep_an_index_unfinished(simulated, key, monkeypatch, small_steps):
+    """An index was ready without an item of 101 tags, and its queries missed that."""
     monkeypatch.setattr("dynamokv.api.indexes.index_checks.LEFT_OUT_MAX", 2)
     odd = {name: {"city": {}} for name in "abc"}
-    users = filled(store, key, **odd)
-    for report in users.create_index(CITY), users.check_index("city"):
-        assert (report.items, report.left_out_count, len(report.left_out)) == (27, 3, 2)
-        assert all(name in odd and repr(name) in why for (_, name), why in report.left_out.items())
-        assert "left_out_count=3" in repr(deepcopy(report))
-    assert in_rome(users) == {*USERS}
-    assert "leaves out 3 items" in caplog.text
+    users = filled(simulated[0], key, **odd)
+    for _ in range(2):
+        with pytest.raises(IndexNotReady, match="3 of the items"):
+            users.create_index(CITY)
+    report = users.check_index("city")
+    assert (report.items, report.left_out_count, len(report.left_out)) == (27, 3, 2)
+    assert all(name in odd and repr(name) in why for (_, name), why in report.left_out.items())
+    assert "left_out_count=3" in repr(deepcopy(report))
+    with pytest.raises(IndexNotReady):
+        in_rome(users)
+    users.batch_put({name: {"city": "Rome"} for name in odd})
+    users.create_index(CITY)
+    assert in_rome(users) == {*USERS, *odd}
 
 
 def test_a_repair_keeps_the_entries_for_which_its_function_fails(store, key):
@@ -111,7 +119,8 @@ def test_of_many_callers_one_builds(ring, small_steps):
         await asyncio.gather(*[it.create_index(index) for it in buckets])
 
     asyncio.run(start_all())
-    assert (len(seen), states(ring[0].atomic("users"))) == (24, {"city": "ready"})
+    # Each caller also compares its function with a sample, which has all items here.
+    assert (len(seen), states(ring[0].atomic("users"))) == (24 + 4 * 24, {"city": "ready"})
 
 
 def test_an_absent_owner_delays_the_end(ring):

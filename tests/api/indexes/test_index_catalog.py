@@ -29,7 +29,8 @@ def test_the_golden_bytes_are_written_and_read():
 
 def test_the_golden_bytes_of_a_dropped_name_and_of_items_that_are_left_out():
     lines = (ROOT / "tests" / "golden" / "index-catalog-marks-v1.txt").read_text().splitlines()
-    catalog = GOLDEN.with_dropped(GOLDEN.named("tag")).with_ready(GOLDEN.named("email"), True)
+    catalog = GOLDEN.with_dropped(GOLDEN.named("tag"))
+    catalog = catalog._with(GOLDEN.named("email")._replace(state="ready", was_declared=True))
     assert lines == ["content " + calls.encode(USERS, catalog.as_value()).hex()]
     assert catalog_in(USERS, bytes.fromhex(lines[0].split()[1])).stored == [*catalog.indexes[:2]]
 
@@ -41,7 +42,6 @@ def test_a_dropped_name_gives_way_when_its_place_is_needed():
     assert [it.name for it in catalog.with_index(Index("new", field="a")).indexes] == [
         *("city", "email", "tag", *map(str, range(14, 30)), "new")
     ]
-    assert IndexCatalog().with_dropping("declared") == IndexCatalog()
 
 
 def test_each_step_may_be_repeated_and_spares_a_later_index_of_the_name():
@@ -113,13 +113,14 @@ async def test_concurrent_changes_all_take_effect_and_never_expire(simulated, ke
     assert (catalog.version, sorted(it.name for it in catalog.indexes)) == (3, [*"abc"])
 
 
-def test_a_name_gives_the_stored_index_before_the_declared_one(store, key):
+def test_a_name_gives_only_a_stored_index(store, key):
     def find(bucket, name):
         return bucket._run(index_named(bucket._scope, name))
 
     plain = store.atomic(key)
-    declared = store.atomic(key, indexes=[Index("city", len), EMAIL])
-    assert find(declared, "city").stored is None
+    declared = store.atomic(key, indexes=[CITY, EMAIL])
+    with pytest.raises(UsageError, match="create_index"):
+        find(declared, "city")
     store_index(plain, CITY)
     store_index(plain, EMAIL)
     for bucket in plain, declared:

@@ -9,6 +9,7 @@ from dynamokv.records.keys import partition_of
 from dynamokv.testing import Ring
 from tests.api.indexes.test_indexed_writes import Operator
 from tests.support.handles import scope_of
+from tests.support.indexed import put_as_declared
 
 EMAIL = Index("email", field="email", unique=True)
 LOWER = Index("email", lambda user: user["email"].lower(), unique=True)
@@ -56,7 +57,10 @@ def test_a_loss_sends_an_index_back_to_building(users, writes_first):
     ring, users = users
     lose(ring, catalog=False)
     if writes_first:
-        users["new"] = {"email": "new@x"}
+        with pytest.raises(IndexNotReady, match=r"no new value.*create_index"):
+            users["new"] = {"email": "new@x"}
+        users["new"] = {"email": None}
+        del users["new"]
     with pytest.raises(IndexNotReady, match="create_index"):
         holders(users, "1@x")
     assert [it.state for it in users.indexes()] == ["building"]
@@ -122,10 +126,10 @@ def test_a_ready_index_without_a_fence_is_built_again(ring):
 def test_items_that_a_function_has_left_out_get_another_try(ring):
     ring[0].atomic("users").batch_put(USERS)
     broken = Index("email", lambda user: user["mail"], unique=True)
-    assert ring[0].atomic("users").create_index(broken).left_out_count == 24
+    with pytest.raises(IndexNotReady, match="24 of the items"):
+        ring[0].atomic("users").create_index(broken)
     users = ring.client().atomic("users", indexes=[LOWER])
     users["u1"] = USERS["u1"]
-    assert holders(users, "1@x") == ["u1"]
     assert users.create_index(LOWER) == (24, 23, 0, [])
     assert users.create_index(LOWER) == (0, 0, 0, [])
 
@@ -152,7 +156,7 @@ def test_a_declaration_of_a_dropped_name_writes_nothing_and_answers_nothing(ring
 def test_a_drop_deletes_the_entries_of_a_name_that_the_last_release_has_forgotten(ring):
     operator, users = Operator(ring, "users"), ring[0].atomic("users", indexes=[LOWER])
     operator.change(lambda _: IndexCatalog(2))
-    users["a"] = {"email": "a@x"}
+    put_as_declared(ring[0], "users", LOWER, {"a": {"email": "a@x"}})
     assert (operator.entries("email"), users.drop_index("email")) == (1, False)
     assert operator.entries("email") == 0
 
@@ -160,7 +164,8 @@ def test_a_drop_deletes_the_entries_of_a_name_that_the_last_release_has_forgotte
 def test_a_client_that_was_idle_for_the_whole_life_of_an_index_writes_no_entry(ring):
     """Its first write after the drop left an entry, which outlived the item."""
     idle, users = (ring.client().atomic("users", indexes=[LOWER]) for _ in range(2))
-    idle["ada"] = {"email": "ada@x"}
+    with pytest.raises(IndexNotReady):
+        idle["ada"] = {"email": "ada@x"}
     users.create_index(LOWER)
     users.drop_index("email")
     idle["bob"] = {"email": "bob@x"}
@@ -169,19 +174,11 @@ def test_a_client_that_was_idle_for_the_whole_life_of_an_index_writes_no_entry(r
 
 def test_duplicates_among_the_items_that_were_left_out_are_raised(ring):
     ring[0].atomic("users").batch_put({"a": {"email": "A@x"}, "b": {"email": "a@x"}})
-    ring[0].atomic("users").create_index(Index("email", lambda user: user["mail"], unique=True))
+    with pytest.raises(IndexNotReady):
+        ring[0].atomic("users").create_index(Index("email", lambda it: it["mail"], unique=True))
     users = ring[0].atomic("users", indexes=[LOWER])
     with pytest.raises(UniqueViolation) as raised:
         users.create_index(LOWER)
     [(_, surplus)] = raised.value.duplicates
     del users[surplus]
     assert not users.create_index(LOWER).duplicates
-
-
-def test_a_running_writer_learns_of_the_drop_of_a_declared_index(ring):
-    users = ring.client().atomic("users", indexes=[LOWER])
-    users.create_index(Index("city", field="city"))
-    users["a"] = {"email": "a@x"}
-    ring[0].atomic("users").drop_index("email")
-    users["b"] = {"email": "b@x"}
-    assert Operator(ring, "users").entries("email") == 0

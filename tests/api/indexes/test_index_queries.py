@@ -1,5 +1,7 @@
-"""The bounds of queries, their warnings, and items that change or cannot be indexed."""
+"""The bounds of queries, their types, and items that change or cannot be read."""
 
+import re
+from contextlib import nullcontext
 from datetime import UTC, date, datetime
 from uuid import UUID
 
@@ -8,6 +10,7 @@ import pytest
 from dynamokv import Index, IndexNotReady, UsageError, sort_key
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.indexes import index_catalog, index_queries, query_hints
+from tests.support.indexed import indexed
 
 PAIR = [Index("i", lambda it: (_part(it["p"]), _part(it.get("s", ()))))]
 NOON = datetime(2027, 1, 9, 12, tzinfo=UTC)
@@ -19,7 +22,7 @@ def _part(value):
 
 @pytest.fixture
 def bucket(simulated, key):
-    return simulated[0].atomic(key, indexes=PAIR)
+    return indexed(simulated[0], key, PAIR)
 
 
 def fill(bucket, **sort_keys):
@@ -30,14 +33,13 @@ def found(bucket, partition_key=0, **options):
     return "".join(it.key for it in bucket.query("i", partition_key, **options))
 
 
-def test_equals_and_through(bucket, caplog):
+def test_equals_and_through(bucket):
     fill(bucket, a=["x", 1], b=["x", 10], c=["x", 10], d=["x", 10.5], e=["xy", 0])
     assert found(bucket, equals=("x", 10)) == "bc"
     assert found(bucket, equals=("x", 2)) == ""
     assert found(bucket, start=("x", 10), through=("x", 10), reverse=True) == "cb"
     assert found(bucket, start=("x", 2), through="x") == "bcd"
     assert found(bucket, prefix="x", through="xy") == "abcde"
-    assert "probably wrong" not in caplog.text
 
 
 @pytest.mark.parametrize(
@@ -73,13 +75,18 @@ def test_contradictory_bounds_are_refused(bucket, bounds, text):
         (5, {"start": 5.5}, None),
     ],
 )
-def test_a_bound_of_another_type_warns_once(bucket, caplog, stored, bounds, text):
+def test_a_bound_of_another_type_is_refused(bucket, stored, bounds, text):
     """``start=20`` selected all the totals of a CSV file, without a word."""
     assert found(bucket, **bounds) == ""  # an empty index does not end the checks
     fill(bucket, a=stored)
-    assert found(bucket, **bounds) == found(bucket, **bounds)
-    assert caplog.text.count("probably wrong") == bool(text)
-    assert (text or "") in caplog.text
+    for _ in range(query_hints.LOOKS + 1):
+        with pytest.raises(UsageError, match=re.escape(text)) if text else nullcontext():
+            found(bucket, **bounds)
+
+
+def test_an_index_may_have_sort_keys_of_several_types(bucket):
+    fill(bucket, a=1, b="x")
+    assert found(bucket, equals="y") + found(bucket, start=0, stop=9) == "a"
 
 
 @pytest.mark.parametrize(
@@ -93,13 +100,12 @@ def test_a_bound_of_another_type_warns_once(bucket, caplog, stored, bounds, text
         ("secret", b"secret", "is (bytes)"),
     ],
 )
-def test_a_partition_key_of_another_shape_warns(bucket, caplog, stored, given, text):
+def test_a_partition_key_of_another_shape_is_refused(bucket, stored, given, text):
     bucket["a"] = {"p": stored, "s": "secret"}
     assert found(bucket, "nan") == ""
-    assert "probably wrong" not in caplog.text
-    assert found(bucket, given) == ""
-    assert text in caplog.text
-    assert "secret" not in caplog.text.partition("probably wrong")[2]
+    with pytest.raises(UsageError, match=re.escape(text)) as raised:
+        found(bucket, given)
+    assert "secret" not in str(raised.value).partition("because")[2]
 
 
 def test_misses_are_examined_only_a_few_times(bucket, monkeypatch):
@@ -110,12 +116,13 @@ def test_misses_are_examined_only_a_few_times(bucket, monkeypatch):
     assert looks == [(it,) for it in "abcdefghijkl"[: query_hints.LOOKS]]
 
 
-def test_an_odd_item_is_left_out_with_a_warning(simulated, bucket, key, caplog):
-    """The function raised for one stale entry, and that failed the whole query."""
+def test_a_match_for_which_the_function_fails_raises_after_the_others(simulated, bucket, key):
     fill(bucket, a=1, b=2, c=3)
-    simulated[0].atomic(key)["b"] = {}
-    assert found(bucket) == found(bucket, limit=2) == "ac"
-    assert caplog.text.count("leaves out an item") == 1
+    broken = Index("i", lambda it: (0, it["s"] + 0 // (it["s"] - 2)))
+    matches = simulated[0].atomic(key, indexes=[broken]).query("i", 0)
+    assert [next(matches).key for _ in "ac"] == [*"ac"]
+    with pytest.raises(UsageError, match=r"'b'.*ZeroDivisionError"):
+        next(matches)
 
 
 @pytest.mark.parametrize(
@@ -173,7 +180,9 @@ def remove(catalog):
 def tagged(simulated, key):
     """A bucket object without declarations, whose items have their entries."""
     items = {name: {"tags": [0, 0.0, name], "rank": 1} for name in ("a", "b", "c" * 49)}
-    simulated[0].atomic(key, indexes=[TAGS]).batch_put(items).raise_for_errors()
+    indexed(simulated[0], key, [TAGS]).batch_put(items)
+    bucket = simulated[0].atomic(key)
+    step(bucket, begin_to_drop, remove)
     return simulated[1].atomic(key)
 
 
@@ -241,11 +250,10 @@ def test_a_remembered_catalog_neither_allows_nor_refuses_a_query(tagged):
 
 
 @pytest.mark.parametrize("is_write", [True, False])
-def test_a_declaration_that_a_stored_index_overrules_is_named(simulated, key, caplog, is_write):
-    stored = Index("email", field="email")
-    simulated[0].atomic(key).create_index(stored)
-    for index, warnings in (stored, 0), (Index("email", lambda it: it["email"].lower()), 1):
+def test_another_declaration_under_the_name_of_a_stored_index_is_refused(simulated, key, is_write):
+    """The application relied on a unique index by a function, which the ring did not have."""
+    simulated[0].atomic(key).create_index(stored := Index("email", field="email"))
+    for index in stored, Index("email", lambda it: it["email"].lower(), unique=True):
         bucket = simulated[1].atomic(key, indexes=[index])
-        for _ in range(2):
+        with pytest.raises(UsageError, match="declaration") if index.key else nullcontext():
             bucket.put("a", {"email": "A"}) if is_write else list(bucket.query("email", "A"))
-        assert caplog.text.count("remove the declaration") == warnings

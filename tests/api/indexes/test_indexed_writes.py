@@ -21,6 +21,7 @@ from dynamokv.api.plumbing.drivers import run
 from dynamokv.api.plumbing.held_keys import HeldKeys
 from dynamokv.api.transactions.request_receipts import RequestReceipt
 from tests.support.handles import scope_of, session_of
+from tests.support.indexed import indexed, put_as_declared
 
 EMAIL = Index("email", field="email", unique=True)
 TAG = Index("tag", each="tags")
@@ -170,19 +171,17 @@ def test_a_writer_learns_that_a_build_has_ended(simulated, users, operator):
     assert scope_of(users).catalogs[scope_of(users).prefix].catalog.named("tag").state == "ready"
 
 
-@pytest.mark.parametrize("is_stored", [False, True])
-def test_an_item_that_is_saved_again_gets_its_entry(store, users, operator, key, is_stored):
+def test_an_item_that_is_saved_again_gets_its_entry(users, operator):
     users.batch_put(dict.fromkeys(["ada", "twin"], value := {"email": "a@x"})).raise_for_errors()
-    operator.create(*[EMAIL] * is_stored, is_ready=False)
-    saving = users if is_stored else store.atomic(key, indexes=[EMAIL])
-    saving["ada"] = value
-    saving.put("twin", value, ttl=60)  # an old duplicate may keep its value
+    operator.create(EMAIL, is_ready=False)
+    users["ada"] = value
+    users.put("twin", value, ttl=60)  # an old duplicate may keep its value
     with pytest.raises(UniqueViolation, match="'ada'"):
-        saving["eve"] = value
+        users["eve"] = value
 
 
 def test_an_odd_item_can_be_changed_and_blocks_nobody(store, users, operator, key):
-    store.atomic(key, indexes=[EMAIL])["ada"] = {"email": "a@x"}
+    put_as_declared(store, key, EMAIL, {"ada": {"email": "a@x"}})
     users.batch_put(dict.fromkeys(["ada", "bob"], odd := {"email": []})).raise_for_errors()
     operator.create(EMAIL)
     with pytest.raises(UsageError, match=r"'eve'.*None"):
@@ -203,7 +202,10 @@ def test_an_item_of_an_earlier_type_keeps_its_unique_value(store, key):
 
     indexes = [Index("email", lambda it: it.email, unique=True)]
     old, new = (store.atomic(key, type=it, indexes=indexes) for it in (User, Adult))
-    old["ada"] = User("a@x")
+    old.create_index(indexes[0])
+    new["kim"], old["ada"] = Adult("k@x", 30), User("a@x")
+    with pytest.raises(UsageError, match=r"'ada'.*age"):
+        new.expire("ada", 60)  # its entry would expire without it
     with pytest.raises(UsageError, match=r"'ada'.*age"):
         new["bob"] = Adult("a@x", 30)
     new["bob"], new["ada"] = Adult("b@x", 30), Adult("a@x", 36)

@@ -6,7 +6,9 @@ from dataclasses import dataclass
 
 import pytest
 
-from dynamokv import Index, UniqueViolation, UsageError
+from dynamokv import Index, UniqueViolation, UsageError, sort_key
+from tests.api.indexes.test_indexed_writes import Operator
+from tests.support.indexed import indexed
 
 INDEXES = [
     Index("email", lambda user: user.get("email"), unique=True),
@@ -16,7 +18,7 @@ INDEXES = [
 
 @pytest.fixture
 def users(store, key):
-    return store.atomic(key, indexes=INDEXES)
+    return indexed(store, key, INDEXES)
 
 
 def user(email=None, city="Rome", age=30):
@@ -59,7 +61,7 @@ def test_a_query_has_ranges_and_pages(users):
 
 
 def test_a_prefix_is_text_or_parts(node, key):
-    bucket = node.atomic(key, indexes=[Index("all", lambda it: (0, tuple(it)))])
+    bucket = indexed(node, key, [Index("all", lambda it: (0, tuple(it)))])
     bucket.batch_put({"a": ["x", 1], "b": ["xy", 0], "c" * 1024: ["z", 0]}).raise_for_errors()
     assert found(bucket, "all", 0, prefix="x") == ["a", "b"]
     assert found(bucket, "all", 0, prefix=("x",)) == ["a"]
@@ -84,7 +86,7 @@ def test_a_unique_index_admits_one_item(store, users):
 
 def test_entries_expire_with_their_item(simulated, key):
     users, entries = (
-        simulated[0].atomic(key, indexes=INDEXES),
+        indexed(simulated[0], key, INDEXES),
         simulated[0].atomic("dynamokv.indexes"),
     )
     before = entries.estimated_count()
@@ -100,27 +102,22 @@ def test_entries_expire_with_their_item(simulated, key):
     assert found(users, "city", "Rome") == ["kept"]
 
 
-def test_writes_without_the_index_mislead_no_query_and_are_repaired(store, users, key):
-    plain = store.atomic(key)
-    users.batch_put({"ada": user("a@x"), "bob": user("b@x")}).raise_for_errors()
-    plain.batch_put({"ada": user("new@x", "Oslo"), "twin": user("b@x")}).raise_for_errors()
+def test_damaged_entries_mislead_no_query_and_are_repaired(store, users, key):
+    users.batch_put({"ada": user("a@x", "Oslo"), "bob": user("b@x")})
+    entries = store.atomic("dynamokv.indexes")
+    entries.ordered(sort_key(key, "city", "Oslo")).clear()
+    entries.ordered(sort_key(key, "city", "Rome"))[f"{sort_key(30)} {b'ada'.hex()}"] = b"ada"
+    entries.ordered(sort_key(key, "email", "e@x"))[" "] = b"ada"
     assert found(users, "city", "Rome", limit=1) == ["bob"]
-    assert users.check_index("city") == users.check_index("city", repair=True) == (3, 2, 1, [])
-    assert found(users, "city", "Rome") == ["bob", "twin"]
-    users["eve"] = user("a@x")  # the stale entry blocks nobody
-    assert users.check_index("email", repair=True) == (4, 1, 0, [(None, "twin")])
-    del users["twin"]
-    assert found(users, "email", "b@x") == ["bob"]
+    assert users.check_index("city") == users.check_index("city", repair=True) == (2, 1, 1, [])
+    users["eve"] = user("e@x")  # the stale entry blocks nobody
     assert is_exact(users)
 
 
-def test_a_value_that_the_function_cannot_take_is_refused_and_can_be_replaced(store, users, key):
+def test_a_value_that_the_function_cannot_take_is_refused(users):
     with pytest.raises(UsageError, match=r"index 'city' fails for the key 'ada'.*KeyError"):
         users["ada"] = {}
-    assert store.atomic(key).add("ada", {})
-    assert [*users.check_index("city").left_out] == [(None, "ada")]
-    users["ada"] = user()
-    assert is_exact(users)
+    assert "ada" not in users
 
 
 @dataclass
@@ -133,7 +130,7 @@ def test_a_typed_bucket_with_asyncio(kv, key):
         await asyncio.gather(orders.put("1", Order("open")), orders.put("2", Order("paid")))
         return [it.value async for it in orders.query("status", "open")]
 
-    orders = kv.atomic(key, type=Order, indexes=[Index("status", lambda it: it.status)])
+    orders = indexed(kv, key, [Index("status", lambda it: it.status)], type=Order)
     assert asyncio.run(use(orders.asyncio)) == [Order("open")]
 
 
@@ -151,7 +148,7 @@ def test_a_typed_bucket_with_asyncio(kv, key):
         (lambda kv: kv.atomic("b", indexes=INDEXES).query(INDEXES[0], "a@x"), "the name of"),
         (lambda kv: kv.transact(lambda tx: tx[kv.atomic("b")].query("i", 1)), "without tx"),
         (lambda kv: kv.atomic("b", indexes=INDEXES).query("city", "Rome", after="ab"), "cursor"),
-        (lambda kv: kv.atomic("b", indexes=[Index("i", tuple)]).put("k", [1, 2, 3]), "a tuple"),
+        (lambda kv: indexed(kv, "tuples", [Index("i", tuple)]).put("k", [1, 2, 3]), "a tuple"),
     ],
 )
 def test_mistakes_name_their_cure(node, call, text):
@@ -165,6 +162,7 @@ async def test_concurrent_writes_of_an_item_keep_their_order(store, key):
     ages = []
     index = Index("age", lambda age: ages.append(age) or age)
     bucket = store.asyncio.atomic(key, indexes=[index])
+    await bucket.create_index(index)
     await asyncio.gather(
         *(bucket.put("a", n) if n % 3 else bucket.batch_put({"a": n, "b": n}) for n in range(8))
     )
@@ -175,7 +173,8 @@ async def test_concurrent_writes_of_an_item_keep_their_order(store, key):
 @pytest.mark.asyncio
 async def test_only_the_default_timeout_begins_again_in_the_queue_of_an_item(simulated, key):
     kv = simulated.client(request_timeout=0.3).asyncio
-    bucket = kv.atomic(key, indexes=[Index("number", int)])
+    bucket = kv.atomic(key, indexes=[index := Index("number", int)])
+    await bucket.create_index(index)
     puts = [bucket.put("k", n) for n in range(40)] + [bucket.put("k", 40, timeout=0.3)]
     *versions, late = await asyncio.gather(*puts, return_exceptions=True)
     assert "behind this process's other writes" in str(late)
@@ -186,10 +185,10 @@ async def test_only_the_default_timeout_begins_again_in_the_queue_of_an_item(sim
 def test_a_check_foresees_the_duplicates_of_a_new_unique_index(simulated, key, count):
     plain, users = simulated[0].atomic(key), simulated[0].atomic(key, indexes=INDEXES)
     plain.batch_put({str(n): user("a@x") for n in range(count)}).raise_for_errors()
+    Operator(simulated, key).create(INDEXES[0], is_ready=False)
     for repair in False, True:
         report = users.check_index("email", repair=repair)
         assert (report.missing, len({*report.duplicates})) == (1, count - 1)
-        assert len(found(users, "email", "a@x")) == repair
 
 
 @pytest.mark.parametrize("method", ["query", "check_index"])

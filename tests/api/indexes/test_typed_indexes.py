@@ -1,21 +1,33 @@
 """Indexes by fields in buckets with a type."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from contextlib import nullcontext
+from dataclasses import dataclass, field, make_dataclass
 from datetime import datetime, timedelta
 from decimal import Decimal
+from enum import StrEnum
 from fractions import Fraction
 from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple
+from uuid import UUID
 
 import pytest
-from pydantic import BaseModel, Field, PlainSerializer, RootModel, SecretStr, computed_field
+from pydantic import (
+    BaseModel,
+    Field,
+    PlainSerializer,
+    RootModel,
+    SecretStr,
+    computed_field,
+    model_serializer,
+)
 from typing_extensions import TypedDict
 
-from dynamokv import Index, InvalidValue
+from dynamokv import Index, IndexNotReady, InvalidValue, UniqueViolation, UsageError
+from tests.support.indexed import indexed
 
-NEVER, TEXT, DEFAULT = "is never stored", "is stored as text", "from a default or an alias"
+NEVER, TEXT = "is never stored", "is stored as text"
 EMAIL = Index("email", field="email", unique=True)
 
 
@@ -64,10 +76,6 @@ class Video(BaseModel):
         return self.title
 
 
-def warnings_in(caplog):
-    return [it.getMessage() for it in caplog.records if it.name == "dynamokv.indexes"]
-
-
 @pytest.mark.parametrize(
     ("kind", "paths", "problem"),
     [
@@ -84,36 +92,120 @@ def warnings_in(caplog):
         (RootModel[User], "root", NEVER),
     ],
 )
-def test_a_creation_warns_of_the_paths_that_do_not_suit(
-    simulated, key, caplog, kind, paths, problem
-):
-    first, *others = paths = paths.split()
-    simulated[0].atomic(key, type=kind).create_index(Index("i", field=first, sort_by=others))
-    for path, warning in zip(paths if problem else [], warnings_in(caplog), strict=True):
-        assert f"{path!r} {problem}" in warning
+def test_a_creation_refuses_the_paths_that_do_not_suit(simulated, key, kind, paths, problem):
+    bucket = simulated[0].atomic(key, type=kind)
+    for path in paths.split():
+        with pytest.raises(UsageError, match=f"{path!r} {problem}") if problem else nullcontext():
+            bucket.create_index(Index(path, field=path, sort_by=path))
+    assert len(bucket.indexes()) == (0 if problem else len(paths.split()))
 
 
-@pytest.mark.parametrize("is_stored", [True, False])
+def class_with(**fields):
+    """A dataclass. A field is a type, or a pair of a type and a default."""
+    specs = [(name, *it) if type(it) is tuple else (name, it) for name, it in fields.items()]
+    return make_dataclass("Changed", specs)
+
+
+SERIAL = UUID(int=7)
+WRITES = [
+    lambda kv, users, user: users.put("eve", user),
+    lambda kv, users, user: users.ordered("p").put("eve", user),
+    lambda kv, users, user: users.batch_put({"eve": user}, partial=True).raise_for_errors(),
+    lambda kv, users, user: kv.transact(lambda tx: tx[users].put("eve", user)),
+]
+
+
+@pytest.mark.parametrize("use", [*WRITES, lambda kv, users, user: [*users.query("email", "a")]])
 @pytest.mark.parametrize(
-    "use",
-    [
-        lambda kv, users: users.put("ada", Renamed(email="a@x")),
-        lambda kv, users: users.ordered("p").put("ada", Renamed(email="a@x")),
-        lambda kv, users: users.batch_put({"ada": Renamed(email="a@x")}).raise_for_errors(),
-        lambda kv, users: kv.transact(lambda tx: tx[users].put("ada", Renamed(email="a@x"))),
-        lambda kv, users: [*users.query("email", "a@x")],
-    ],
+    "user", [Renamed(email="a"), class_with(mail=str)("a"), class_with(email=UUID)(SERIAL)]
 )
-def test_the_first_use_by_another_type_warns(store, key, caplog, is_stored, use):
-    declared = [] if is_stored else [EMAIL]
-    old = store.atomic(key, type=User, indexes=declared)
-    if is_stored:
-        old.create_index(EMAIL)
-    old["bob"] = User("b@x")
+def test_a_class_that_renames_or_retypes_the_field_is_refused(store, key, use, user):
+    """It gave a unique address to a second user."""
+    store.atomic(key, type=User).create_index(EMAIL)
     for _ in range(2):
-        use(store, store.atomic(key, type=Renamed, indexes=declared))
-    [warning] = warnings_in(caplog)
-    assert f"type=Renamed, whose field 'email' {NEVER}" in warning
+        with pytest.raises(UsageError, match=r"does not suit.*'email'"):
+            use(store, store.atomic(key, type=type(user)), user)
+    assert store.atomic(key).estimated_count() == 0
+
+
+@pytest.mark.parametrize("by_function", [False, True])
+@pytest.mark.parametrize(("stored", "new"), [(str(SERIAL), SERIAL), (7, "7")])
+def test_a_retyped_class_is_refused_by_the_items_alone(simulated, key, by_function, stored, new):
+    """No class has used the index, as after a command or a restore."""
+    function = Index("email", lambda it: it["email"] if type(it) is dict else it.email, unique=True)
+    indexes = [function if by_function else EMAIL]
+    indexed(simulated[0], key, indexes)["ada"] = {"email": stored}
+    users = simulated[0].atomic(key, type=(kind := class_with(email=type(new))), indexes=indexes)
+    with pytest.raises(UsageError, match="does not suit"):
+        users["eve"] = kind(new)
+    with pytest.raises(UsageError, match="does not suit"):
+        users.create_index(indexes[0])
+
+
+@pytest.mark.parametrize(
+    ("old", "new"), [(7, Decimal(7)), (7, 7.0), ("a", StrEnum("Letter", "a").a)]
+)
+def test_a_type_with_the_same_keys_passes(simulated, key, old, new):
+    before, after = class_with(email=type(old)), class_with(email=type(new))
+    indexed(simulated[0], key, [EMAIL], type=before)["ada"] = before(old)
+    with pytest.raises(UniqueViolation):
+        simulated[0].atomic(key, type=after)["eve"] = after(new)
+
+
+@pytest.mark.parametrize("write", WRITES)
+@pytest.mark.parametrize("default", [None, "free"])
+def test_an_older_class_writes_unless_its_item_would_read_a_default(store, key, write, default):
+    newer = class_with(email=str, plan=(str | None, default))
+    indexed(store, key, [Index("plan", field="plan")], type=newer)["ada"] = newer("a", "paid")
+    old = store.atomic(key, type=User)
+    with pytest.raises(UsageError, match=NEVER) if default else nullcontext():
+        write(store, old, User("e"))
+    assert old.expire("ada", 60)
+    assert old.delete("ada")
+
+
+def test_the_first_transaction_of_a_class_runs_its_function_once(simulated, key):
+    simulated[0].atomic(key, type=User).create_index(EMAIL)
+    kv, runs = simulated.client(), []
+    users = kv.atomic(key, type=User)
+    kv.transact(lambda tx: runs.append(tx[users].put("ada", User("a"))))
+    assert (len(runs), users["ada"]) == (1, User("a"))
+
+
+def test_a_class_may_add_the_field_in_its_serializer(simulated, key):
+    class Device(BaseModel):
+        serial: str
+
+        @model_serializer(mode="wrap")
+        def _with_id(self, dump):
+            return dump(self) | {"id": UUID(self.serial)}
+
+    devices = indexed(simulated[0], key, [Index("id", field="id")], type=Device)
+    devices["a"] = Device(serial=str(SERIAL))
+    assert [it.key for it in devices.query("id", SERIAL)] == ["a"]
+
+
+def test_an_item_that_the_class_converts_has_to_be_rewritten(simulated, key):
+    plain = indexed(simulated[0], key, [EMAIL])
+    plain.batch_put({"ada": {"email": SERIAL}, "bob": {"email": str(other := UUID(int=8))}})
+    users = simulated[0].atomic(key, type=(kind := class_with(email=UUID)))
+    with pytest.raises(UsageError, match=r"'bob'.*rewrite"):
+        users["eve"] = kind(other)
+    with pytest.raises(UsageError, match=r"'bob'.*rewrite"):
+        [*users.query("email", other)]
+    users.update("bob", lambda it: it)
+    with pytest.raises(UniqueViolation):
+        users["eve"] = kind(other)
+
+
+def test_a_dropped_index_refuses_no_class(simulated, key):
+    indexed(simulated[0], key, [EMAIL], type=User)
+    users = simulated.client().atomic(key, type=(kind := class_with(email=UUID)))
+    with pytest.raises(UsageError, match="drop_index"):
+        users["ada"] = kind(SERIAL)
+    simulated[0].atomic(key).drop_index("email")
+    users["ada"] = kind(SERIAL)
+    assert users.create_index(EMAIL).items == 1
 
 
 def test_decimals_are_sorted_as_numbers(simulated, key):
@@ -132,7 +224,7 @@ class Account(User):
 
 
 @pytest.mark.parametrize(
-    ("kind", "options", "warns"),
+    ("kind", "options", "waits"),
     [
         (Account, {"field": "plan"}, True),
         (Account, {"each": "roles"}, True),
@@ -141,29 +233,33 @@ class Account(User):
         (Account, {"field": "phone"}, False),
     ],
 )
-def test_items_that_are_stored_without_a_field_are_counted(
-    simulated, key, caplog, kind, options, warns
-):
+def test_items_that_read_a_default_keep_an_index_unfinished(simulated, key, kind, options, waits):
     simulated[0].atomic(key).batch_put({"ada": {"email": "a@x"}, "bob": {"email": "b@x"}, "x": 1})
-    users = simulated[0].atomic(key, type=kind)
-    report = users.create_index(Index("i", **options))
-    assert (report, report.lacking, "lacking=3" in repr(report)) == ((3, 0, 0, []), 3, True)
-    assert (users.check_index("i").lacking, caplog.text.count(DEFAULT)) == (3, 2 * warns)
+    users, index = simulated[0].atomic(key, type=kind), Index("i", **options)
+    with pytest.raises(IndexNotReady, match=r"2 of.*rewrite") if waits else nullcontext():
+        users.create_index(index)
     for name in "ada", "bob":
         users.update(name, lambda it: it)
-    assert users.check_index("i").lacking == (1 if warns else 3)
-    assert caplog.text.count(DEFAULT) == 2 * warns
+    users.create_index(index)
+    assert users.check_index("i").lacking == (1 if waits else 3)
 
 
-@pytest.mark.parametrize("limit", [None, 2])
-def test_a_match_that_does_not_fit_is_left_out(store, key, caplog, limit):
-    plain = store.atomic(key)
-    plain.create_index(Index("state", field="state"))
-    plain.batch_put({it: {"state": "open"} for it in "bd"})
-    plain.batch_put({it: {"state": "open", "kind": "sms"} for it in "ac"})
-    plain["e"] = {"state": "done", "kind": "sms"}
-    jobs = store.atomic(key, type=dict[Literal["state"], str])
-    assert [it.key for it in jobs.query("state", "open", limit=limit)] == ["b", "d"]
-    assert caplog.text.count("leaves out an item") == 1
-    with pytest.raises(InvalidValue, match="'e'"):  # no match fits, so the type may be wrong
-        [*jobs.query("state", "done")]
+@pytest.mark.parametrize("reverse", [False, True])
+@pytest.mark.parametrize("unfit", ["a", "c", "e", "abcde"])
+@pytest.mark.parametrize("limit", [None, 1, 2, 4])
+def test_a_match_that_does_not_fit_raises_after_the_others(simulated, key, limit, unfit, reverse):
+    """Pages left it out without an error, unless they had no other match."""
+    plain = indexed(simulated[0], key, [Index("state", field="state")])
+    plain.batch_put({it: {"state": "open"} | ({"sms": 1} if it in unfit else {}) for it in "abcde"})
+    jobs, found = simulated[0].atomic(key, type=dict[Literal["state"], str]), []
+
+    def read_pages():
+        for _ in range(6):
+            cursor = found[-1].cursor if found else None
+            for match in jobs.query("state", "open", limit=limit, after=cursor, reverse=reverse):
+                found.append(match)
+
+    with pytest.raises(InvalidValue, match=f"'[{unfit}]'"):
+        read_pages()
+    fitting = sorted({*"abcde"} - {*unfit}, reverse=reverse)
+    assert [it.key for it in found] == fitting[: len(found) if limit else None]

@@ -8,6 +8,7 @@ import pytest
 from dynamokv import Index
 from dynamokv.api.listings.iterators import AsyncPagedIterator, PagedIterator
 from dynamokv.testing import Ring
+from tests.support.indexed import indexed
 
 INDEXES = [Index("number", int)]
 LISTINGS = {
@@ -28,7 +29,7 @@ def member():
     with Ring(1, partitions=8) as ring:
         kv = ring[0]
         kv.bucket("b")["1"] = kv.bucket("b").ordered("p")["1"] = 1
-        kv.atomic("b", indexes=INDEXES)["1"] = 1
+        indexed(kv, "b", INDEXES)["1"] = 1
         kv.sets("s").add("1", 1)
         kv.counters("c").incr("1")
         yield kv

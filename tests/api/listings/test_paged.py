@@ -6,6 +6,7 @@ import pytest
 
 from dynamokv import Index
 from dynamokv.testing import Ring
+from tests.support.indexed import indexed
 
 KEYS = [f"{it:02}" for it in range(12)]
 INDEXES = [Index("key", field="key", sort_by="number")]
@@ -26,7 +27,7 @@ def keys(bucket):
 BUCKETS = {
     "ordinary": (lambda kv: kv.bucket("b"), put),
     "ordered": (lambda kv: kv.bucket("b").ordered("p"), put),
-    "atomic": (lambda kv: kv.atomic("b", indexes=INDEXES), put),
+    "atomic": (lambda kv: indexed(kv, "b", INDEXES), put),
     "atomic items": (lambda kv: kv.atomic("b").ordered("p"), put),
     "sets": (lambda kv: kv.sets("b"), lambda it, key, ttl: it.add(key, 1, ttl=ttl)),
     "counters": (lambda kv: kv.counters("b"), lambda it, key, ttl: it.incr(key, ttl=ttl)),

@@ -6,6 +6,7 @@ import pytest
 
 from dynamokv import REPLACE_NOTHING, Index, InvalidValue
 from dynamokv.testing import Ring
+from tests.support.indexed import indexed
 
 
 @pytest.fixture(scope="module")
@@ -30,14 +31,11 @@ def test_a_listing_names_the_value_that_does_not_fit(kv, kind):
 
 def test_a_query_names_the_item_and_not_its_entry(kv):
     indexes = [Index("all", lambda _: "all")]
-    kv.atomic("indexed", indexes=indexes).ordered("ada")["old"] = "tea"
+    indexed(kv, "indexed", indexes).ordered("ada")["old"] = "tea"
+    kv.atomic("indexed", indexes=indexes)["new"] = 7
     with pytest.raises(InvalidValue) as raised:
         list(kv.atomic("indexed", type=int, indexes=indexes).query("all", "all"))
     assert "'old' in the bucket 'indexed' under the partition key 'ada'" in str(raised.value)
-    kv.atomic("indexed", indexes=indexes)["new"] = 7
-    found = kv.atomic("indexed", type=int, indexes=indexes).query("all", "all")
-    assert [it.value for it in found] == [7], "one odd item does not fail the others"
-    kv.atomic("indexed", indexes=indexes)["a"] = "comes first"
     found = kv.atomic("indexed", type=int, indexes=indexes).query("all", "all", limit=1)
     assert inspect.getgeneratorstate(found) == inspect.GEN_CREATED
     assert [it.value for it in found] == [7]

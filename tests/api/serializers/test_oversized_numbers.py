@@ -21,6 +21,7 @@ from dynamokv import (
 from dynamokv.api.ordered import sort_keys
 from dynamokv.errors import repr_of
 from dynamokv.testing import Ring
+from tests.support.indexed import indexed
 
 HUGE = 1 << 20_000
 """Python refuses to print it, and no float holds it."""
@@ -34,7 +35,7 @@ CALLS = {
     "version": lambda kv, it: kv.atomic("a").compare_and_set("k", 1, it),
     "transaction": lambda kv, it: kv.transact(lambda tx: tx[kv.atomic("a")].incr("k", it)),
     "max_stale": lambda kv, it: kv.bucket("b", max_stale=it),
-    "index": lambda kv, it: kv.atomic("i", indexes=[Index("n", lambda n: ("all", n))]).put("k", it),
+    "index": lambda kv, it: indexed(kv, "i", [Index("n", lambda n: ("all", n))]).put("k", it),
     "rate": lambda kv, it: kv.limit_rate(it),
     "burst": lambda _, it: NodeConfig(rate_limit=RateLimit(calls=1, burst=it)),
     "sort_key": lambda _, it: sort_key("a", (it,)),

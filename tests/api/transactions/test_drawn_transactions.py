@@ -153,6 +153,9 @@ class Game:
         self._state = {it: {} for it in BUCKETS}
         for bucket in self._of(ring.client(serializer=JSON), name, indexes=[]).values():
             bucket[UNREADABLE] = "text"
+        # The unreadable item keeps the index building, and writers keep it all the same.
+        with pytest.raises(dynamokv.IndexNotReady):
+            self._buckets["unique"].create_index(INDEXES[0])
 
     @staticmethod
     def _of(kv, name, indexes=INDEXES):

@@ -7,6 +7,7 @@ import pytest
 from dynamokv import Index, UsageError
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.testing import Ring
+from tests.support.indexed import indexed
 
 BEFORE = {"a": 10, "b": 10}
 
@@ -169,7 +170,7 @@ async def test_only_the_running_function_may_not_transact(store, bank):
 
 def test_the_refusal_names_no_entry_of_an_index(store, key):
     """It named the key ' ' of a reserved bucket, which the function has never used."""
-    users = store.atomic(key, indexes=[Index("email", str, unique=True)])
+    users = indexed(store, key, [Index("email", str, unique=True)])
     with pytest.raises(UsageError, match="unique index"):
         store.transact(lambda tx: (tx[users].put("ada", "same"), users.put("bob", "same")))
     assert [*users] == []

@@ -12,13 +12,14 @@ import dynamokv
 from dynamokv import Index, QuorumError, UniqueViolation, UsageError
 from dynamokv.api.atomic.blocking import OrderedAtomicBucket
 from dynamokv.testing import Ring
+from tests.support.indexed import indexed
 
 # --- failures that the function has not seen ------------------------------------------------------
 
 
 @pytest.fixture
 def users(store, key):
-    users = store.atomic(key, indexes=[Index("email", str, unique=True)])
+    users = indexed(store, key, [Index("email", str, unique=True)])
     users["ada"] = "taken"
     return users
 
@@ -85,7 +86,7 @@ def test_so_does_the_write_of_a_thread_that_is_not_waited_for(node, key):
 
 
 def test_threads_lose_no_change(node, key):
-    totals = node.atomic(key, indexes=[Index("total", int)])
+    totals = indexed(node, key, [Index("total", int)])
 
     def count(bucket):
         for _ in range(20):
@@ -164,7 +165,7 @@ async def used(result):
 @pytest.mark.parametrize("is_ordered", [False, True])
 @pytest.mark.parametrize("is_awaited", [False, True])
 def test_every_attribute_works_or_says_why_not(store, key, is_ordered, is_awaited):
-    bucket = store.atomic(key, indexes=[Index("i", int)])
+    bucket = indexed(store, key, [Index("i", int)])
     bucket = bucket.ordered("p") if is_ordered else bucket
 
     async def use(private, name):

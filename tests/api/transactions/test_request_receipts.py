@@ -21,6 +21,7 @@ from dynamokv.limits import REQUESTS_KEPT
 from dynamokv.records.keys import atomic_name
 from dynamokv.testing import Ring
 from dynamokv.wire.messages import atomic
+from tests.support.indexed import indexed
 from tests.support.upgraded import founded_earlier
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "request-receipt-v1.txt"
@@ -30,7 +31,7 @@ BUCKETS = {
     "ordered": lambda kv, name: kv.atomic(name).ordered("shelf"),
     "typed": lambda kv, name: kv.atomic(name, type=int),
     "evictable": lambda kv, name: kv.atomic(name, evict=True),
-    "indexed": lambda kv, name: kv.atomic(name, indexes=[Index("number", int)]),
+    "indexed": lambda kv, name: indexed(kv, name, [Index("number", int)]),
 }
 
 CALLS = {

@@ -17,6 +17,7 @@ from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import COMMIT, HOLD, READ, RELEASE
 from tests.api.atomic.callers import SteppedCaller, elsewhere
+from tests.support.indexed import indexed
 
 BEFORE, AFTER = {"a": 10, "b": 10}, {"a": 9, "b": 11}
 BY_VALUE = [Index("value", str)]
@@ -378,7 +379,7 @@ def test_full_members_admit_commits_and_releases(ring, kv, bank, lagging):
 
 
 def test_a_full_ring_deletes_indexed_items_and_takes_no_new_ones(ring, kv, key):
-    users = kv.atomic(key, indexes=BY_VALUE)
+    users = indexed(kv, key, BY_VALUE)
     users.batch_put(dict.fromkeys("abc", "Rome" * 30))
     make_full(*ring)
     with pytest.raises(Overloaded, match="is full"):
@@ -407,17 +408,17 @@ def test_a_rate_limit_refuses_a_transaction_only_at_its_start(kv, bank, transfer
 
 @pytest.mark.parametrize(("count", "rate"), [(6, 4), pytest.param(64, 10, marks=pytest.mark.slow)])
 def test_batches_and_checks_of_an_index_keep_to_a_rate_limit(kv, key, count, rate):
-    indexed, keys = kv.atomic(key, indexes=BY_VALUE), [*map(str, range(count))]
+    bucket, keys = kv.atomic(key, indexes=BY_VALUE), [*map(str, range(count))]
     kv.atomic(key).batch_put(dict.fromkeys(keys, 1))
     kv.limit_rate(rate)
-    assert indexed.check_index("value", repair=True) == (count, count, 0, [])
-    assert indexed.batch_delete(keys) == dict.fromkeys(keys, True)
+    assert bucket.create_index(BY_VALUE[0]) == (count, count, 0, [])
+    assert bucket.batch_delete(keys) == dict.fromkeys(keys, True)
 
 
 def test_a_rate_limited_batch_ends_at_its_timeout(ring, kv, key):
     kv.limit_rate(10)
-    began, indexed = ring.seconds, kv.atomic(key, indexes=BY_VALUE)
-    result = indexed.batch_put(dict.fromkeys("abcdefghij", 1), timeout=1, partial=True)
+    bucket, began = indexed(kv, key, BY_VALUE), ring.seconds
+    result = bucket.batch_put(dict.fromkeys("abcdefghij", 1), timeout=1, partial=True)
     assert result
     assert {*map(type, result.errors.values())} == {RateLimited}
     assert ring.seconds - began < 1.3

@@ -10,6 +10,7 @@ from dynamokv import Index, Overloaded, UsageError, ValueTooLarge
 from dynamokv.api.plumbing.held_keys import HeldKeys
 from dynamokv.wire.messages.atomic import Action
 from tests.api.atomic.callers import elsewhere
+from tests.support.indexed import indexed
 
 CALLS = (
     lambda b, k: b.get(k),
@@ -103,7 +104,7 @@ def test_limits_are_refused_before_any_hold(node, key, monkeypatch, fn, error):
 @pytest.mark.parametrize("count", [1, pytest.param(8, marks=pytest.mark.slow)])
 def test_the_limits_leave_index_entries_out(node, key, count):
     indexes = [Index(f"{n}", lambda it: it[0], unique=n == 0) for n in range(count)]
-    jobs, names = node.atomic(key, indexes=indexes), [f"job-{n}" for n in range(100)]
+    jobs, names = indexed(node, key, indexes), [f"job-{n}" for n in range(100)]
     for state in ("new", "done"):
         values = {name: [f"{state} {name}", bytes(41_900)] for name in names}
         node.transact(lambda tx, it: tx[jobs].batch_put(it), values, timeout=60)
@@ -116,7 +117,7 @@ def test_the_limits_leave_index_entries_out(node, key, count):
 def test_the_names_of_index_entries_leave_room_for_a_large_value(node, key):
     """The first key was always the primary, whose intent also lists all other keys."""
     indexes = [Index(f"{n}", lambda it: it[0]) for n in range(4)]
-    files = node.atomic(key, indexes=indexes)
+    files = indexed(node, key, indexes)
     value = ["name" * 200, bytes(2**20 - 3000)]
     node.transact(lambda tx: tx[files].put("a", value))
     assert files["a"] == value
@@ -125,7 +126,7 @@ def test_the_names_of_index_entries_leave_room_for_a_large_value(node, key):
 @pytest.mark.slow
 def test_a_value_that_can_be_stored_can_be_changed(node, key):
     """Its old and new value had to fit into 1 MiB together."""
-    reports = node.atomic(key, indexes=[Index("state", lambda it: it[0])])
+    reports = indexed(node, key, [Index("state", lambda it: it[0])])
     for state in ("new", "new", "old"):
         reports["march"] = [state, bytes(2**20 - 11)]
     assert [it.key for it in reports.query("state", "old")] == ["march"]

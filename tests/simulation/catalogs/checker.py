@@ -3,8 +3,7 @@
 Only one call is under way at a time, so a listing of the bucket gives the one right answer.
 
 Rules:
-    - A query raises, or has exactly the items that match. Only an index that the ring has never
-      stored, or has forgotten with its catalog, is merely declared and promises nothing.
+    - A query raises, or has exactly the items that match.
     - A ready unique index has no duplicate.
     - A write is refused only for a value that another item has, or between a loss and its cure.
       Outside that time, each index that the operator has created is ready, and answers.
@@ -85,7 +84,7 @@ class Promises:
         matches = sorted(it for it in view.items.items() if it[1][name] == value)
         if found is None and name in self.ready:
             yield f"a created index does not answer: {name}"
-        elif found is not None and name in self.stored and sorted(found) != matches:
+        elif found is not None and sorted(found) != matches:
             state = "dropped" if name in self.dropped else view.states.get(name, "lost")
             got, due = ([key for key, _ in it] for it in (found, matches))
             yield f"a query of a {state} index is wrong: {name}={value} has {got}, not {due}"

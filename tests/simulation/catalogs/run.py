@@ -38,8 +38,8 @@ COMMON: Final = ("x", "y")
 INDEXES: Final = {
     "email": Index("email", field="email", unique=True),
     "city": Index("city", field="city"),
-    "nick": Index("nick", itemgetter("nick"), unique=True),
-    "team": Index("team", itemgetter("team")),
+    "nick": Index("nick", itemgetter("nick"), unique=True, staged=True),
+    "team": Index("team", itemgetter("team"), staged=True),
 }
 FUNCTIONS: Final = frozenset({"nick", "team"})
 

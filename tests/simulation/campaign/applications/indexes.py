@@ -1,31 +1,32 @@
 """A bucket of people, with a unique index of their addresses, and an index by city and age.
 
-The *resident* keeps its city and age. The *stranger* has no address, and is also written without
-the indexes, so that repairs have work to do.
+The *resident* keeps its city and age. The indexes are created beside the writers.
 
 Rules:
     - A query shows only matching items, in order, and none whose write was refused. It never
       misses the resident.
-    - No two people have one address, and ``check_index`` never finds a fault in that index.
-    - At the end, the stored entries are exactly those of the items, and expire after them. Only
-      those of the stranger may need a repair. Entries are read as ``docs/formats`` describes them.
+    - No two people have one address, also of those who were written before the index existed.
+    - ``check_index`` never finds a fault in a ready index, nor ``create_index`` in its function.
+    - At the end, the stored entries are exactly those of the items, and expire after them. Entries
+      are read as ``docs/formats`` describes them.
 """
 
+from functools import partial
 from itertools import count
 from math import inf
 from typing import Final
 
-from dynamokv import Index, sort_key
+from dynamokv import Index, IndexNotReady, UsageError, sort_key
 from tests.simulation.campaign.applications.transactions import NOT_APPLIED, TransactionUsers
 from tests.simulation.campaign.tasks import pause
 
 PEOPLE: Final = ("ada", "bob", "eve", "joe")
-RESIDENT, STRANGER = "resident", "stranger"
-KEYS: Final = (*PEOPLE, RESIDENT, STRANGER)
+RESIDENT: Final = "resident"
+KEYS: Final = (*PEOPLE, RESIDENT)
 PARTITION_KEYS: Final = {"address": ("a", "b", "c", "d"), "city": ("Oslo", "Rome")}
 INDEXES: Final = (
-    Index("address", lambda it: it["address"], unique=True),
     Index("city", lambda it: (it["city"], it["age"])),
+    Index("address", lambda it: it["address"], unique=True),
 )
 
 SHORT_TTL, LONG_TTL = 0.5, 86_400.0
@@ -43,10 +44,36 @@ class IndexUsers(TransactionUsers):
         super().__init__(world)
         self._ttls = (None,) if self.wrong_clocks else (None, None, SHORT_TTL, LONG_TTL)
         self._numbers, self._refused, self._has_resident = count(), set(), False
+        self._are_ready = False
+
+    def begin(self):
+        if host := self.some_host():
+            self.start(host.process, self._create)
+        super().begin()
+
+    def start(self, at, job):
+        super().start(at, partial(self._minding_refusals, job))
+
+    async def _minding_refusals(self, job, kv):
+        try:
+            await job(kv)
+        except IndexNotReady:
+            self.world.happened["calls of indexes that were not ready"] += 1
+        except UsageError as error:
+            self.report(f"a call is refused: {error}")
+
+    async def _create(self, kv, timeout=1.0):
+        for index in INDEXES:
+            await _people(kv).create_index(index, timeout=timeout)
+        self._are_ready = True
 
     def mix(self):
-        writes = {self._put: 7, self._delete: 1, self._expire: 1, self._swap: 1, self._bypass: 1}
-        return writes | {self._query: 3, self._repair: 1}
+        writes = {self._put: 7, self._delete: 1, self._expire: 1, self._swap: 1}
+        return writes | {
+            self._query: 3,
+            self._repair: 1,
+            self._create: 1 if self._are_ready else 10,
+        }
 
     def all_keys(self, kv):
         return ((_people(kv), key) for key in KEYS)
@@ -65,7 +92,7 @@ class IndexUsers(TransactionUsers):
         person = self._person(key)
         try:
             await _people(kv).put(key, person, ttl=LONG_TTL if ttl and key == RESIDENT else ttl)
-        except NOT_APPLIED:
+        except (*NOT_APPLIED, UsageError):
             self._refused.add(person["number"])
             raise
         self._has_resident |= key == RESIDENT
@@ -86,15 +113,12 @@ class IndexUsers(TransactionUsers):
 
         await kv.transact(swap, self.random.sample(PEOPLE, 2))
 
-    async def _bypass(self, kv):
-        await kv.atomic("people").put(STRANGER, self._person(STRANGER))
-
     async def _repair(self, kv):
         index = self.random.choice(INDEXES)
+        was_ready = self._are_ready
         found = await _people(kv).check_index(index.name, repair=True)
         self.world.happened["indexes checked beside writers"] += 1
-        self.world.happened["entries repaired beside writers"] += found.missing + found.stale
-        if index.unique and (found.missing or found.stale or found.duplicates):
+        if found.duplicates or (was_ready and (found.missing or found.stale)):
             self.report(f"all writers keep {index}, but its check gives {found}")
 
     async def _query(self, kv):
@@ -116,14 +140,13 @@ class IndexUsers(TransactionUsers):
         return keys
 
     async def judge(self, kv):
+        await self._create(kv, timeout=None)
         await pause(SHORT_TTL)
         items = {key: it for key in KEYS if (it := await _people(kv).read(key)).version}
         await self._compare(kv, items, "address")
-        await self._compare(kv, items, "city", ignored=STRANGER)
-        await _people(kv).check_index("city", repair=True)
         await self._compare(kv, items, "city")
 
-    async def _compare(self, kv, items, index, ignored=""):
+    async def _compare(self, kv, items, index):
         """Compare the entries and the queries of an index with the items."""
         for wanted in PARTITION_KEYS[index]:
             expected = [key for key, it in items.items() if it.value[index] == wanted]
@@ -133,10 +156,10 @@ class IndexUsers(TransactionUsers):
                 entry = await entries.read(name)
                 if entry.version and (inf if entry.ttl is None else entry.ttl) > MARGIN_SECONDS:
                     stored.append(key := entry.value.decode())
-                    if key != ignored and key in items and items[key].ttl is None and entry.ttl:
+                    if key in items and items[key].ttl is None and entry.ttl:
                         self.report(f"{key} does not expire, but its entry does: {entry}")
             lists = expected, stored, await self._matches(kv, index, wanted)
-            if len({tuple(sorted(key for key in it if key != ignored)) for it in lists}) > 1:
+            if len({tuple(sorted(it)) for it in lists}) > 1:
                 self.report(f"the items, entries and matches of {wanted!r} differ: {lists}")
 
 

@@ -6,7 +6,7 @@ work. ``checkers/stored_indexes.py`` judges the history. It learns the states of
 requests for the catalog, which are read as ``docs/formats/indexes.md`` describes them.
 
 Rules, after healing:
-    - Each build and each drop can be finished, unless a unique index has duplicates.
+    - Each build and each drop can be finished, unless the index has duplicates or odd items.
     - Each item has its entries in each ready index, and they do not expire before it.
     - A drop leaves no entry. After the last one, a writer that ignores the catalog is admitted.
 """
@@ -49,7 +49,7 @@ COMMON: Final = ("x", "y")
 RARE: Final = (*COMMON, "u", "v", "w")
 """The values of fields. They overlap, so that indexes of one name have entries in common."""
 
-BY_FUNCTION: Final = Index("c", lambda it: it["home"]["city"])
+BY_FUNCTION: Final = Index("c", lambda it: it["home"]["city"], staged=True)
 DEFINITIONS: Final = (
     Index("a", field="home.city", sort_by="age"),
     Index("a", each="tags", sort_by="age"),
@@ -59,7 +59,6 @@ DEFINITIONS: Final = (
     Index("b", each="aliases", unique=True),
     BY_FUNCTION,
 )
-DECLARED: Final = (DEFINITIONS[0], BY_FUNCTION)
 NAMES: Final = ("a", "b", "c")
 
 ODD_CITY: Final = {"no": "text"}
@@ -214,7 +213,7 @@ class StoredIndexUsers(TransactionUsers):
 
     def _bucket(self, kv):
         declares = self.random.random() < (0.7 if self._stored("c") else 0.15)
-        return kv.atomic(BUCKET, indexes=DECLARED if declares else ())
+        return kv.atomic(BUCKET, indexes=[BY_FUNCTION] * declares)
 
     def _key(self):
         return self.random.choice(HOT_KEYS if self.random.random() < 0.6 else COLD_KEYS)
@@ -355,9 +354,7 @@ class StoredIndexUsers(TransactionUsers):
         except errors.DynamoKVError:
             self._count("queries refused")
             raise
-        self.history.queries.append(
-            Query(name, value, began, self.world.now_ns, found, name == "c")
-        )
+        self.history.queries.append(Query(name, value, began, self.world.now_ns, found))
         self._count("queries")
         self._count("matches", len(found))
 
@@ -420,7 +417,6 @@ class StoredIndexUsers(TransactionUsers):
         await self._create(kv, index)
 
     async def _repair(self, kv):
-        """A declared index would be repaired by its declaration once the stored one is gone."""
         kv.session.is_frail = True
         await kv.atomic(BUCKET).check_index(self.random.choice(NAMES[:2]), repair=True)
 
@@ -456,10 +452,12 @@ class StoredIndexUsers(TransactionUsers):
         if stored["state"] == "dropping":
             await bucket.drop_index(stored["name"])
         elif stored["state"] == "building":
-            with suppress(errors.UniqueViolation):
+            with suppress(errors.UniqueViolation, errors.IndexNotReady):
                 await bucket.create_index(_definition_of(stored))
                 return
             items = [(await self._read(kv, key)).value for key in KEYS]
+            if any(_is_odd(stored, it) for it in items):
+                return
             values = [it for item in items if item for it in self._lifetime(stored).values_of(item)]
             if len({*values}) == len(values):
                 self.report(f"the build of {stored} finds duplicates among {values}")
@@ -469,6 +467,8 @@ class StoredIndexUsers(TransactionUsers):
         for value in RARE if stored["unique"] else COMMON:
             await self._query(kv, stored["name"], value)
         for key, item in items.items():
+            if _is_odd(stored, item.value):
+                self.report(f"{stored} is ready without {key}: {item}")
             for value in self._lifetime(stored).values_of(item.value) if item.version else ():
                 order = sort_key(item.value["age"]) if stored["sort_by"] else ""
                 if entries.get((value, order, key), -1.0) < (item.ttl or inf):
@@ -478,6 +478,11 @@ class StoredIndexUsers(TransactionUsers):
 def _holder(bucket, key):
     """The bucket object that has a key. One is an item under a partition key."""
     return bucket.ordered("p") if key == "ordered" else bucket
+
+
+def _is_odd(stored, item):
+    is_by_city = (stored["field"] or stored["each"]) in (None, "home.city")
+    return bool(item) and is_by_city and item["home"]["city"] == ODD_CITY
 
 
 def _refuse(events):

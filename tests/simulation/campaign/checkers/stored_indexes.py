@@ -62,14 +62,13 @@ class Lifetime:
 
 
 class Query(NamedTuple):
-    """One that has returned. If its handle ``declares`` the index, that need not be stored."""
+    """One that has returned."""
 
     name: str
     value: Any
     began: float
     ended: float
     found: list[tuple[str, Item]]
-    declares: bool = False
 
 
 class IndexHistory:
@@ -138,8 +137,6 @@ class IndexHistory:
             if item not in self.possible(key, *interval):
                 yield f"a query shows a value that {key} did not have: {query}"
         named = [it for it in self.lifetimes.values() if it.name == query.name]
-        if query.declares and not any(it.serves(*interval) for it in named):
-            return
         faults = [self._fault(query, it) for it in named if it.may_serve(*interval)]
         if all(faults):
             yield f"{faults[0] if faults else 'no index was ready for a query'}: {query}"
