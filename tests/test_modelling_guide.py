@@ -25,6 +25,11 @@ def guide():
     return functions_in(CODE, dynamokv=dynamokv)
 
 
+def create_indexes(guide, kv):
+    guide.users(kv).create_index(guide.by_email())
+    guide.invoices(kv).create_index(guide.unpaid())
+
+
 def split(ring, minority):
     """Cut these members off. Returns a member of each side."""
     ring[0].counters("views").incr("tea")
@@ -59,6 +64,7 @@ def register(guide, kv):
 def test_both_sides_of_a_split_write_and_agree_afterwards(guide, size, level, minority):
     """Over all splits of five members, each key meets a side with each number of owners."""
     with Ring(size, consistency=level) as ring:
+        create_indexes(guide, ring[0])
         sides = split(ring, minority)
         for name, kv in zip("ab", sides, strict=True):
             kv.bucket("profiles").put("ada", name)
@@ -105,6 +111,7 @@ def test_a_lone_member_refuses_all_writes(guide):
 
 def test_a_job_whose_worker_crashes_runs_again_with_the_same_key(guide):
     with Ring(3, consistency="SLOPPY_QUORUM") as ring:
+        create_indexes(guide, ring[0])
         keys = []
 
         def charge_and_crash(key, _order):

@@ -27,6 +27,7 @@ VIEWS = "/products/tea/views"
 @pytest.fixture
 def kv():
     with Ring(1) as ring:
+        asyncio.run(service.store_indexes(ring[0].asynchronous))
         yield ring[0]
 
 
@@ -136,7 +137,6 @@ def test_an_address_belongs_to_one_customer_until_it_is_changed(kv):
 
 
 def test_a_script_cannot_bypass_the_indexes(kv):
-    asyncio.run(service.store_indexes(kv.asynchronous))
     kv.atomic("users")["ada"] = {"email": "a@example.com"}
     assert ask(kv, "PUT", "/customers/bob", json={"email": "A@example.com"}).status_code == 409
     with pytest.raises(dynamokv.UsageError, match="status"):
@@ -164,6 +164,7 @@ def test_both_sides_of_a_split_take_orders_and_views(first):
     provider = Provider()
     with Ring(5, consistency="SLOPPY_QUORUM") as ring:
         members = [*ring.nodes[first:], *ring.nodes[:first]]
+        asyncio.run(service.store_indexes(members[0].asynchronous))
         place(members[0], 0)
         ring.advance(1)
         ring.partition(members[:2], members[2:])

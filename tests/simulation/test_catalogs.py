@@ -29,7 +29,6 @@ VIEWS = {
         View(ITEMS, READY, [REFUSED]),
         "a created index does not answer",
     ),
-    "merely declared": ("", View(ITEMS, {}, [PART]), ""),
     "a part after a loss": ("stored", View(ITEMS, {}, [PART]), "a query of a lost index is wrong"),
     "building again": ("ready", View(ITEMS, BUILDING), "a created index is not ready"),
     "a part after a drop": (

@@ -32,6 +32,7 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv import errors
+from dynamokv.api.atomic.pacing import within_rate
 from dynamokv.api.indexes.index_catalog import IndexCatalog, StoredIndex, load
 from dynamokv.api.indexes.index_definitions import Index
 from dynamokv.api.indexes.index_entries import (
@@ -286,10 +287,19 @@ class IndexUpkeep:
             if subject in self._results or not is_doubted:
                 return
         catalogs = self._scope.catalogs
-        result = self._results[subject] = yield from start(catalogs.session())
+        now = self._scope.clock.monotonic
+        deadline = now() + self._scope.budget_ms / 1000
+
+        def wait(seconds: float, reason: str) -> Iterator[float]:
+            """Under a rate limit, a trial that began again at each refusal might never end."""
+            if now() + seconds > deadline:
+                raise errors.Overloaded(reason)
+            yield seconds
+
+        result = self._results[subject] = yield from within_rate(start(catalogs.session()), wait)
         if len(catalogs.trials) > BUCKETS_MAX:
             catalogs.trials.clear()
-        until = inf if result.is_final else self._scope.clock.monotonic() + TRIAL_SECONDS
+        until = inf if result.is_final else now() + TRIAL_SECONDS
         catalogs.trials[self._prefix, subject] = result, until
 
     def learn(self, refused_version: int, until: float) -> Call[None]:
@@ -337,6 +347,8 @@ class IndexUpkeep:
 
     def is_due(self) -> bool:
         """Whether it is time to ``refresh``."""
+        if self.known is _UNKNOWN:
+            return bool(self._scope.indexes)  # the write would be refused without the catalog
         return self.known.due < inf and self.known.due <= self._scope.clock.monotonic()
 
     def refresh(self) -> Call[None]:
@@ -345,7 +357,8 @@ class IndexUpkeep:
         self.known.due = now + REFRESH_SECONDS
         with suppress(errors.QuorumError, errors.Overloaded):
             # With the deadline ``now``, the read gets the shortest timeout.
-            self.note((yield from self._load(now)))
+            if not self.note(catalog := (yield from self._load(now))) and self.known is _UNKNOWN:
+                self._remember(catalog, 0)
 
     def _load(self, until: float) -> Call[IndexCatalog]:
         # Only requests with equal timeouts share a message.

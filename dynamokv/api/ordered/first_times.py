@@ -20,10 +20,14 @@ def is_noted(scope: Scope, action: Hashable) -> bool:
 
 def note_if_first(scope: Scope, action: Hashable) -> bool:
     """Note that this process does this in this bucket. Returns whether it is the first time."""
-    # ``lookups`` tells simulated processes apart.
-    if (entry := (scope.lookups, scope.cluster, scope.bucket, action)) in _done:
+    if (entry := _entry(scope, action)) in _done:
         return False
     if len(_done) >= REMEMBERED_MAX:
         _done.clear()
     _done.add(entry)
     return True
+
+
+def _entry(scope: Scope, action: Hashable) -> Hashable:
+    # ``lookups`` tells simulated processes apart.
+    return scope.lookups, scope.cluster, scope.bucket, action

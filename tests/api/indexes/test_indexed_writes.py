@@ -21,7 +21,7 @@ from dynamokv.api.plumbing.drivers import run
 from dynamokv.api.plumbing.held_keys import HeldKeys
 from dynamokv.api.transactions.request_receipts import RequestReceipt
 from tests.support.handles import scope_of, session_of
-from tests.support.indexed import indexed, put_as_declared
+from tests.support.indexed import put_as_declared
 
 EMAIL = Index("email", field="email", unique=True)
 TAG = Index("tag", each="tags")

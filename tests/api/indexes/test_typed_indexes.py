@@ -25,6 +25,7 @@ from pydantic import (
 from typing_extensions import TypedDict
 
 from dynamokv import Index, IndexNotReady, InvalidValue, UniqueViolation, UsageError
+from dynamokv.testing import Ring
 from tests.support.indexed import indexed
 
 NEVER, TEXT = "is never stored", "is stored as text"
@@ -263,3 +264,12 @@ def test_a_match_that_does_not_fit_raises_after_the_others(simulated, key, limit
         read_pages()
     fitting = sorted({*"abcde"} - {*unfit}, reverse=reverse)
     assert [it.key for it in found] == fitting[: len(found) if limit else None]
+
+
+def test_the_first_write_of_a_class_passes_under_a_rate_limit():
+    with Ring(1, partitions=8) as ring:
+        indexed(ring[0], "users", [EMAIL]).batch_put({it: {"email": it} for it in "abcdef"})
+        ring[0].limit_rate(10)
+        ring[0].atomic("users", type=User).batch_put({"g": User("g")})
+        ring[0].limit_rate(None)
+        assert ring[0].atomic("users").check_index("email") == (7, 0, 0, [])
