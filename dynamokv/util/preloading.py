@@ -21,7 +21,7 @@ LEFT_OUT: Final = frozenset(
 )
 """The folders that an application imports itself, or that need an optional package."""
 
-STANDARD_MODULES: Final = ("encodings.idna", "shutil", "tomllib", "uuid")
+STANDARD_MODULES: Final = ("encodings.idna", "shutil", "tomllib", "uuid", "zoneinfo")
 """Those of the standard library that only some members and calls import."""
 
 

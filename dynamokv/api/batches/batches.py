@@ -40,14 +40,22 @@ from dynamokv.api.plumbing.markers import unshared
 from dynamokv.api.plumbing.replies import error_of, put_error, receipt_of
 from dynamokv.api.plumbing.updates import revision
 from dynamokv.api.receipts import REPLACE_NOTHING, BatchResult, Entry, Receipt
-from dynamokv.api.serializers.values import encode_value, evictable_value
+from dynamokv.api.serializers.values import (
+    JOINED_MIN,
+    decode_value,
+    decode_values,
+    encode_value,
+    evictable_value,
+)
 from dynamokv.api.siblings.resolvers import keep_all
 from dynamokv.api.typed.revisions import may_lack_fields
 from dynamokv.records.context import SEAL_BYTES
+from dynamokv.records.key_kinds import KeyKind
+from dynamokv.records.record import lasting_value
 from dynamokv.runtime.calls.reservation import Reservation, ReservedNames
 from dynamokv.types import SLOPPY
 from dynamokv.util.durations import Duration
-from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.interrupts import ignoring, raise_interrupt
 from dynamokv.wire import messages as m
 
 Decode: TypeAlias = Callable[[Key, m.GetDone, int], Any]
@@ -91,6 +99,9 @@ def batch_get(
     # An unhashable default, such as a list, may be changed. So each missing key gets a copy.
     if type(default).__hash__ is None:
         value_of = partial(_with_own_default, value_of)
+    small: dict[Key, bytes] = {}
+    if len(names) >= JOINED_MIN and scope.kind is not KeyKind.COUNTER:
+        value_of = partial(_setting_aside, small, value_of)
     missed = yield from _collect_copies(session, scope, names, default, result, level, value_of)
     if missed:
         # With this resolver, siblings raise a ``SiblingsError``, which has to carry their context.
@@ -98,7 +109,45 @@ def batch_get(
         yield from _read(
             session, scope, names, missed, level, timeout, value, result, sealed=sealed
         )
+    if small:
+        yield from _decode_together(scope, small, result)
     return result
+
+
+def _setting_aside(
+    small: dict[Key, bytes],
+    value_of: ValueOf,
+    scope: Scope,
+    record: bytes,
+    default: Any,
+    seal: bytes,
+    key: Key,
+) -> Any:
+    """``value_of``, but the usual small value goes into ``small``, for ``_decode_together``."""
+    if 0 < len(record) <= LOOKUP_BYTES and (stored := lasting_value(record)) is not None:
+        small[key] = stored
+        return None
+    return value_of(scope, record, default, seal, key)
+
+
+def _decode_together(scope: Scope, small: dict[Key, bytes], result: BatchResult[Any]) -> Call[None]:
+    """Put these values into the result, a step at a time."""
+    keys, stored = [*small], [*small.values()]
+    step = STEP_BYTES // LOOKUP_BYTES
+    for start in range(0, len(keys), step):
+        if start:
+            yield NEXT_ROUND_SECONDS
+        some = keys[start : start + step]
+        with ignoring(errors.SerializationError):
+            values = decode_values(stored[start : start + step], scope.serializer)
+            result.update(zip(some, values, strict=True))
+            continue
+        for key in some:  # each key fails alone
+            try:
+                result[key] = decode_value(small[key], scope.serializer)
+            except errors.SerializationError as error:
+                del result[key]
+                result.errors[key] = error
 
 
 def _with_own_default(

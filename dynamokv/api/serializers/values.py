@@ -123,7 +123,7 @@ _HAS_DETAILS: Final = b"\0"
 _LONG_ARRAY_HEAD: Final = b"\x9a"
 """In CBOR: an array whose length follows in 32 bits."""
 
-_JOINED_MIN: Final = 16
+JOINED_MIN: Final = 16
 _JOINED_MEAN_BYTES_MAX: Final = 256
 """``decode_values`` joins values that are this many and this small. For others, the copies cost
 more than the calls that they save."""
@@ -482,7 +482,7 @@ def _load_joined(stored: Sequence[bytes]) -> list[Any] | None:
     """Decode the values as one array, in which each is followed by its mark, so that a damaged one
     cannot run into the next. None if they must be decoded one by one."""
     count = len(stored)
-    if count < _JOINED_MIN or sum(map(len, stored)) > count * _JOINED_MEAN_BYTES_MAX:
+    if count < JOINED_MIN or sum(map(len, stored)) > count * _JOINED_MEAN_BYTES_MAX:
         return None
     if not all(map(bytes.endswith, stored, repeat(_DEFAULT))):
         return None

@@ -10,6 +10,7 @@ import pytest
 import dynamokv
 from dynamokv import limits
 from dynamokv.api.batches import batches
+from dynamokv.testing import Ring
 
 KEYS = [str(it) for it in range(100)]
 STEP_KEYS = 8
@@ -56,3 +57,13 @@ async def test_each_step_of_a_batch_has_a_bounded_number_of_keys(monkeypatch, ki
         assert [*(await bucket.batch_get(KEYS, **options)).items()] == [*items.items()]
         rounds.cancel()
     assert 0 < max(serializer.counts.values()) <= 3 * STEP_KEYS
+
+
+def test_a_value_that_cannot_be_read_fails_alone_among_those_decoded_together(monkeypatch):
+    monkeypatch.setattr(batches, "STEP_BYTES", 20 * batches.LOOKUP_BYTES)
+    with Ring(1, partitions=8) as ring:
+        ring[0].bucket("b").batch_put({key: [int(key)] for key in KEYS} | {"50": "no list"})
+        found = ring[0].bucket("b", type=list[int]).batch_get(["none", *KEYS], partial=True)
+    assert [*found.items()] == [("none", None), *((it, [int(it)]) for it in KEYS if it != "50")]
+    assert [*found.errors] == ["50"]
+    assert isinstance(found.errors["50"], dynamokv.InvalidValue)
