@@ -411,8 +411,8 @@ class BackupDamaged(BackupError):
 
 
 class NoSnapshot(BackupError):
-    """A backup or an export with ``require_snapshot`` could not read the atomic keys at one
-    instant. The message says why."""
+    """A backup or an export could not read the atomic keys at one instant. The message says why.
+    A backup is kept nevertheless, and marked. ``accept_no_snapshot=True`` accepts such a copy."""
 
 
 class ChangeError(DynamoKVError):

@@ -16,6 +16,8 @@ Rules:
       by their keys.
     - Only atomic keys in changed partitions need a snapshot. An unchanged partition has stayed as
       it was before this backup began, so it shows the instant of that beginning.
+    - If no snapshot lasts, the backup is made without one, because a full or damaged ring needs it
+      most. It is marked, and unless the caller accepts that, it is an error and deletes no backup.
 """
 
 from __future__ import annotations
@@ -30,16 +32,17 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.backup.catalog import BackupManifest, Catalog
 from dynamokv.backup.earlier import Earlier
-from dynamokv.backup.targets import Target, open_target
+from dynamokv.backup.pruning import prune
+from dynamokv.backup.targets import open_target
 from dynamokv.backup.writer import BackupWriter
-from dynamokv.bulk.attempts import read_at_one_instant
+from dynamokv.bulk.attempts import no_snapshot, read_snapshot, warn_of_no_snapshot
 from dynamokv.bulk.hinted_writes import warn_of_hints
 from dynamokv.bulk.pace import Pacer
 from dynamokv.bulk.progress import SHARE, Progress, Report
 from dynamokv.bulk.ring_rows import RingRows
 from dynamokv.bulk.snapshot import SnapshotLost
 from dynamokv.bulk.snapshot_rows import OrdinaryRows
-from dynamokv.errors import BackupDamaged, UsageError, repr_of
+from dynamokv.errors import UsageError, repr_of
 from dynamokv.records import record as records
 from dynamokv.records.keys import ROW_PREFIX_BYTES, is_atomic_name, partition_of
 from dynamokv.util.classes import NamedTuple
@@ -77,24 +80,24 @@ def create(
     *,
     keep: int | None = None,
     share: float = SHARE,
-    require_snapshot: bool = False,
+    accept_no_snapshot: bool = False,
     progress: Report = lambda _: None,
 ) -> Summary:
     """Make an incremental backup of the whole ring, which keeps serving requests meanwhile.
 
-    Its atomic keys are of one instant, from a snapshot. It logs a warning if it had to do without
-    one, or if it may miss sloppy writes that still wait in hints.
+    Its atomic keys are of one instant, from a snapshot. It logs a warning if it may miss sloppy
+    writes that still wait in hints.
 
     Args:
         store: a member or client of the ring.
         place: the backup target: a directory, or ``s3://BUCKET/PATH``. Values that earlier backups
             have stored there are not copied again.
-        keep: the number of backups to retain, including the new backup. Older backups are deleted,
-            except the last one that has a snapshot. None retains all.
+        keep: the number of this ring's backups to retain, including the new backup. Backups without
+            a snapshot, or with a missing file, displace no others. None retains all.
         share: the fraction of time spent sending requests, above 0 and at most 1, while the ring's
             other requests are slowed down. The backup pauses for the rest. On an idle ring, it
             never pauses.
-        require_snapshot: fail in place of making a backup without a snapshot.
+        accept_no_snapshot: return normally if the backup had to do without a snapshot.
         progress: called with a ``Progress`` after each page of keys. If a snapshot is lost, the
             reports begin again at 0.
 
@@ -104,7 +107,7 @@ def create(
     Raises:
         UsageError: an argument is invalid.
         BackupError: the target cannot be read or written.
-        NoSnapshot: with ``require_snapshot``. No backup was completed, and none was deleted.
+        NoSnapshot: the backup has no snapshot. It is kept and marked, and no other was deleted.
         DiskFull: the target directory is out of space.
         QuorumError, Overloaded: the ring did not answer for two minutes. The next backup reuses the
             data that was already copied.
@@ -116,12 +119,20 @@ def create(
     pace = Pacer(store, share)
     with closing(open_target(place, writes=True)) as target:
         warn_of_hints(store, "backup")
-        backup = _Backup(target, Internals(store).clock.wall_ms(), progress)
-        rows = OrdinaryRows(store, pace)
-        name, manifest = backup.attempt_if_ordinary(rows) or read_at_one_instant(
-            store, pace, backup.attempt, task="backup", required=require_snapshot
-        )
-        pruned = _pruned(Catalog(target), name, keep)
+        catalog = Catalog(target)
+        backup = _Backup(catalog, Internals(store).clock.wall_ms(), progress)
+        try:
+            written = backup.attempt_if_ordinary(OrdinaryRows(store, pace))
+            name, manifest = written or read_snapshot(store, pace, backup.attempt, "backup")
+        except SnapshotLost as lost:
+            name, manifest = backup.attempt(RingRows(store, pace))
+            if not accept_no_snapshot:
+                outcome = f". It is kept as {name}, and no older backup was deleted"
+                raise no_snapshot("backup", lost.reason, outcome) from None
+            warn_of_no_snapshot("backup", lost.reason)
+        catalog.refresh()
+        catalog.check(manifest)
+        pruned = prune(catalog, name, keep)
         progress(Progress(1.0, manifest.keys, backup.copied))
     made = Summary(name, manifest.keys, backup.read, backup.copied, manifest.needed_bytes, pruned)
     made.consistent = bool(manifest.consistent)
@@ -136,9 +147,9 @@ class _Backup:
         read, copied: the keys read and the bytes written by the attempts that have ended.
     """
 
-    def __init__(self, target: Target, began_ms: int, progress: Report) -> None:
+    def __init__(self, catalog: Catalog, began_ms: int, progress: Report) -> None:
         self.read = self.copied = 0
-        self._target = target
+        self._catalog = catalog
         self._began_ms = began_ms
         self._progress = progress
 
@@ -154,7 +165,8 @@ class _Backup:
         return self._write(rows, name, earlier)
 
     def _begin(self, rows: RingRows) -> tuple[str, Earlier]:
-        catalog = Catalog(self._target)
+        catalog = self._catalog
+        catalog.refresh()
         name = catalog.new_name(self._began_ms)
         ring_id, _ = rows.ring
         return name, Earlier(catalog, ring_id, self._began_ms, rows.confirmed)
@@ -162,7 +174,8 @@ class _Backup:
     def _write(self, rows: RingRows, name: str, earlier: Earlier) -> tuple[str, BackupManifest]:
         ring = rows.ring
         clock = rows.scope.clock
-        with closing(BackupWriter(self._target, name)) as writer:
+        target = self._catalog.target
+        with closing(BackupWriter(target, name)) as writer:
             copier = _Copier(rows, writer, earlier)
             try:
                 for done in copier.steps():
@@ -175,18 +188,12 @@ class _Backup:
             except SnapshotLost:
                 writer.flush()  # The next attempt reuses what this one has copied.
                 raise
+            except (KeyboardInterrupt, SystemExit):
+                target.interrupt()  # or closing the writer would wait for a store that hangs
+                raise
             finally:
                 self.read += copier.read
                 self.copied += writer.copied
-
-
-def _pruned(catalog: Catalog, name: str, keep: int | None) -> list[str]:
-    try:
-        return catalog.prune(keep)
-    except BackupDamaged as error:
-        raise BackupDamaged(
-            f"the backup {name} is complete, but old backups were not deleted, because {error}"
-        ) from error
 
 
 class _Copier:

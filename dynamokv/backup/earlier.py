@@ -21,7 +21,8 @@ Rules:
       values are copied, so that pruning can free its space.
     - A backup refers to a bounded number of others, because a restore keeps a frame of each in
       memory. Beyond the bound, the values of the smaller half of them are copied.
-    - What is damaged or gone counts as if it had never been copied.
+    - What is damaged, gone or unreadable counts as if it had never been copied. So each data file
+      is checked before the new backup refers to it.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ from typing import Final
 
 from dynamokv.backup import frames, lists
 from dynamokv.backup.catalog import BackupManifest, Catalog, damaged
+from dynamokv.backup.folders import AccessDenied
 from dynamokv.backup.frames import BackupFileKind
 from dynamokv.backup.lists import ListedKey
 from dynamokv.backup.partitions import Extent, Partition
@@ -50,7 +52,7 @@ REFERRED_MAX: Final = 64
 
 _log = get_logger("dynamokv.backup")
 
-_COPIED_AGAIN: Final = "an earlier backup is damaged, so its keys are copied again: %s"
+_COPIED_AGAIN: Final = "an earlier backup cannot be read, so its keys are copied again: %s"
 
 
 class Earlier:
@@ -104,7 +106,7 @@ class Earlier:
         while self._next is not None and self._next.key < key:
             self._next = next(self._entries, None)
         entry = self._next
-        if entry is None or entry.key != key or entry.frame.file not in self._usable:
+        if entry is None or entry.key != key or not self._may_refer_to(entry.frame.file):
             return None
         if entry.record == record != UNSETTLED_HEAD:
             return entry
@@ -128,12 +130,15 @@ class Earlier:
             raise damaged(name, error) from error
         return found
 
+    def _may_refer_to(self, data_file: str) -> bool:
+        return data_file in self._usable and self._catalog.is_sound(data_file)
+
     def _last_of(self, ring: bytes) -> tuple[str, BackupManifest | None]:
         """The name and the manifest of the last sound backup of the ring with this id."""
         for name in reversed(self._catalog.finished):
             try:
                 manifest = self._catalog.manifest(name)
-            except BackupDamaged as error:
+            except (BackupDamaged, AccessDenied) as error:
                 _log.warning(_COPIED_AGAIN, error)
                 continue
             if manifest.ring == ring:
@@ -154,14 +159,14 @@ class Earlier:
             if present
             and it.fingerprint == present
             and not 0 < it.expires_ms <= wall_ms
-            and self._usable.issuperset(it.needed)
+            and all(map(self._may_refer_to, it.needed))
             and all(map(self._is_sound, it.extents))
         }
 
     def _is_sound(self, extent: Extent) -> bool:
         try:
             return extent.file in self._usable and bool(self.frames_at(extent))
-        except BackupDamaged:
+        except (BackupDamaged, AccessDenied):
             return False  # reported when its keys are looked for
 
     def _merged(self, extents: list[Extent]) -> Iterator[ListedKey]:
@@ -174,7 +179,7 @@ class Earlier:
                     if entry.key > last:
                         last = entry.key
                         yield entry
-            except BackupDamaged as error:
+            except (BackupDamaged, AccessDenied) as error:
                 if extent.file not in reported:
                     reported.add(extent.file)
                     _log.warning(_COPIED_AGAIN, error)

@@ -1,8 +1,8 @@
 """S3-compatible object stores as backup targets, through the library obstore.
 
 Rules:
-    - Credentials, region and endpoint come from the usual ``AWS_...`` variables, and never from the
-      URL. A URL is printed in logs and seen in lists of processes.
+    - Credentials, region and endpoint come from variables and profiles (``s3_settings.py``), and
+      never from the URL. A URL is printed in logs and seen in lists of processes.
     - An object appears whole when its upload has ended, so it needs no temporary name.
     - Only list, get, put and delete of single objects are used. Not every store has bulk deletes or
       multipart uploads.
@@ -11,60 +11,62 @@ Rules:
       is reported at once.
     - obstore refuses a whole listing for one key that is no valid path, such as ``notes//a``. The
       folders of backups are then listed one by one.
-    - Errors name the bucket, the HTTP status and the store's error code. The text of the library,
-      which may have headers of the request, stays in the cause.
+    - Uploads get a checksum once the store has asked for one, as a bucket with Object Lock does.
+      Some other stores refuse that header.
+    - Each request runs on a thread of its own. obstore looks for no signals while it waits, so
+      Ctrl-C would have no effect on a store that hangs.
 """
 
 from __future__ import annotations
 
-import os
+import asyncio
 import re
+import sys
+import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import wait
 from contextlib import suppress
+from datetime import timedelta
 from itertools import chain
+from math import inf
 from typing import Any, Final, TypeVar
 
+from dynamokv.backup import frames, s3_errors
 from dynamokv.backup.folders import BACKUP_NAME, AccessDenied
+from dynamokv.backup.s3_errors import InvalidObjectKey
+from dynamokv.backup.s3_settings import store_options
+from dynamokv.bulk.background import in_background
 from dynamokv.errors import BackupError, UsageError
+from dynamokv.util import forks
 
 T = TypeVar("T")
 
 TIMEOUT: Final = "5 minutes"
 """Of one request: 32 MiB at a megabit a second."""
 
+SILENCE: Final = "30 seconds"
+"""How long a store may send nothing. Uploads are exempt, because it is silent until they end."""
+
 PAUSES_SECONDS: Final = (0.25, 0.5, 1, 2, 4, *[8] * 15)
-"""Before each retry of a request: two minutes in all, as for requests to the ring."""
+"""Before each retry of a request: two minutes in all, as for requests to the ring. No retry begins
+later than that after the first failure, however long the attempts take."""
 
 QUICK_RETRIES: Final = 2
-"""Retries that obstore makes itself, within a second. They also cover requests for credentials."""
+QUICK_RETRY_TIME: Final = timedelta(seconds=10)
+"""Retries that obstore makes itself, and only this soon. They also cover requests for
+credentials."""
 
-_URL: Final = re.compile(
-    r"s3://([A-Za-z0-9][A-Za-z0-9.-]+[A-Za-z0-9])(?:/([^?#]*))?", re.IGNORECASE
-)
-_ENDPOINT: Final = re.compile(r"https?://[^\s/]\S*", re.IGNORECASE)
-_ENDPOINT_VARIABLES: Final = ("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT")
-_STATUS: Final = re.compile(r"status code: (\d{3})")
-_CODE: Final = re.compile(r"<Code>([\w.]{1,64})</Code>")
-_KEY: Final = re.compile(r'Path "(.*?)"')
+LOOK_SECONDS: Final = 0.1
+"""While a request waits, the time between two looks for an interrupt."""
 
-_BUSY_STATUSES: Final = ("408", "429", "500", "502", "503", "504")
-_BUSY_CODES: Final = ("RequestTimeout", "OperationAborted", "SlowDown")
+PROBE_SECONDS: Final = 5.0
+"""The wait for obstore's threads to answer from memory, which takes a millisecond if they exist."""
 
-_CHECK_ALL: Final = (
-    "check the bucket, the network, and the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, "
-    "AWS_REGION and AWS_ENDPOINT_URL"
-)
-_CURES: Final = {
-    "NoSuchBucket": "create the bucket, or correct its name",
-    "NoSuchKey": "the object was deleted; use another backup",
-    "AccessDenied": "allow these credentials to list, get, put and delete objects there",
-    "InvalidObjectState": "the object is archived; restore it from its storage class first",
-}
+_URL: Final = re.compile(r"s3://([A-Za-z0-9][\w.-]+[A-Za-z0-9])(?:/([^?#]*))?", re.I | re.ASCII)
 
-
-class _InvalidKey(BackupError):
-    """A listing has met a key that obstore cannot represent."""
+_working: Final = set[forks.HomeProcess]()
+"""The processes in which obstore is known to have its threads."""
 
 
 class ObjectStoreTarget:
@@ -78,41 +80,21 @@ class ObjectStoreTarget:
                 "invalid object store URL: use s3://BUCKET/PATH, and put the credentials in "
                 "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
             )
-        for variable in _ENDPOINT_VARIABLES:
-            # obstore panics at the first request to such an endpoint.
-            if (endpoint := os.environ.get(variable)) and not _ENDPOINT.fullmatch(endpoint):
-                raise UsageError(
-                    f"{variable} must be a URL without blanks, such as https://HOST:PORT or "
-                    "http://HOST:PORT"
-                )
-        try:
-            import obstore
-            from obstore.store import S3Store
-        except ImportError:
-            raise UsageError(
-                "backups to an object store need the package obstore: pip install 'dynamokv[s3]'"
-            ) from None
         self._url = url.rstrip("/")
-        self._library: Any = obstore
+        self._library = _obstore()
+        self._options = store_options(found[1])
+        self._options |= {"bucket": found[1], "prefix": (found[2] or "").strip("/") or None}
         self._has_answered = False
-        # The endpoints of AWS have encryption. One that the user has set may do without.
-        options: Any = {"allow_http": True, "timeout": TIMEOUT}
-        try:
-            self._store = S3Store(
-                found[1],
-                prefix=(found[2] or "").strip("/") or None,
-                client_options=options,
-                retry_config={"max_retries": QUICK_RETRIES},
-                disable_bulk_delete=True,
-            )
-        except Exception as error:  # obstore raises its own errors, and built-in ones
-            raise self._explained("cannot be used", error) from error
+        self._interrupted = threading.Event()
+        self._store = self._connect({"read_timeout": SILENCE})
+        self._uploads = self._connect({})
+        self._sends_checksums = False
 
     def names(self) -> dict[str, int]:
         """See ``Target``."""
         try:
             objects = self._below(None)
-        except _InvalidKey:
+        except InvalidObjectKey:
             objects = list(self._by_folder(None))
         return {meta["path"]: meta["size"] for meta in objects}
 
@@ -126,12 +108,29 @@ class ObjectStoreTarget:
 
         return self._request(f"has no readable file {name}", get)
 
+    def is_sound(self, name: str) -> bool:
+        """See ``Target``. The store checks its objects itself, so only the header is read."""
+        try:
+            header = self.read(name, 0, frames.HEADER_BYTES)
+            frames.check_header(header, frames.BackupFileKind.DATA)
+        except (AccessDenied, ValueError):
+            return False
+        return True
+
     def write(self, name: str, data: bytes) -> None:
         """See ``Target``."""
-        self._request(
-            "cannot be written",
-            lambda: self._library.put(self._store, name, data, use_multipart=False),
-        )
+
+        def put() -> None:
+            try:
+                self._library.put(self._uploads, name, data, use_multipart=False)
+            except Exception as error:  # obstore raises its own errors, and built-in ones
+                if self._sends_checksums or not s3_errors.wants_checksum(error):
+                    raise
+                self._sends_checksums = True
+                self._uploads = self._connect({}, checksum_algorithm="sha256")
+                put()
+
+        self._request("cannot be written", put)
 
     def delete(self, name: str) -> None:
         """See ``Target``."""
@@ -142,8 +141,24 @@ class ObjectStoreTarget:
 
         self._request(f"cannot delete {name}", delete)
 
+    def interrupt(self) -> None:
+        """See ``Target``."""
+        self._interrupted.set()
+
     def close(self) -> None:
         """See ``Target``."""
+
+    def _connect(self, client: dict[str, Any], **config: Any) -> Any:
+        # The endpoints of AWS have encryption. One that the user has set may do without.
+        client = self._options["client_options"] | {"allow_http": True, "timeout": TIMEOUT} | client
+        try:
+            return self._library.store.S3Store(
+                **self._options | config | {"client_options": client},
+                retry_config={"max_retries": QUICK_RETRIES, "retry_timeout": QUICK_RETRY_TIME},
+                disable_bulk_delete=True,
+            )
+        except Exception as error:  # as above
+            raise s3_errors.explained(f"{self._url} cannot be used", error) from error
 
     def _below(self, folder: str | None, after: str | None = None) -> list[Any]:
         """The objects of backups in a folder, at any depth, whose keys sort behind ``after``."""
@@ -160,7 +175,7 @@ class ObjectStoreTarget:
             found = self._request(
                 "cannot be listed", lambda: self._library.list_with_delimiter(self._store, folder)
             )
-        except _InvalidKey:
+        except InvalidObjectKey:
             # The folder has a part named "", "." or "..". These sort before all names of backups.
             yield from self._below(folder, after=f"{folder}/0" if folder else "0")
             return
@@ -173,46 +188,58 @@ class ObjectStoreTarget:
     def _request(self, failure: str, send: Callable[[], T]) -> T:
         """The result of a request, which has to be repeatable."""
         pauses = iter(PAUSES_SECONDS)
-        while True:
-            try:
-                result = send()
-            except Exception as error:  # as above
-                pause = next(pauses, None) if self._may_pass(error) else None
-                if pause is None:
-                    raise self._explained(failure, error) from error
-                time.sleep(pause)
-            else:
+        until = inf
+        while not self._interrupted.is_set():
+            attempt = in_background(send)
+            while not (attempt.done() or self._interrupted.is_set()):
+                wait([attempt], LOOK_SECONDS)
+            if not attempt.done():
+                break
+            # The error may also be a panic of obstore, which is no ``Exception``.
+            if (error := attempt.exception()) is None:
                 self._has_answered = True
-                return result
+                return attempt.result()
+            until = min(until, time.monotonic() + sum(PAUSES_SECONDS))
+            pause = next(pauses, None) if self._may_pass(error) else None
+            if pause is None or time.monotonic() > until:
+                raise s3_errors.explained(f"{self._url} {failure}", error) from error
+            self._pause(pause)
+        raise BackupError(f"{self._url} {failure}, because the backup was interrupted")
 
-    def _may_pass(self, error: Exception) -> bool:
+    def _pause(self, seconds: float) -> None:
+        self._interrupted.wait(seconds)
+
+    def _may_pass(self, error: BaseException) -> bool:
         """Whether a later attempt may succeed."""
-        return _is_busy(error) or (self._has_answered and "HTTP error" in str(error))
-
-    def _explained(self, failure: str, error: Exception) -> BackupError:
-        start = f"{self._url} {failure}"
-        status = _found(_STATUS, error)
-        code = _found(_CODE, error)
-        if isinstance(error, self._library.exceptions.InvalidPathError):
-            return _InvalidKey(
-                f"{start}, because the key {_found(_KEY, error)!r} is no valid path: rename that "
-                "object, or give the backups a path of their own"
-            )
-        if not status:
-            reason = "no answer" if "HTTP error" in str(error) else type(error).__name__
-            return BackupError(f"{start} ({reason}): {_CHECK_ALL}")
-        kind = AccessDenied if code in ("AccessDenied", "InvalidObjectState") else BackupError
-        cure = _CURES.get(code, _CHECK_ALL)
-        if _is_busy(error):
-            cure = "the store was busy or failing for two minutes; try again later"
-        return kind(f"{start} ({f'HTTP {status} {code}'.strip()}): {cure}")
+        return s3_errors.is_busy(error) or (self._has_answered and s3_errors.is_unanswered(error))
 
 
-def _is_busy(error: Exception) -> bool:
-    return _found(_STATUS, error) in _BUSY_STATUSES or _found(_CODE, error) in _BUSY_CODES
+def _obstore() -> Any:
+    """The library, if it works in this process. Raises ``UsageError``."""
+    may_be_inherited = "obstore" in sys.modules and forks.origin() not in _working
+    try:
+        import obstore.store
+    except ImportError:
+        raise UsageError(
+            "backups to an object store need the package obstore: pip install 'dynamokv[s3]'"
+        ) from None
+    if may_be_inherited and not in_background(lambda: asyncio.run(_has_threads(obstore))).result():
+        raise UsageError(
+            "object stores cannot be used in a forked process whose parent has used one, because a "
+            "fork does not copy the threads of obstore: use them only after the fork, or run "
+            "`python -m dynamokv` as a subprocess"
+        )
+    _working.add(forks.origin())
+    return obstore
 
 
-def _found(pattern: re.Pattern[str], error: Exception) -> str:
-    """A part of the error's text, which is the only place where obstore gives it."""
-    found = pattern.search(str(error))
-    return found[1] if found else ""
+async def _has_threads(obstore: Any) -> bool:
+    """obstore starts its threads once, at its first request. Without them, every request waits for
+    ever, because its timers need them too. The application itself may have made that request."""
+    try:
+        await asyncio.wait_for(
+            obstore.put_async(obstore.store.MemoryStore(), "a", b""), PROBE_SECONDS
+        )
+    except TimeoutError:
+        return False
+    return True

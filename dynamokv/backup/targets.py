@@ -20,6 +20,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, Protocol
 
+from dynamokv.backup import frames
 from dynamokv.backup.folders import BACKUP_NAME, AccessDenied
 from dynamokv.backup.frames import MAGIC
 from dynamokv.errors import BackupError, DataDirLocked, DiskFull, StorageError, UsageError
@@ -46,11 +47,17 @@ class Target(Protocol):
         """Read ``size`` bytes from ``offset``; by default all. Raises ``BackupError``, or its
         subclass ``AccessDenied``."""
 
+    def is_sound(self, name: str) -> bool:
+        """Whether a data file can be read now, and is undamaged."""
+
     def write(self, name: str, data: bytes) -> None:
         """Create a file. It is durable on return. Raises ``BackupError``."""
 
     def delete(self, name: str) -> None:
         """Delete a file, unless it is gone. It does not come back."""
+
+    def interrupt(self) -> None:
+        """Let the calls of other threads fail, if they might otherwise wait for long."""
 
     def close(self) -> None:
         """Release the target's lock, if there is one."""
@@ -124,6 +131,16 @@ class DirectoryTarget:
             file.seek(offset)
             return file.read() if size is None else file.read(size)
 
+    def is_sound(self, name: str) -> bool:
+        """See ``Target``. A disk does not notice all damage, so every checksum is verified."""
+        try:
+            content = self.read(name)
+            frames.check_header(content, frames.BackupFileKind.DATA)
+            frames.check(content[frames.HEADER_BYTES :], len(content) - frames.HEADER_BYTES)
+        except (BackupError, ValueError):
+            return False
+        return True
+
     def write(self, name: str, data: bytes) -> None:
         """See ``Target``."""
         path = self._path / name
@@ -142,6 +159,9 @@ class DirectoryTarget:
             self._files.sync_dir(path.parent)
             with suppress(OSError):
                 path.parent.rmdir()
+
+    def interrupt(self) -> None:
+        """See ``Target``. A write ends soon, and must do so before the lock is released."""
 
     def close(self) -> None:
         """See ``Target``."""

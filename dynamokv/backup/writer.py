@@ -133,10 +133,10 @@ class BackupWriter:
             consistent: its atomic keys are of one instant.
 
         Raises:
-            BackupDamaged: an earlier file that this backup needs is gone.
+            BackupDamaged: a file that this backup needs is gone.
         """
         self.flush()
-        known = self._target.names() | self._sizes
+        known = self._target.names()
         partitions = [
             replace(self._partitions[number], fingerprint=fingerprint)
             for number, fingerprint in enumerate(fingerprints)
@@ -146,11 +146,11 @@ class BackupWriter:
         for partition in partitions:
             for name, size in partition.needed.items():
                 needed[name] += size
-        for name in needed:
-            if name not in known:
+        for name in (*needed, *self._sizes):
+            if name not in known or known[name] != self._sizes.get(name, known[name]):
                 raise BackupDamaged(
-                    f"backup file {name} was deleted while this backup used it: run one backup at "
-                    "a time"
+                    f"backup file {name} was deleted or replaced while this backup used it: run "
+                    "one backup at a time"
                 )
         data = [[name, known[name], round(size)] for name, size in needed.items()]
         table = table_of(partitions, [name for name, _ in self._lists], list(needed))

@@ -5,8 +5,8 @@ A snapshot shows the atomic keys at one instant. To take it, all members pause t
 Rules:
     - Members end a snapshot at any trouble, so the task begins again with a new one. Later attempts
       allow a longer pause, because the first may have been too short for a distant member.
-    - If no snapshot lasts, the keys are read as they are at the time, with a warning. Such a backup
-      is better than none, unless the caller has required a snapshot.
+    - If no snapshot lasts, the task fails, unless its caller accepts the keys as they are at the
+      time.
 """
 
 from __future__ import annotations
@@ -51,12 +51,39 @@ def read_at_one_instant(
     task: str,
     required: bool,
 ) -> T:
-    """Call ``read`` with the rows of the ring until it ends without ``SnapshotLost``.
+    """``read_snapshot``, or else a read without a snapshot.
 
     Args:
-        task: what the warning names.
+        task: what the messages name.
         required: raise ``NoSnapshot`` in place of the fallback.
     """
+    try:
+        return read_snapshot(store, pace, read, task)
+    except SnapshotLost as lost:
+        reason = lost.reason
+    if required:
+        raise no_snapshot(task, reason)
+    result = read(RingRows(store, pace))
+    warn_of_no_snapshot(task, reason)
+    return result
+
+
+def no_snapshot(task: str, reason: str, outcome: str = "") -> NoSnapshot:
+    """The error for a task without a snapshot. ``outcome`` is a sentence on what it has left."""
+    return NoSnapshot(
+        f"this {task} has no snapshot ({reason}), so {RISK}: repeat it when `status --check` "
+        f"passes, or accept that with --accept-no-snapshot (accept_no_snapshot=True){outcome}"
+    )
+
+
+def warn_of_no_snapshot(task: str, reason: str) -> None:
+    """For a task whose caller has accepted that."""
+    _log.warning("this %s had no snapshot (%s), so %s", task, reason, RISK)
+
+
+def read_snapshot(store: BlockingStore, pace: Pacer, read: Callable[[RingRows], T], task: str) -> T:
+    """Call ``read`` with the rows of the ring until it ends without ``SnapshotLost``. Raises that
+    after the last attempt."""
     present = RingRows(store, pace)
     # How many snapshots each member has failed to serve. Later attempts prefer other members.
     losses = Counter[NodeId]()
@@ -79,9 +106,4 @@ def read_at_one_instant(
             reason = lost.reason
             if lost.is_final:
                 break
-    cure = "repeat it when `status --check` passes"
-    if required:
-        raise NoSnapshot(f"this {task} requires a snapshot, but has none ({reason}): {cure}")
-    result = read(present)
-    _log.warning("this %s had no snapshot (%s), so %s: %s", task, reason, RISK, cure)
-    return result
+    raise SnapshotLost(reason)

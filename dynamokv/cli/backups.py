@@ -11,6 +11,8 @@ from contextlib import contextmanager
 from typing import Final, TextIO
 
 from dynamokv import backup
+from dynamokv.backup.reader import open_backup
+from dynamokv.bulk.attempts import RISK
 from dynamokv.bulk.progress import SHARE
 from dynamokv.cli import connection
 from dynamokv.cli.text import ProgressBar, duration, show, size, table
@@ -27,10 +29,10 @@ def create_arguments(parser: argparse.ArgumentParser) -> None:
         "--keep",
         type=int,
         metavar="N",
-        help="keep only the latest N backups and delete older backups (default: keep all)",
+        help="keep only the ring's latest N backups, and delete older ones (default: keep all)",
     )
     add_share(parser, SHARE)
-    add_require_snapshot(parser)
+    add_accept_no_snapshot(parser)
 
 
 def create(arguments: argparse.Namespace) -> int:
@@ -43,7 +45,7 @@ def create(arguments: argparse.Namespace) -> int:
             arguments.target,
             keep=arguments.keep,
             share=arguments.share,
-            require_snapshot=arguments.require_snapshot,
+            accept_no_snapshot=arguments.accept_no_snapshot,
             progress=report,
         )
     whole = max(made.size, made.copied)  # ``size`` leaves out the manifest and the files' headers
@@ -81,7 +83,12 @@ def verify_arguments(parser: argparse.ArgumentParser) -> None:
 def verify(arguments: argparse.Namespace) -> int:
     with reporting(sys.stderr) as report:
         name, keys = backup.verify(arguments.target, name=arguments.name, progress=report)
-    show(arguments, f"{name}: {keys:,} keys, all sound", {"name": name, "keys": keys})
+    with open_backup(arguments.target, name) as reader:
+        consistent = reader.manifest.consistent
+    text = f"{name}: {keys:,} keys, all sound"
+    if consistent is False:
+        text += f", but without a snapshot, so {RISK}"
+    show(arguments, text, {"name": name, "keys": keys, "consistent": consistent})
     return 0
 
 
@@ -93,6 +100,15 @@ def add_share(parser: argparse.ArgumentParser, default: float) -> None:
         metavar="FRACTION",
         help="fraction of time spent sending requests; a lower value puts less load on the ring "
         f"(default: {default:g})",
+    )
+
+
+def add_accept_no_snapshot(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--accept-no-snapshot",
+        action="store_true",
+        help="succeed even if the atomic keys cannot be read at one instant, so that the copy may "
+        "hold half a transaction (default: fail with exit status 5)",
     )
 
 

@@ -66,8 +66,11 @@ def run(arguments: argparse.Namespace) -> int:
             opened = (closing(open_store(it, "rescue")) for it in arguments.directories)
             config = _found_ring_with([*map(stack.enter_context, opened)], Path(folder))
         with dynamokv.join(config=config) as member, reporting(sys.stderr) as report:
-            # ``share=1.0``: no pauses, since this ring serves nobody else.
-            made = backup.create(member, arguments.target, share=1.0, progress=report)
+            # ``share=1.0``: no pauses, since this ring serves nobody else. Nobody writes to it,
+            # so it needs no snapshot.
+            made = backup.create(
+                member, arguments.target, share=1.0, accept_no_snapshot=True, progress=report
+            )
     show(arguments, f"{made.name}: {made.keys:,} keys", made._asdict())
     for store in _kept_beside(arguments.directories):
         print(f"{store} may have further writes, and was not named: rescue it too", file=sys.stderr)

@@ -103,9 +103,12 @@ def test_a_backup_has_a_snapshot_once_the_named_check_passes(tmp_path):
     with Ring(3, partitions=4) as ring:
         ring[0].atomic().put("key", 1)
         with patch.object(RingSnapshot, "_tell", return_value={}):  # no member answers
-            message = refusal(backup.create, ring[0], tmp_path, require_snapshot=True)
+            message = refusal(backup.create, ring[0], tmp_path)
+            ring[0].atomic().put("key", 2)
+            accepting = {said(message, r"(\w+)=True"): True}
+            assert not backup.create(ring[0], tmp_path, **accepting).consistent
         assert run(ring, [*shlex.split(said(message, "`(.*)`")), ring[0].address]) == 0
-        assert backup.create(ring[0], tmp_path, require_snapshot=True).consistent
+        assert backup.create(ring[0], tmp_path).consistent
 
 
 def test_all_siblings_are_restored_with_more_of_the_named_setting(ring, tmp_path):

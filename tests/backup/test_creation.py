@@ -14,6 +14,7 @@ import pytest
 from dynamokv import BackupDamaged, BackupError, DiskFull, UsageError, backup
 from dynamokv.backup import earlier, reader, targets
 from dynamokv.backup.catalog import Catalog
+from dynamokv.backup.pruning import prune
 from dynamokv.backup.targets import open_target
 from dynamokv.bulk import ring_writes
 from dynamokv.bulk.pace import Pacer
@@ -214,6 +215,57 @@ def test_damage_is_found_and_repaired(filled: Any, tmp_path: Path, kind: str, ha
     assert again.keys == 300
     assert again.read < 300
     assert backup.verify(tmp_path) == (again.name, 300)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("changed", [[], KEYS[::7]])
+def test_a_backup_refers_to_no_damaged_data(filled: Any, tmp_path: Path, changed: list) -> None:
+    """It succeeded without a look at the file, and deleted the older backups."""
+    create(filled, tmp_path)
+    path = files(tmp_path, "data")[0]
+    content = path.read_bytes()
+    path.write_bytes(content[:-1] + bytes((content[-1] ^ 1,)))
+    filled.batch_put(dict.fromkeys(changed, "new"))
+    made = create(filled, tmp_path, keep=1)
+    assert len(changed) < made.read < 300
+    assert (backup.verify(tmp_path), path.exists()) == ((made.name, 300), False)
+
+
+@pytest.mark.slow
+def test_a_backup_that_lacks_a_file_displaces_no_whole_one(filled: Any, tmp_path: Path) -> None:
+    whole, broken = (create(filled, tmp_path).name for _ in range(2))
+    (tmp_path / broken / "000001.list").unlink()
+    assert create(filled, tmp_path, keep=2).pruned == []
+    assert create(filled, tmp_path, keep=2).pruned == [whole, broken]
+
+
+@pytest.mark.slow
+def test_a_ring_that_has_started_anew_deletes_no_backup_of_the_old(filled, tmp_path) -> None:
+    old = create(filled, tmp_path)
+    with Ring(1, seed=1) as empty:
+        first = create(empty[0], tmp_path, keep=1)
+        assert (first.pruned, create(empty[0], tmp_path, keep=1).pruned) == ([], [first.name])
+    assert backup.verify(tmp_path, name=old.name) == (old.name, 300)
+
+
+def test_a_backup_whose_own_files_vanish_fails(filled: Any, tmp_path: Path) -> None:
+    """To another backup in the same object store, they look like those of an interrupted one."""
+
+    def delete(_: object) -> None:
+        for path in files(tmp_path, ".list"):
+            path.write_bytes(b"of another backup that began in the same second")
+
+    with pytest.raises(BackupDamaged, match="run one backup at a time"):
+        create(filled, tmp_path, progress=delete)
+    assert backup.find(tmp_path) == []
+
+
+def test_pruning_spares_a_later_backup_that_is_still_running(filled: Any, tmp_path: Path) -> None:
+    first, running = create(filled, tmp_path).name, create(filled, tmp_path).name
+    (tmp_path / running / "manifest").unlink()
+    before = files(tmp_path)
+    assert prune(Catalog(open_target(tmp_path)), first, keep=1) == []
+    assert files(tmp_path) == before
 
 
 def test_damage_that_is_left_out_is_logged(

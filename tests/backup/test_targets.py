@@ -113,7 +113,8 @@ def test_an_unreadable_backup_is_neither_passed_over_nor_broken(
         backup.restore(kv, tmp_path)
     assert f"the folder {theirs.name} in the backup location is skipped" in caplog.text
     assert backup.verify(tmp_path, name=mine.name) == (mine.name, 1)
-    assert create(kv, tmp_path, keep=1).pruned == [mine.name]
+    with pytest.raises(BackupError, match=f"older files remain, because the folder {theirs.name}"):
+        create(kv, tmp_path, keep=1)
     permissions.allow_all()
     assert backup.verify(tmp_path, name=theirs.name) == (theirs.name, 1)
 

@@ -97,7 +97,7 @@ class Bank:
         with ThreadPoolExecutor(1) as pool:
             transfers = pool.submit(transfer)
             try:
-                backup.create(self.kv, self.path / "b", require_snapshot=True, progress=after_page)
+                backup.create(self.kv, self.path / "b", progress=after_page)
             finally:
                 is_over.set()
             transfers.result()

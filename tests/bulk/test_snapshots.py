@@ -217,9 +217,7 @@ def test_a_held_key_follows_its_primary_though_its_row_stays(kv, bank, tmp_path)
 def test_ordinary_keys_need_no_pause(kv, tmp_path, steps, small_files, caplog):
     kv.bucket("plain").batch_put(ACCOUNTS)
     with kv.lock("a lock is no data"):
-        made = backup.create(
-            kv, tmp_path, require_snapshot=True, progress=upheaval(kv.atomic("bank"))
-        )
+        made = backup.create(kv, tmp_path, progress=upheaval(kv.atomic("bank")))
     assert (made.keys, made.consistent) == (len(ACCOUNTS), True)
     assert dict(exported(kv, bucket="plain", require_snapshot=True)) == ACCOUNTS
     assert (steps.sent, caplog.records) == ([], [])
@@ -237,7 +235,7 @@ def test_a_restart_costs_an_attempt_whose_files_are_reused(ring, kv, bank, tmp_p
                 ring.crash(name)
                 ring.restart(name)
 
-    made = backup.create(kv, tmp_path, progress=restart, require_snapshot=True)
+    made = backup.create(kv, tmp_path, progress=restart)
     assert steps.count(SnapshotStep.PAUSE) > 3
     assert made.read == made.keys == len(ACCOUNTS)
     assert restored(tmp_path) == ACCOUNTS
@@ -268,32 +266,36 @@ def test_a_member_that_leaves_is_no_source(ring, kv, bank, tmp_path, steps, monk
     assert read == {it.session.process.state.node_id for it in ring if it is not leaver}
 
 
-def test_after_eight_losses_a_backup_says_that_it_had_none(kv, bank, tmp_path, steps, caplog):
+def test_after_eight_losses_a_backup_is_kept_but_fails(kv, bank, tmp_path, steps, caplog):
     steps.lose(SnapshotStep.RECORDS)
     with pytest.raises(NoSnapshot, match="no room"):
-        backup.create(kv, tmp_path, require_snapshot=True)
-    assert (steps.count(SnapshotStep.PAUSE), backup.find(tmp_path)) == (3 * 8, [])
-    assert not backup.create(kv, tmp_path).consistent
+        backup.create(kv, tmp_path)
+    assert steps.count(SnapshotStep.PAUSE) == 3 * 8
     assert [it.consistent for it in backup.find(tmp_path)] == [False]
     assert restored(tmp_path) == ACCOUNTS
-    assert caplog.text.count("no snapshot") == 2
+    assert caplog.text.count("no snapshot") == 1
     assert [it for it in range(9) if f"attempt {it} of 8" in caplog.text] == [3, 4, 5, 6, 7, 8]
     steps.lose(None)
     made = backup.create(kv, tmp_path)
     assert (made.consistent, made.read) == (True, 0)
 
 
-def test_the_last_backup_with_a_snapshot_outlasts_those_without(kv, bank, tmp_path, steps):
-    _, whole = (backup.create(kv, tmp_path).name for _ in range(2))
+def test_backups_without_a_snapshot_displace_none_that_has_one(kv, bank, tmp_path, steps):
+    oldest, *whole = (backup.create(kv, tmp_path).name for _ in range(3))
     steps.lose(SnapshotStep.RESUME)
-    for amount in range(2):
+    bank.batch_put(dict.fromkeys(ACCOUNTS, 0))
+    with pytest.raises(NoSnapshot):
+        backup.create(kv, tmp_path, keep=2)
+    assert [it.consistent for it in backup.find(tmp_path)] == [True, True, True, False]
+    torn = []
+    for amount in (1, 2):
         bank.batch_put(dict.fromkeys(ACCOUNTS, amount))
-        last = backup.create(kv, tmp_path, keep=1).name
-    kept = {it.name: it.consistent for it in backup.find(tmp_path)}
-    assert kept == {whole: True, last: False}
-    backup.verify(tmp_path, name=whole)
+        torn.append(backup.create(kv, tmp_path, keep=2, accept_no_snapshot=True))
+    assert (torn[0].pruned, torn[0].consistent) == ([oldest], False)
+    assert [it.name for it in backup.find(tmp_path)] == whole + [it.name for it in torn]
+    backup.verify(tmp_path, name=whole[0])
     steps.lose(None)
-    assert backup.create(kv, tmp_path, keep=1).pruned == [whole, last]
+    assert backup.create(kv, tmp_path, keep=2).pruned == [whole[0], torn[0].name]
 
 
 def test_a_source_that_has_lost_a_snapshot_is_passed_over(kv, bank, tmp_path, steps):

@@ -43,18 +43,20 @@ def test_the_commands_say_that_there_was_no_snapshot(kv, tmp_path, capsys, monke
 
     kv.atomic("stock").put("pens", 7)
     place, file = str(tmp_path / "backups"), tmp_path / "keys.jsonl"
-    assert main(["backup", kv.address, place, "--require-snapshot", "--json"]) == 0
+    assert main(["backup", kv.address, place, "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["consistent"] is True
     kv.atomic("stock").put("pens", 7)  # without a change, no snapshot is needed
     monkeypatch.setattr(RingSnapshot, "take", refuse)
-    assert main(["backup", kv.address, place, "--require-snapshot"]) == 5
+    assert main(["backup", kv.address, place]) == 5
     assert main(["export", kv.address, str(file), "--require-snapshot"]) == 5
     assert capsys.readouterr().err.count("does not answer") == 2
     assert not file.exists()
-    assert main(["backup", kv.address, place]) == 0
-    assert "without a snapshot" in capsys.readouterr().out
+    kv.atomic("stock").put("pens", 7)
+    assert main(["backup", kv.address, place, "--accept-no-snapshot"]) == 0
+    assert main(["verify", place]) == 0
+    assert capsys.readouterr().out.count("without a snapshot") == 2
     assert main(["backups", place]) == 0
-    _, first, second = capsys.readouterr().out.splitlines()
+    _, first, second, _ = capsys.readouterr().out.splitlines()
     assert (first.split()[-1], "no snapshot" in second) == ("yes", True)
 
 

@@ -18,7 +18,7 @@ LINKS = 6
 
 def backed_up(kv, place):
     """The bucket ``bank`` after a backup and a restore."""
-    backup.create(kv, place, require_snapshot=True)
+    backup.create(kv, place)
     with Ring(1, partitions=1) as other:
         backup.restore(other[0], place)
         return dict(other[0].atomic("bank").items())
