@@ -74,7 +74,7 @@ class Earlier:
     ) -> None:
         self.unchanged: dict[int, Partition] = {}
         self._catalog = catalog
-        self._usable = set(catalog.sizes)  # the files that the new backup may refer to
+        self._usable = catalog.reusable(wall_ms)  # the files that the new backup may refer to
         # The list that was read last.
         self._list_name = ""
         self._list_content = b""

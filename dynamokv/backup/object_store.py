@@ -42,6 +42,10 @@ from dynamokv.util import forks
 
 T = TypeVar("T")
 
+REUSE_DAYS: Final = 7
+"""A backup refers to no older object. Lifecycle rules and the retention of Object Lock count from
+an object's upload. Without a bound, a rule for old objects would break even the latest backup."""
+
 TIMEOUT: Final = "5 minutes"
 """Of one request: 32 MiB at a megabit a second."""
 
@@ -71,6 +75,8 @@ _working: Final = set[forks.HomeProcess]()
 
 class ObjectStoreTarget:
     """A bucket, or a path in it. See ``Target``."""
+
+    reuse_ms: int | None = REUSE_DAYS * 86_400_000
 
     def __init__(self, url: str) -> None:
         found = _URL.fullmatch(url)

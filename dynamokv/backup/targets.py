@@ -37,7 +37,13 @@ _SCHEME: Final = re.compile(r"([a-z][a-z0-9+.-]*)://", re.IGNORECASE)
 
 
 class Target(Protocol):
-    """Storage for the immutable files of backups."""
+    """Storage for the immutable files of backups.
+
+    Attributes:
+        reuse_ms: how old a data file may be for a new backup to refer to it; None for any age.
+    """
+
+    reuse_ms: int | None
 
     def names(self) -> dict[str, int]:
         """The size in bytes of each file in the folders of backups, by name. There may be more.
@@ -93,6 +99,8 @@ def open_target(location: str | os.PathLike[str], *, writes: bool = False) -> Ta
 
 class DirectoryTarget:
     """A directory, whose files are synced."""
+
+    reuse_ms: int | None = None
 
     def __init__(self, path: Path, *, writes: bool) -> None:
         self._path = path

@@ -20,6 +20,7 @@ from typing import Any, Final
 import pytest
 
 from dynamokv import BackupError, UsageError, backup
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.backup import object_store
 from dynamokv.backup.s3_settings import store_options
 from dynamokv.backup.targets import Target, open_target
@@ -336,6 +337,18 @@ def test_archived_data_is_copied_again_and_pruned(kv, store, monkeypatch) -> Non
     assert all(it.startswith(made.name) for it in open_target(place).names())
 
 
+def test_a_backup_needs_no_object_that_a_rule_for_old_ones_deletes(kv, monkeypatch) -> None:
+    """Unchanged values stayed in the first backup's files, whose expiry broke all backups."""
+    place, clock = "s3://backups/expiring", Internals(kv).clock
+    began_ms, read = clock.wall_ms(), []
+    kv.put("a", 1)
+    for day in (0, 6, 8, 14):
+        with monkeypatch.context() as patch:
+            patch.setattr(type(clock), "wall_ms", lambda _, day=day: began_ms + day * 86_400_000)
+            read.append(backup.create(kv, place, share=1).read)
+    assert read == [1, 0, 1, 0]
+
+
 def test_a_wholly_archived_backup_is_left_alone(kv, store, monkeypatch) -> None:
     place = "s3://backups/archived"
     kv.put("a", 1)
@@ -534,6 +547,7 @@ FORKING = """
 import os, sys, obstore.store
 from dynamokv import UsageError, backup
 {}
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.backup import object_store
 if os.fork():
     sys.exit(os.wait()[1])
