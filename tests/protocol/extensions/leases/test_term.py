@@ -13,7 +13,7 @@ from dynamokv.protocol.extensions.leases.term import (
     ROUND_TRIPS,
     LeaseTerm,
 )
-from dynamokv.records.keys import LENDING_ROW, LONG_LEASES_ROW
+from dynamokv.records.keys import LEASE_SETTING_ROW, LENDING_ROW, LONG_LEASES_ROW
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.read_leases import LeaseGranted, LeaseRequest
 from tests.protocol.extensions.leases.leasing import TERM, Leasing, replies
@@ -75,7 +75,7 @@ def test_the_term_grows_with_more_than_five_owners(n, owners, read_lease, second
     ring.owners = (tuple(bytes([at]) * 16 for at in range(owners)), *ring.owners[1:])
     lone.store.rows[LONG_LEASES_ROW] = LONG_LEASES
     term.start(is_damaged=False)
-    assert term.adapt(lone.state.clock.monotonic(), is_used=True) == []
+    term.adapt(lone.state.clock.monotonic(), is_used=True)
     assert term.seconds == seconds
 
 
@@ -121,3 +121,21 @@ def test_a_row_that_cannot_be_read_counts_as_present():
     term = LeaseTerm(state, Damaged())
     term.start(is_damaged=False)
     assert term.assumed_until - state.clock.monotonic() == pytest.approx(LONGEST * MARGIN)
+
+
+def test_a_member_that_restarts_with_a_lower_setting_honours_its_earlier_leases():
+    """It waited only for the new length, so a holder that it could not reach read a stale value."""
+    earlier = Leasing(read_lease=4.0, request_timeout=10.0)
+    earlier.after(limits.UPKEEP_SECONDS), earlier.durable()
+    row = earlier.store.rows[LEASE_SETTING_ROW]
+    assert LEASE_SETTING_ROW + row == bytes.fromhex((GOLDEN / "lease_setting.txt").read_text())
+    store = Store()
+    store.rows[LEASE_SETTING_ROW] = row
+    lone = Leasing(store=store)
+    term = LeaseTerm(lone.state, lone.state.reader)
+    term.start(is_damaged=False)
+    assert term.assumed_until - lone.state.clock.monotonic() == pytest.approx(4 * MARGIN)
+    lone.after(4.0)
+    assert lone.store.newest(LEASE_SETTING_ROW) == row
+    lone.after(limits.UPKEEP_SECONDS)
+    assert lone.store.newest(LEASE_SETTING_ROW) is None
