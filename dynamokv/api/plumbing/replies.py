@@ -73,7 +73,8 @@ def put_error(code: int, name: bytes = b"") -> errors.UsageError:
         return errors.UsageError(
             f"{key} holds a set, so nothing was written: "
             "kv.sets(name) and kv.bucket(name) share their keys, so give them different names. To "
-            "replace the set, first call kv.sets(name).delete(key)"
+            "replace the set, first call kv.sets(name).delete(key, consistency='ALL'), which also "
+            "reaches an owner that has missed an earlier delete"
         )
     return errors.InvalidContext(
         "the context is damaged, or belongs to another key or ring: pass read(key).context "

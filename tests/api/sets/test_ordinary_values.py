@@ -185,3 +185,16 @@ def test_a_malformed_set_can_be_deleted(ring):
         sets.get("ada")
     sets.delete("ada")
     assert sets.get("ada") == set()
+
+
+def test_a_put_succeeds_after_the_named_delete_at_an_owner_that_has_missed_one(ring):
+    ring[1].sets("users", consistency="ALL").add("ada", *ROLES)
+    ring.partition([ring[0]])
+    ring.advance(3)
+    ring[1].sets("users").delete("ada")
+    with pytest.raises(dynamokv.UsageError, match="consistency='ALL'"):
+        ring[0].bucket("users").put("ada", PROFILE, consistency="ONE")
+    ring.heal()
+    ring[1].sets("users").delete("ada", consistency="ALL")
+    ring[0].bucket("users")["ada"] = PROFILE
+    assert ring[2].bucket("users")["ada"] == PROFILE
