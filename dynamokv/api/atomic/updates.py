@@ -25,9 +25,9 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import errors
 from dynamokv.api.atomic import calls
-from dynamokv.api.plumbing import updates
+from dynamokv.api.plumbing import update_functions, updates
 from dynamokv.api.plumbing.calls import Call, Key, Scope, milliseconds
-from dynamokv.api.plumbing.markers import apply_to_marker, changeable, refuse_lost_class
+from dynamokv.api.plumbing.markers import changeable, refuse_lost_class
 from dynamokv.api.plumbing.replies import is_shed
 from dynamokv.api.plumbing.single_use import refuse_single_use
 from dynamokv.api.plumbing.turns import TURN_SECONDS, Seen, Turn, next_number
@@ -87,12 +87,7 @@ def update(
             raise KeyError(key)
         found = value_of(content)
         unknown = calls.unknown_of(scope, content, found) if is_typed else None
-        # ``PLAIN`` types are immutable. ``changeable`` copies any other default, unless it is a
-        # sentinel. If the function changes a sentinel, ``apply_to_marker`` restores it.
-        if found is default and type(found) not in PLAIN:
-            found, value = apply_to_marker(fn, default)
-        else:
-            value = fn(found)
+        found, value = update_functions.apply(fn, found, default)
         if value is None and type(found) not in PLAIN:
             before = updates.encoded(value_of(content), scope.serializer)
             updates.refuse_change_in_place(found, before, scope.serializer)

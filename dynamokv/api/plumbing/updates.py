@@ -33,9 +33,9 @@ from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv import errors, limits
-from dynamokv.api.plumbing import calls
+from dynamokv.api.plumbing import calls, update_functions
 from dynamokv.api.plumbing.calls import Call, Key, Level, Scope, Writing
-from dynamokv.api.plumbing.markers import apply_to_marker, changeable, refuse_lost_class
+from dynamokv.api.plumbing.markers import changeable, refuse_lost_class
 from dynamokv.api.plumbing.replies import error_of, is_shed
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.plumbing.single_use import refuse_single_use
@@ -138,12 +138,7 @@ def _attempt(
         unknown.prefer(found)
     # Encoded before the function runs, which may change it in place. ``PLAIN`` types are immutable.
     before = None if type(found) in PLAIN else encoded(found, scope.serializer)
-    # ``changeable`` copies a default unless it is a sentinel. If the function changes a sentinel,
-    # ``apply_to_marker`` restores it.
-    if found is default and type(found) not in PLAIN:
-        found, value = apply_to_marker(change, default)
-    else:
-        value = change(found)
+    found, value = update_functions.apply(change, found, default)
     if iscoroutine(value):
         value.close()
         raise errors.UsageError(

@@ -174,3 +174,20 @@ def test_the_refusal_names_no_entry_of_an_index(store, key):
     with pytest.raises(UsageError, match="unique index"):
         store.transact(lambda tx: (tx[users].put("ada", "same"), users.put("bob", "same")))
     assert [*users] == []
+
+
+@pytest.mark.parametrize("how", NESTED)
+@pytest.mark.parametrize("kind", ["ordinary", "atomic"])
+def test_a_transaction_in_the_function_of_an_update_is_refused(simulated, key, how, kind):
+    """It paid at each attempt of the update."""
+    kv, bank = simulated[0], simulated[0].atomic(key)
+    orders = bank if kind == "atomic" else kv.bucket(key, resolver="latest")
+
+    def pay(tx):
+        tx[bank].incr("paid")
+
+    with pytest.raises(UsageError, match="update"):
+        orders.update("order", lambda _: NESTED[how](kv, simulated[1], pay) or 1)
+    assert [*bank, *orders] == []
+    kv.transact(pay)
+    assert bank["paid"] == 1

@@ -1,0 +1,35 @@
+"""Tells whether the function of an ``update`` is running, so that it cannot begin a transaction.
+
+That function is called again after a conflict, and its transaction would commit each time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Any, Final
+
+from dynamokv.api.plumbing.markers import apply_to_marker
+from dynamokv.api.serializers.values import PLAIN
+
+_running: Final[ContextVar[list[bool] | None]] = ContextVar("dynamokv_update", default=None)
+"""Emptied when the function returns, because a task that it has started keeps the variable."""
+
+
+def apply(function: Callable[[Any], Any], found: Any, default: Any) -> tuple[Any, Any]:
+    """Call the function of an update with the value that was found. Returns both values."""
+    outside = _running.set(running := [True])
+    try:
+        # ``PLAIN`` types are immutable. ``changeable`` copies any other default, unless it is a
+        # sentinel. If the function changes a sentinel, ``apply_to_marker`` restores it.
+        if found is default and type(found) not in PLAIN:
+            return apply_to_marker(function, default)
+        return found, function(found)
+    finally:
+        del running[0]
+        _running.reset(outside)
+
+
+def is_running() -> bool:
+    """Whether the caller was called by the function of an update."""
+    return bool(_running.get())
