@@ -251,8 +251,8 @@ LOST_WRITES = (
     ),
     Mutant(
         "a put replaces a set that it has missed",
-        Edit("dynamokv.protocol.replica.store:ReplicaStore.missed_by", "if keeps_set", "if False"),
-        "protocol/coordinator/test_put_over_sets.py::test_an_owner_reports_its_set_only_to_a_delete",
+        Edit("dynamokv.protocol.replica.store:ReplicaStore.missed_by", "if context", "if False"),
+        "protocol/coordinator/test_put_over_sets.py::test_an_owner_does_not_report_its_set",
     ),
     Mutant(
         "a stand-in counts for a strict write",
