@@ -147,3 +147,29 @@ def test_an_index_is_added_changed_and_dropped_under_load(old, new):
         assert count_entries(kv) == 0
         with pytest.raises(IndexNotReady):
             next(iter(players.query(old.name, "team0")))
+
+
+def test_livez_answers_while_the_creation_at_the_start_waits_for_the_ring(monkeypatch, tmp_path):
+    """After a stop of all hosts, this one starts first."""
+    testclient = pytest.importorskip("fastapi.testclient")
+    options = {"partitions": 4, "durability": "os"}
+    with (
+        dynamokv.join("127.0.0.1:0", data_dir=tmp_path / "a", **options) as a,
+        dynamokv.join("127.0.0.1:0", seeds=[a.address], data_dir=tmp_path / "b", **options) as b,
+    ):
+        addresses = a.address, b.address
+        a.atomic("users")["ada"] = {"email": "a@x"}
+    for name, it in {
+        "ADDRESS": addresses[1],
+        "SEEDS": addresses[0],
+        "DATA_DIR": tmp_path / "b",
+    }.items():
+        monkeypatch.setenv(f"DYNAMOKV_{name}", str(it))
+    exec(re.findall(r"<!-- at each start -->\n```python\n(.*?)```", PAGE, re.S)[0], names := {})
+    with testclient.TestClient(names["app"]) as client:
+        assert client.get("/ring/livez").status_code == 200
+        assert client.get("/ring/readyz").status_code == 503
+        with dynamokv.join(addresses[0], seeds=addresses[1:], data_dir=tmp_path / "a") as a:
+            users = a.atomic("users")
+            until(lambda: [it.state for it in users.indexes()] == ["ready"], "the index")
+            assert [it.key for it in users.query("email", "a@x")] == ["ada"]

@@ -155,7 +155,7 @@ class FirstOutline:
 
     def save(self, outline: ClassOutline) -> Call[bool]:
         """Store this one. False if another caller has stored one since ``read``."""
-        value = [FORMAT, outline.kinds, outline.fields, outline.optional]
+        value = [FORMAT, outline.kinds, sorted({*outline.fields}), sorted({*outline.optional})]
         done = yield from calls.write(self._scope, self._key, value, version=self._version)
         return done.applied
 

@@ -132,6 +132,14 @@ class IndexCatalog(NamedTuple):
         """Its indexes, without the names of dropped ones."""
         return [it for it in self.indexes if not it.is_dropped]
 
+    @property
+    def listed(self) -> list[StoredIndex]:
+        """``stored`` as callers see it: an index that lacks items is not shown as ready."""
+        return [
+            it._replace(state="building") if it.state == "ready" and not it.is_complete else it
+            for it in self.stored
+        ]
+
     def with_index(self, index: Index[Any] | StoredIndex, version: int = 0) -> IndexCatalog:
         """With this index as building, in at least this version, unless its name is taken.
         Raises ``UsageError`` if that is by another definition, which is not being dropped."""

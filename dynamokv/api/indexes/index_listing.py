@@ -21,5 +21,5 @@ def stored_indexes(session: Access, scope: Scope) -> Call[list[dict[str, Any]]]:
     for key in sorted(keys):
         bucket = sort_key_parts(key)[0]
         catalog = yield from index_catalog.load(scope.atomic(bucket, None, None))
-        found += [{"bucket": bucket} | it._asdict() for it in sorted(catalog.stored)]
+        found += [{"bucket": bucket} | it._asdict() for it in sorted(catalog.listed)]
     return found

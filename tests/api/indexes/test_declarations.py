@@ -101,6 +101,7 @@ def test_an_index_that_an_earlier_release_has_marked_as_incomplete_is_built(simu
     simulated[0].atomic(key)["ada"] = ADA
     operator.create(EMAIL)
     operator.change(lambda it: it._replace(indexes=(it.indexes[0]._replace(was_declared=True),)))
+    assert users.indexes()[0].state == "building"
     with pytest.raises(IndexNotReady):
         found(users, "email", "a@x")
     users.create_index(EMAIL)

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple
 from uuid import UUID
 
+import cbor2
 import pytest
 from pydantic import (
     BaseModel,
@@ -24,8 +25,9 @@ from pydantic import (
 )
 from typing_extensions import TypedDict
 
-from dynamokv import Index, IndexNotReady, InvalidValue, UniqueViolation, UsageError
+from dynamokv import Index, IndexNotReady, InvalidValue, UniqueViolation, UsageError, sort_key
 from dynamokv.testing import Ring
+from tests.documents import ROOT
 from tests.support.indexed import indexed
 
 NEVER, TEXT = "is never stored", "is stored as text"
@@ -165,6 +167,14 @@ def test_an_older_class_writes_unless_its_item_would_read_a_default(store, key, 
     assert old.delete("ada")
 
 
+def test_a_class_that_renames_an_optional_field_is_refused(simulated, key):
+    """Only its unknown field tells it from the older class of a rolling deploy."""
+    before, after = (class_with(name=str, **{it: (str | None, None)}) for it in ("email", "mail"))
+    indexed(simulated[0], key, [EMAIL], type=before)["ada"] = before("Ada", "a")
+    with pytest.raises(UsageError, match=NEVER):
+        simulated[0].atomic(key, type=after)["eve"] = after("Eve", "a")
+
+
 def test_the_first_transaction_of_a_class_runs_its_function_once(simulated, key):
     simulated[0].atomic(key, type=User).create_index(EMAIL)
     kv, runs = simulated.client(), []
@@ -273,3 +283,10 @@ def test_the_first_write_of_a_class_passes_under_a_rate_limit():
         ring[0].atomic("users", type=User).batch_put({"g": User("g")})
         ring[0].limit_rate(None)
         assert ring[0].atomic("users").check_index("email") == (7, 0, 0, [])
+
+
+def test_the_golden_bytes_of_an_outline(simulated, key):
+    indexed(simulated[0], key, [Index("i", field="email", sort_by="boss.email")], type=Account)
+    [line] = (ROOT / "tests" / "golden" / "class-outline-v1.txt").read_text().splitlines()
+    outline = simulated[0].atomic("dynamokv.builds")[sort_key(key, "i") + "class"]
+    assert outline == cbor2.loads(bytes.fromhex(line.split()[1])[1:])

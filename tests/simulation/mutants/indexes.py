@@ -4,6 +4,7 @@ from tests.simulation.mutants.patch import Edit, Mutant
 
 _PAXOS = "dynamokv.protocol.extensions.paxos."
 _API = "dynamokv.api.indexes."
+_TYPED = "api/indexes/test_typed_indexes.py::test_a_"
 _SCHEDULE = "simulation/schedules/test_indexes.py::test_a_"
 
 INDEXES = (
@@ -69,11 +70,51 @@ INDEXES = (
         _SCHEDULE + "frozen_drop_deletes_no_entry_of_a_later_index_of_the_same_name",
     ),
     Mutant(
+        "a write passes a unique declaration that is not stored",
+        Edit(_API + "index_upkeep:IndexUpkeep.write", "index.unique or ", ""),
+        "api/indexes/test_declarations.py::test_a_unique_declaration_refuses_writes",
+    ),
+    Mutant(
+        "a write passes the entries of a declaration that is not stored",
+        Edit(_API + "index_traces:has_entries", "bool(pages.shown)", "False"),
+        "api/indexes/test_declarations.py::test_the_entries_of_an_earlier_release_refuse_writes",
+    ),
+    Mutant(
+        "a unique index takes new values between a loss and its rebuild",
+        Edit(_API + "index_catalog:StoredIndex.rebuilding", "self.unique and was_ready", "False"),
+        "api/indexes/test_index_losses.py::test_a_loss_sends_an_index_back_to_building",
+    ),
+    Mutant(
+        "an index is ready without an odd item",
+        Edit(_API + "index_builds:IndexBuild._lead", " or self._tally.left_out:", ":"),
+        "api/indexes/test_index_builds.py::test_odd_items_keep_an_index_unfinished",
+    ),
+    Mutant(
+        "a class may retype an indexed field",
+        Edit(_API + "class_outlines:ClassOutline.retyped", "return path", "pass"),
+        _TYPED + "class_that_renames_or_retypes_the_field_is_refused",
+    ),
+    Mutant(
+        "a class that renames an indexed field counts as an older one",
+        Edit(_API + "index_trials:_try_class", " or not {*own.fields} <= {*first.fields}", ""),
+        _TYPED + "class_that_renames_an_optional_field_is_refused",
+    ),
+    Mutant(
+        "a creation takes a changed function",
+        Edit(_API + "index_trials:_try_function", "if is_suspect and", "if False and"),
+        "api/indexes/test_declarations.py::test_a_creation_notices_a_changed_function",
+    ),
+    Mutant(
+        "a query leaves out a match that it cannot read",
+        Edit(_API + "index_queries:QueryPages._hand_out", "self._failure or value.error", "None"),
+        _TYPED + "match_that_does_not_fit_raises_after_the_others",
+    ),
+    Mutant(
         "an index stays ready after a loss",
         Edit(
             _API + "index_catalog:IndexCatalog.renewed",
-            '"building", version',
-            "it.state, version",
+            "it.rebuilding(version)",
+            "it._replace(created=version)",
         ),
         "catalogs",
     ),
