@@ -14,7 +14,7 @@ from dynamokv.records.intents import (
     intent_in,
     without_values,
 )
-from dynamokv.records.keys import atomic_name, name_of, row_key
+from dynamokv.records.keys import RECEIPT_BUCKET, atomic_name, name_of, row_key
 from dynamokv.records.registers import Register
 from tests.support.records import record
 
@@ -85,7 +85,7 @@ def test_other_shapes_are_refused(content):
         intent_in(content)
 
 
-def test_only_a_hold_whose_value_does_not_grow_gives_its_room_back():
+def test_holds_without_growth_and_receipts_of_deletes_give_their_room_back():
     def gives_back(content, name=NAME):
         register = Register(bytes(24), 1, 0, 0, b"", content).encode()
         return grows_only_briefly(row_key(0, name), record(Version(Dot(bytes(8), 1), register)))
@@ -94,6 +94,11 @@ def test_only_a_hold_whose_value_does_not_grow_gives_its_room_back():
     assert [*map(gives_back, holds)] == [True, True, True, False]
     assert not any(map(gives_back, (b"\0value", INTENT)))
     assert not gives_back(holds[0], name_of(b"", b"ordinary"))
+    receipts = [b"\0\x84of a delete", b"\0\x83of a put"]
+    contents = receipts + [PLAIN._replace(new=it).encode() for it in receipts]
+    name = atomic_name(RECEIPT_BUCKET, b"id")
+    assert [gives_back(it, name) for it in contents] == [True, False] * 2
+    assert not any(map(gives_back, contents))
 
 
 def test_a_register_remembers_the_versions_of_its_last_requests():

@@ -150,7 +150,7 @@ class Lent(Source):
         return self._was_found  # The first import of its module may join a ring.
 
     def _handle(self) -> Client | Node:
-        return cast("Client | Node", self._store(lambda: False))
+        return cast("Client | Node", self._store(hurried=False))
 
     def _found(self) -> object:
         return import_string(self._lent) if isinstance(self._lent, str) else self._lent

@@ -42,8 +42,9 @@ from dynamokv.runtime.calls.shared_put import PUT_OPTIONS, SharedPut, may_succee
 from dynamokv.runtime.calls.waiting_writes import SentWrites, WaitingWrite, WriteWaits
 from dynamokv.util.interrupts import ignoring
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages import Touch
 
-ORDERED: Final = frozenset({m.PutRequest, m.Touch})
+ORDERED: Final = frozenset({m.PutRequest, Touch})
 """The requests that write ordinary keys."""
 
 _CALL: Final[attrgetter[Any]] = attrgetter("ticket", "request")
@@ -115,15 +116,15 @@ class PutOrder:
 
     def add(self, ticket: int, request: Any, waiter: ReplyFuture) -> bool:
         """Whether the caller is to send a write now. If not, it is sent or refused from here."""
-        if type(request) is m.Touch:
+        if type(request) is Touch:
             name = request.name
         elif request.contexts and counters.is_change(request):
             return True
-        elif type(names := request.names) is ReservedNames or len(names) > 1:
-            self._add_group(ticket, request, waiter)
-            return False
         else:
-            name = names[0]
+            name, *others = request.names
+            if others or type(request.names) is ReservedNames:
+                self._add_group(ticket, request, waiter)
+                return False
         if (
             name in self._in_flight
             or name in self._lines
@@ -171,7 +172,7 @@ class PutOrder:
         """Let the calling thread send a write by itself, and return the names for ``unclaim``.
         None: it has to go through the event loop, because earlier writes of its keys are
         unanswered, or it is a part of a batch."""
-        if type(request) is m.Touch:
+        if type(request) is Touch:
             names = [request.name]
         elif request.contexts and counters.is_change(request):
             return []
@@ -401,7 +402,7 @@ def _may_share(first: _OrderedPut, later: _OrderedPut, now: float) -> bool:
     # The request has the shortest of their timeouts, which must not fail a call with much more.
     if not 1 / 2 <= (later.deadline - now) / (first.deadline - now) <= 2:
         return False
-    if type(one) is m.Touch:
+    if type(one) is Touch:
         return bool(_TOUCH_OPTIONS(one) == _TOUCH_OPTIONS(other))
     if bool(one.contexts) != bool(other.contexts):
         return False
