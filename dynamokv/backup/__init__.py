@@ -7,6 +7,7 @@ on their storage engines, or on their disks.
 from dynamokv.backup.creation import Summary, create
 from dynamokv.backup.restoration import Found, find, restore, verify
 from dynamokv.backup.saved import SavedBucket, SavedRing, read
+from dynamokv.backup.saved_export import export_backup
 from dynamokv.bulk.progress import Progress, Restored
 from dynamokv.import_export.exports import FORMATS, export_to
 from dynamokv.import_export.imports import IMPORT_FORMATS, import_from, preview
@@ -26,6 +27,7 @@ __all__ = [
     "SavedRing",
     "Summary",
     "create",
+    "export_backup",
     "export_for",
     "export_to",
     "find",

@@ -132,6 +132,11 @@ def connected(
         ) from error
 
 
+def options_in(arguments: argparse.Namespace) -> list[str]:
+    """The options of the connection that the user has given."""
+    return [f"--{it.replace('_', '-')}" for it in _OPTIONS if getattr(arguments, it) is not None]
+
+
 def addresses_in(ring: Sequence[str]) -> tuple[str, ...]:
     """The addresses that these words list. Empty if they name the ring in another way."""
     try:

@@ -12,8 +12,9 @@ import argparse
 import gzip
 import json
 import sys
-from collections.abc import Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import partial
 from os import fsencode
 from pathlib import Path
 from typing import Any, BinaryIO, Final
@@ -21,9 +22,11 @@ from typing import Any, BinaryIO, Final
 from dynamokv import backup
 from dynamokv.bulk.progress import SHARE
 from dynamokv.cli import connection
-from dynamokv.cli.backups import add_overwrite, add_require_snapshot, add_share, outcome, reporting
+from dynamokv.cli.backups import add_overwrite, add_share, outcome, reporting
 from dynamokv.cli.demo.process import exit_on_sigterm
 from dynamokv.cli.export_files import STANDARD, written
+from dynamokv.cli.saved_keys import add_backup_name, names_backup
+from dynamokv.cli.selection_options import add_selection, selection_in
 from dynamokv.cli.text import printable, show
 from dynamokv.errors import UsageError
 from dynamokv.import_export.imports import preview_by_key
@@ -66,14 +69,8 @@ def export_arguments(parser: argparse.ArgumentParser) -> None:
         "file to write; .gz compresses it (default: standard output). With --for, a Redis URL",
     )
     _add_format(parser, backup.FORMATS, "jsonl")
-    parser.add_argument(
-        "--bucket",
-        action="append",
-        type=fsencode,
-        metavar="NAME",
-        help="export only this bucket, with its keys of all kinds; may be repeated, and '' "
-        "means the keys without a bucket (default: all keys)",
-    )
+    add_backup_name(parser)
+    add_selection(parser, "export")
     _add_adapter(parser, "copy this adapter's keys to where its library reads them in Redis")
     parser.add_argument(
         "--overwrite",
@@ -82,7 +79,12 @@ def export_arguments(parser: argparse.ArgumentParser) -> None:
     )
     _add_accept_missing(parser, "with --for: succeed even if some keys cannot be copied")
     add_share(parser, SHARE)
-    add_require_snapshot(parser)
+    parser.add_argument(
+        "--accept-no-snapshot",
+        action="store_true",
+        help="succeed even if the atomic keys are not of one instant, so that the file may hold "
+        "half a transaction (default: fail with status 5)",
+    )
 
 
 def export(arguments: argparse.Namespace) -> int:
@@ -103,29 +105,37 @@ def export(arguments: argparse.Namespace) -> int:
     format = _format_of(arguments, "jsonl")
     if format not in backup.FORMATS:
         raise UsageError("an export cannot be CSV: end the file's name with .jsonl or .cbor")
+    options = selection_in(arguments) | {"accept_no_snapshot": arguments.accept_no_snapshot}
     with (
         exit_on_sigterm(),
-        connection.connected(arguments, [arguments.ring]) as client,
+        _exporter(arguments) as write_to,
         written(arguments.file) as plain,
         _compressed(plain, arguments.file) as file,
         reporting(sys.stderr) as report,
     ):
-        count = backup.export_to(
-            client,
-            file,
-            format=format,
-            bucket=arguments.bucket,
-            share=arguments.share,
-            require_snapshot=arguments.require_snapshot,
-            progress=report,
-        )
+        count = write_to(file, format=format, progress=report, **options)
     print(f"{count:,} keys written", file=sys.stderr)
     return 0
 
 
+@contextmanager
+def _exporter(arguments: argparse.Namespace) -> Iterator[Callable[..., int]]:
+    """The function that writes the ring or the backup of the arguments to a file."""
+    if not names_backup(arguments):
+        with connection.connected(arguments, [arguments.ring]) as client:
+            yield partial(backup.export_to, client, share=arguments.share)
+    elif arguments.share != SHARE:
+        raise UsageError("--share applies to a ring, not to a backup: omit it")
+    else:
+        yield partial(backup.export_backup, arguments.ring, name=arguments.name)
+
+
 def _export_for(arguments: argparse.Namespace) -> int:
-    if arguments.require_snapshot:
-        raise UsageError("--require-snapshot applies to a file: a copy to Redis takes no snapshot")
+    if names_backup(arguments):
+        raise UsageError("--for copies from a ring, not from a backup")
+    for name in ("accept_no_snapshot", "key", "prefix", "partition_key", "sort_key"):
+        if getattr(arguments, name):
+            raise UsageError(f"--{name.replace('_', '-')} applies to a file, not to a Redis server")
     bucket, *others = arguments.bucket or [""]
     if others:
         raise UsageError("with --for, --bucket names the one bucket of the adapter")

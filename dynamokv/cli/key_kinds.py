@@ -50,6 +50,17 @@ def named_kind(arguments: argparse.Namespace) -> KindOption | None:
     return named[0] if named else None
 
 
+def choose_kind(arguments: argparse.Namespace, key: bytes, kinds: list[KindOption]) -> None:
+    """Set the option of the kind that has the key. Raises ``UsageError`` if several have it."""
+    if len(kinds) > 1:
+        raise UsageError(
+            f"the key {quoted(shown(key))} exists in {len(kinds)} kinds, which are separate keys: "
+            "pass " + " or ".join(it.value for it in kinds)
+        )
+    if kinds:
+        setattr(arguments, kinds[0].value.removeprefix("--"), True)
+
+
 class KeyKinds:
     """One key in each kind that the bucket of the arguments can have. The ``choose`` methods set
     the option of the right kind in the arguments, as if the user had passed it."""
@@ -129,13 +140,7 @@ class KeyKinds:
         return f"the key {quoted(shown(self._key))}"
 
     def _choose(self, kinds: list[KindOption]) -> None:
-        if len(kinds) > 1:
-            raise UsageError(
-                f"{self._the_key} exists in {len(kinds)} kinds, which are separate keys: pass "
-                + " or ".join(it.value for it in kinds)
-            )
-        if kinds:
-            setattr(self._arguments, kinds[0].value.removeprefix("--"), True)
+        choose_kind(self._arguments, self._key, kinds)
 
     def _refuse_wrong_option(self, named: KindOption) -> None:
         try:

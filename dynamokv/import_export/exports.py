@@ -8,11 +8,11 @@ under its own key, and as parts and a label in a reserved bucket.
 Rules:
     - A failed export ends with an entry that is cut off. Otherwise the reader of a pipe could not
       tell it from a whole export.
-    - Only the chosen buckets are listed, so that their export does not cost as much as that of all.
+    - Only the selected keys are listed, so that their export does not cost as much as that of all.
       The parts of their large entries lie in another bucket, and are read by their names.
     - The definitions of indexes come first, so that an import knows them before their items.
     - What is written cannot be taken back, because the file may be a pipe. So if the snapshot is
-      lost after the first entry, the export goes on without one.
+      lost after the first entry, the export fails, unless the caller accepts that.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from __future__ import annotations
 import io
 import json
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any, BinaryIO, Final
 
@@ -30,7 +30,7 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.indexes.index_catalog import catalog_name
 from dynamokv.api.large.heads import head_in
-from dynamokv.api.plumbing.calls import Key, Scope
+from dynamokv.api.plumbing.calls import Scope
 from dynamokv.bulk.attempts import read_at_one_instant
 from dynamokv.bulk.definitions import CATALOGS
 from dynamokv.bulk.hinted_writes import warn_of_hints
@@ -38,10 +38,11 @@ from dynamokv.bulk.pace import Pacer
 from dynamokv.bulk.plain_values import CBOR_TYPES, JSON_TYPES
 from dynamokv.bulk.progress import SHARE, Progress, Report
 from dynamokv.bulk.ring_rows import READ_AT_ONCE, RingRows, split_name
+from dynamokv.bulk.selection import Keys, Selection, Word
 from dynamokv.bulk.snapshot import SnapshotLost
 from dynamokv.bulk.snapshot_rows import OrdinaryRows
 from dynamokv.errors import UsageError
-from dynamokv.import_export.entries import bucket_scope, entries_of
+from dynamokv.import_export.entries import entries_of
 from dynamokv.records import record as records
 from dynamokv.records.keys import ROW_PREFIX_BYTES, atomic_name, is_atomic_name, partition_of
 from dynamokv.records.part_names import PARTS_BUCKET, part_names
@@ -61,9 +62,12 @@ def export_to(
     file: BinaryIO,
     *,
     format: str = "jsonl",
-    bucket: Key | Iterable[Key] | None = None,
+    bucket: Keys = None,
+    key: Keys = None,
+    prefix: Keys = None,
+    partition_key: Keys = None,
     share: float = SHARE,
-    require_snapshot: bool = False,
+    accept_no_snapshot: bool = False,
     progress: Report = lambda _: None,
 ) -> int:
     """Write the keys and values of the ring to a file, as JSON Lines or CBOR.
@@ -72,8 +76,8 @@ def export_to(
     siblings of a set are merged. If the export fails, the file ends with an incomplete entry, so
     that no reader takes it for a whole export.
 
-    Its atomic keys are of one instant, from a snapshot. It logs a warning if it had to do without
-    one, or if it may miss sloppy writes that still wait in hints.
+    Its atomic keys are of one instant, from a snapshot. It logs a warning if it may miss sloppy
+    writes that still wait in hints.
 
     The command ``export`` writes to ``.NAME.*.part``, and renames that file when it is complete. If
     it is killed, the part may stay. A new file gets mode 600, and a file that is replaced keeps its
@@ -86,77 +90,100 @@ def export_to(
         bucket: export only the bucket of this name, or those of several names, including atomic
             buckets, sets, ordered items, counters and the definitions of stored indexes. ``""``
             stands for the keys without a bucket. None exports all keys.
+        key: export only this key of the buckets, or these keys.
+        prefix: export only the keys that begin with this, or with one of these.
+        partition_key: export only the ordered items under this partition key, or under these.
+            ``key`` and ``prefix`` then mean their sort keys.
         share: the fraction of time spent sending requests, above 0 and at most 1, while the ring's
             other requests are slowed down. The export pauses for the rest.
-        require_snapshot: fail in place of going on without a snapshot.
+        accept_no_snapshot: go on if the snapshot is lost, as at the restart of a member. The file
+            may then hold half a transaction.
         progress: called with a ``Progress`` after each page of keys.
 
     Returns:
         The number of keys written, including the parts of large entries.
 
     Raises:
-        UsageError: ``file``, ``format``, ``bucket`` or ``share`` is invalid.
-        NoSnapshot: with ``require_snapshot``.
+        UsageError: an argument is invalid, or a word of the selection matches no key.
+        NoSnapshot: the atomic keys could not be read at one instant.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
-    _check_file(file)
-    if format not in FORMATS:
-        raise UsageError(f"format must be {' or '.join(FORMATS)}, not {format!r}")
-    encode, types = (_json_line, JSON_TYPES) if format == "jsonl" else (cbor2.dumps, CBOR_TYPES)
+    writer = EntryWriter(file, format)
     pace = Pacer(store, share)
-    prefixes = _prefixes(Internals(store).scope, bucket)
-
-    def write(name: bytes, record: bytes, scope: Scope) -> bool:
-        if entries := entries_of(scope, name, record, types):
-            file.write(b"".join(map(encode, entries)))
-        return bool(entries)
-
-    export = _Export(store, prefixes, write, progress)
-    try:
+    selection = Selection.of(bucket, key, prefix, partition_key)
+    export = _Export(store, selection, writer, progress)
+    with writer:
         warn_of_hints(store, "export")
         rows = OrdinaryRows(store, pace)
-        if any(map(rows.has_atomic_rows, [*prefixes, *export.catalogs])):
-            read_at_one_instant(
-                store, pace, export.attempt, task="export", required=require_snapshot
-            )
+        if any(map(rows.has_atomic_rows, [*selection.prefixes, *export.catalogs])):
+            required = not accept_no_snapshot
+            read_at_one_instant(store, pace, export.attempt, task="export", required=required)
         else:
             export.attempt(rows)
-    except BaseException:
-        with suppress(OSError, TypeError, ValueError):  # the file itself may be what has failed
-            file.write(encode(_FAILED)[:-2])  # cut off on purpose
-        raise
+        selection.check(export.matches.values(), "the ring")
     return export.written
+
+
+class EntryWriter:
+    """Writes rows to a file, as entries. If its ``with`` block fails, it ends the file with an
+    incomplete entry. Raises ``UsageError`` for an invalid file or format."""
+
+    def __init__(self, file: BinaryIO, format: str) -> None:
+        if isinstance(file, io.TextIOBase) or not hasattr(file, "write"):
+            raise UsageError(
+                "file must be a file in binary mode, such as open(path, 'wb'), not this "
+                f"{type(file).__name__}"
+            )
+        if format not in FORMATS:
+            raise UsageError(f"format must be {' or '.join(FORMATS)}, not {format!r}")
+        self._file = file
+        self._encode: Callable[[Any], bytes] = _json_line if format == "jsonl" else cbor2.dumps
+        self._types = JSON_TYPES if format == "jsonl" else CBOR_TYPES
+
+    def __enter__(self) -> EntryWriter:
+        return self
+
+    def __exit__(self, failure: object, *_: object) -> None:
+        if failure:
+            with suppress(OSError, TypeError, ValueError):  # the file itself may have failed
+                self._file.write(self._encode(_FAILED)[:-2])  # cut off on purpose
+
+    def write(self, name: bytes, record: bytes, scope: Scope) -> bool:
+        """Write the entries of a storage name and its record. Returns whether there are any."""
+        if entries := entries_of(scope, name, record, self._types):
+            self._file.write(b"".join(map(self._encode, entries)))
+        return bool(entries)
 
 
 class _Export:
     """The attempts of one export. Each goes on behind the last key that was written.
 
-    Args:
-        write: puts the entries of a storage name and its record into the file, and returns whether
-            there are any.
-
     Attributes:
         catalogs: the storage names of the chosen buckets' catalogs; none if all are exported.
         written: the number of keys, without catalogs.
+        matches: for each word of the selection that has matched so far, one of its storage names.
     """
 
     def __init__(
         self,
         store: BlockingStore,
-        prefixes: list[bytes],
-        write: Callable[[bytes, bytes, Scope], bool],
+        selection: Selection,
+        writer: EntryWriter,
         progress: Report,
     ) -> None:
         self._store = store
-        self._prefixes = prefixes
-        self._write = write
+        self._selection = selection
+        self._words = selection.words()
+        self._prefixes = prefixes = selection.prefixes
+        self._write = writer.write
         self._progress = progress
         # Whether the listing of the prefixes includes these reserved buckets anyway.
         self._lists_catalogs = any(map(CATALOGS.startswith, prefixes))
         self._lists_parts = any(map(_PARTS.startswith, prefixes))
-        chosen = [] if self._lists_catalogs else prefixes
-        self.catalogs = list(dict.fromkeys(catalog_name(Scope(prefix=it)) for it in chosen))
+        chosen = [] if self._lists_catalogs else sorted(selection.buckets)
+        self.catalogs = [catalog_name(Scope(prefix=atomic_name(it, b""))) for it in chosen]
         self.written = 0
+        self.matches: dict[Word, bytes] = {}
         self._has_begun = False
         # Where the next attempt goes on: in which of the prefixes, and after which row key.
         self._prefix_number = 0
@@ -191,7 +218,7 @@ class _Export:
         rows.scope = rows.scope._replace(prefix=self._prefixes[number])
         after = self._last_key if number == self._prefix_number else b""
         for page in rows.pages(without=range(partition_of(after) if after else 0)):
-            left = [it for it in page if it[0] > after]
+            left = [it for it in page if it[0] > after and self._is_selected(it[0])]
             for key, record in _records_in(rows, left):
                 if not key.startswith(CATALOGS, ROW_PREFIX_BYTES):
                     for found in self._with_parts(rows, key[ROW_PREFIX_BYTES:], record):
@@ -203,6 +230,16 @@ class _Export:
                     rows.keep_alive()  # renews the snapshot, if there is one
             self._progress(Progress((number + rows.done) / len(self._prefixes), self.written, 0))
             rows.keep_alive()
+
+    def _is_selected(self, row_key: bytes) -> bool:
+        """Whether the selection has a listed key. Notes the words that it matches."""
+        if not self._words:
+            return True
+        if (name := row_key[ROW_PREFIX_BYTES:]) not in self._selection:
+            return False
+        for word in self._words.intersection(self._selection.words_matching(name)):
+            self.matches[word] = name
+        return True
 
     def _with_parts(
         self, rows: RingRows, name: bytes, record: bytes
@@ -220,28 +257,10 @@ class _Export:
         yield name, record
 
 
-def _check_file(file: object) -> None:
-    if isinstance(file, io.TextIOBase) or not hasattr(file, "write"):
-        raise UsageError(
-            "file must be a file in binary mode, such as open(path, 'wb'), not this "
-            f"{type(file).__name__}"
-        )
-
-
 def _records_in(rows: RingRows, page: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
     """The row key and the record of each key of a page."""
     for start in range(0, len(page), READ_AT_ONCE):
         yield from rows.records(page[start : start + READ_AT_ONCE]).items()
-
-
-def _prefixes(scope: Scope, bucket: Key | Iterable[Key] | None) -> list[bytes]:
-    """The prefixes of the storage names to list."""
-    if bucket is None:
-        return [b""]
-    is_one = isinstance(bucket, (str, bytes)) or not isinstance(bucket, Iterable)
-    names: Any = [bucket] if is_one else bucket
-    scopes = [bucket_scope(scope, name, atomic) for name in names for atomic in (False, True)]
-    return list(dict.fromkeys(it.prefix for it in scopes))
 
 
 def _json_line(found: dict[str, Any]) -> bytes:

@@ -219,7 +219,7 @@ def test_ordinary_keys_need_no_pause(kv, tmp_path, steps, small_files, caplog):
     with kv.lock("a lock is no data"):
         made = backup.create(kv, tmp_path, progress=upheaval(kv.atomic("bank")))
     assert (made.keys, made.consistent) == (len(ACCOUNTS), True)
-    assert dict(exported(kv, bucket="plain", require_snapshot=True)) == ACCOUNTS
+    assert dict(exported(kv, bucket="plain")) == ACCOUNTS
     assert (steps.sent, caplog.records) == ([], [])
     backup.create(kv, tmp_path)
     assert restored(tmp_path) == dict(kv.atomic("bank").items()) != {}
@@ -314,16 +314,17 @@ def test_an_export_that_loses_its_snapshot_has_each_key_once(kv, bank, steps, ca
     kv.batch_put(plain := {f"key-{number}": number for number in range(20)})
     told = []
     steps.lose(SnapshotStep.RECORDS, lambda: told and told[-1].keys > 10)
-    assert sorted(exported(kv, progress=told.append)) == sorted((ACCOUNTS | plain).items())
+    found = exported(kv, progress=told.append, accept_no_snapshot=True)
+    assert sorted(found) == sorted((ACCOUNTS | plain).items())
     assert (steps.count(SnapshotStep.PAUSE), "no snapshot" in caplog.text) == (3, True)
     told.clear()
     with pytest.raises(NoSnapshot):
-        exported(kv, progress=told.append, require_snapshot=True)
+        exported(kv, progress=told.append)
 
 
 def test_an_export_begins_again_before_its_first_entry(kv, bank, steps):
     steps.lose(SnapshotStep.RECORDS, lambda: steps.count(SnapshotStep.PAUSE) == 3)
-    assert dict(exported(kv, require_snapshot=True)) == ACCOUNTS
+    assert dict(exported(kv)) == ACCOUNTS
 
 
 @pytest.mark.parametrize("is_export", [False, True])

@@ -48,7 +48,7 @@ def test_the_commands_say_that_there_was_no_snapshot(kv, tmp_path, capsys, monke
     kv.atomic("stock").put("pens", 7)  # without a change, no snapshot is needed
     monkeypatch.setattr(RingSnapshot, "take", refuse)
     assert main(["backup", kv.address, place]) == 5
-    assert main(["export", kv.address, str(file), "--require-snapshot"]) == 5
+    assert main(["export", kv.address, str(file)]) == 5
     assert capsys.readouterr().err.count("does not answer") == 2
     assert not file.exists()
     kv.atomic("stock").put("pens", 7)

@@ -11,6 +11,8 @@ import zlib
 from collections.abc import Iterator
 from datetime import UTC, date, datetime
 from decimal import Decimal
+from functools import partial
+from pathlib import Path
 from typing import Any, Final
 from uuid import UUID
 
@@ -443,21 +445,52 @@ def test_an_import_needs_a_binary_file(kv: Any, file: Any) -> None:
         backup.import_from(kv, file)
 
 
-@pytest.mark.sampled
-@pytest.mark.parametrize(
-    ("bucket", "keys"),
-    [("a", "123"), (b"ab", "4"), ("", "56"), (["ab", "", "ab"], "456"), ("none", ""), ([], "")],
-)
-def test_an_export_chooses_buckets(kv: Any, bucket: Any, keys: str) -> None:
+@pytest.fixture(params=["ring", "backup"])
+def export(request: Any, kv: Any, tmp_path: Path) -> Any:
+    """Exports a selection of the same keys from a ring, or from its backup."""
     kv.bucket("a").put("1", 0)
-    kv.atomic("a").put("2", 0)
+    kv.atomic("a").put("12", 0)
     kv.sets("a").add("3", 0)
+    kv.counters("a").incr("13")
+    kv.bucket("a").ordered("p").put("14", 0)
+    kv.atomic("a").ordered("q").put("15", 0)
     kv.bucket("ab").put("4", 0)
     kv.put("5", 0)
     kv.atomic("").put("6", 0)
-    file = io.BytesIO()
-    assert backup.export_to(kv, file, bucket=bucket, share=1) == len(keys)
-    assert sorted(json.loads(line)["key"] for line in file.getvalue().splitlines()) == list(keys)
+    kv.bucket("emptied").put("7", 0)
+    kv.bucket("emptied").delete("7")
+    if request.param == "ring":
+        return partial(backup.export_to, kv, share=1)
+    backup.create(kv, tmp_path, share=1)
+    return partial(backup.export_backup, tmp_path)
+
+
+def test_an_export_has_the_selected_keys(export: Any) -> None:
+    for selection, keys in [
+        ({}, "1 12 13 14 15 3 4 5 6"),
+        ({"bucket": "a"}, "1 12 13 14 15 3"),
+        ({"bucket": [b"ab", "", "ab"]}, "4 5 6"),
+        ({"bucket": "a", "key": ["1", "13"]}, "1 13"),
+        ({"bucket": "a", "prefix": "1"}, "1 12 13"),
+        ({"bucket": "a", "partition_key": ["p", "q"]}, "14 15"),
+        ({"bucket": "a", "partition_key": "q", "prefix": "1"}, "15"),
+        ({"key": "6"}, "6"),
+    ]:
+        file = io.BytesIO()
+        assert export(file, **selection) == len(keys.split())
+        found = map(json.loads, file.getvalue().splitlines())
+        assert sorted(it.get("key") or it["sort_key"] for it in found) == keys.split()
+
+
+def test_a_selection_that_matches_nothing_fails_the_export(export: Any) -> None:
+    for selection, named in [
+        ({"bucket": "emptied"}, "'emptied'"),
+        ({"bucket": ["a", "typo"]}, "'typo'"),
+        ({"bucket": "a", "key": ["1", "14"]}, "'14'"),
+        ({"bucket": []}, "empty"),
+    ]:
+        with pytest.raises(UsageError, match=named):
+            export(io.BytesIO(), **selection)
 
 
 @pytest.mark.parametrize("format", FORMATS)

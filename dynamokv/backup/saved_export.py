@@ -1,0 +1,66 @@
+"""Exports the keys of a backup, without a ring."""
+
+from __future__ import annotations
+
+import os
+from typing import BinaryIO
+
+from dynamokv.api.serializers.values import CBOR
+from dynamokv.backup.reader import open_backup
+from dynamokv.bulk.definitions import CATALOGS
+from dynamokv.bulk.progress import Report
+from dynamokv.bulk.ring_indexes import DERIVED
+from dynamokv.bulk.selection import Keys, Selection
+from dynamokv.errors import NoSnapshot
+from dynamokv.import_export.exports import EntryWriter
+from dynamokv.ports import Serializer
+from dynamokv.records.keys import is_atomic_name
+
+
+def export_backup(
+    place: str | os.PathLike[str],
+    file: BinaryIO,
+    *,
+    name: str | None = None,
+    format: str = "jsonl",
+    bucket: Keys = None,
+    key: Keys = None,
+    prefix: Keys = None,
+    partition_key: Keys = None,
+    serializer: Serializer = CBOR,
+    accept_no_snapshot: bool = False,
+    progress: Report = lambda _: None,
+) -> int:
+    """Write the keys of a backup to a file, as ``export_to`` does for a ring.
+
+    The file has the keys as they were at the backup's time, also those that have expired since.
+    The other arguments and the result are those of ``export_to``.
+
+    Args:
+        place: the backup target: a directory, or ``s3://BUCKET/PATH``.
+        file: a file opened for writing in binary mode.
+        name: the backup to read; by default the latest.
+        serializer: the application's. Without it, its values are exported as stored bytes.
+        accept_no_snapshot: export the atomic keys of a backup that had no snapshot.
+
+    Raises:
+        UsageError: an argument is invalid, or a word of the selection matches no key.
+        BackupError: the backup does not exist, or cannot be read.
+        NoSnapshot: atomic keys are selected, and the backup had no snapshot.
+    """
+    selection = Selection.of(bucket, key, prefix, partition_key)
+    count = 0
+    with EntryWriter(file, format) as writer, open_backup(place, name) as reader:
+        reader.check(selection)
+        is_torn = reader.manifest.consistent is False and not accept_no_snapshot
+        if is_torn and any(map(is_atomic_name, reader.names(selection))):
+            raise NoSnapshot(
+                f"the backup {reader.name} had no snapshot, so it may hold half a transaction: "
+                "name another one, or pass --accept-no-snapshot (in Python, "
+                "accept_no_snapshot=True)"
+            )
+        scope = reader.scope._replace(serializer=serializer)
+        for stored_name, record in reader.rows(selection, progress):
+            if not stored_name.startswith(DERIVED) and writer.write(stored_name, record, scope):
+                count += not stored_name.startswith(CATALOGS)
+    return count

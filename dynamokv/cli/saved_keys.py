@@ -1,0 +1,200 @@
+"""What the commands ``get`` and ``keys`` read from a backup, whose target stands in place of RING.
+
+Rules:
+    - A directory is a target if it has a backup. Any other is the data directory of a member.
+    - The command names the backup on standard error, so that nobody takes its keys for live ones.
+    - ``get`` finds the kind of its key as it does in a ring (``key_kinds.py``).
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections import deque
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from itertools import groupby, islice
+from os import fsencode
+from pathlib import Path
+from typing import Any
+
+from dynamokv.api.ordered.sort_keys import is_sort_key
+from dynamokv.api.plumbing.calls import is_shown
+from dynamokv.api.serializers.key_names import shown
+from dynamokv.api.serializers.values import CBOR
+from dynamokv.api.siblings.resolvers import keep_all
+from dynamokv.backup.catalog import MANIFEST
+from dynamokv.backup.folders import BACKUP_NAME
+from dynamokv.backup.reader import BackupReader, open_backup
+from dynamokv.backup.saved import SavedBucket, SavedRing
+from dynamokv.bulk.selection import Selection
+from dynamokv.cli import connection
+from dynamokv.cli.key_kinds import KindOption, choose_kind, named_kind
+from dynamokv.cli.other_buckets import SAMPLE_KEYS, SHOWN_MAX, bucket_options
+from dynamokv.cli.text import printable, quoted
+from dynamokv.errors import SerializationError, UsageError
+from dynamokv.import_export.entries import bucket_scope
+from dynamokv.ports import Serializer
+from dynamokv.records.key_kinds import ITEMS, KeyKind, kind_of, split_item
+from dynamokv.records.keys import atomic_name, is_atomic_name, name_of, split_name
+
+
+def add_backup_name(parser: argparse.ArgumentParser) -> None:
+    """The option that goes with a backup target in place of RING."""
+    parser.add_argument(
+        "--name",
+        metavar="BACKUP",
+        help="RING may also be a backup target: a directory, or s3://BUCKET/PATH. This names the "
+        "backup to read there (default: the latest)",
+    )
+
+
+def names_backup(arguments: argparse.Namespace) -> bool:
+    """Whether RING is a backup target. Raises ``UsageError`` for an option of the other source."""
+    word = arguments.ring
+    if not (word.lower().startswith("s3://") or _has_backup(word)):
+        if arguments.name is not None:
+            raise UsageError(
+                "--name applies to a backup, and the first argument is no target that has one: "
+                "pass a directory with backups, or s3://BUCKET/PATH"
+            )
+        return False
+    if given := connection.options_in(arguments):
+        raise UsageError(f"{given[0]} applies to a ring, not to a backup: omit it")
+    return True
+
+
+def _has_backup(word: str) -> bool:
+    folders = Path(word).glob(f"*/{MANIFEST}") if word and Path(word).is_dir() else ()
+    return any(BACKUP_NAME.fullmatch(it.parent.name) for it in folders)
+
+
+@contextmanager
+def _opened(arguments: argparse.Namespace) -> Iterator[BackupReader]:
+    with open_backup(arguments.ring, arguments.name) as reader:
+        yield reader
+        print(f"dynamokv: this is from the backup {reader.name}", file=sys.stderr)
+
+
+def value(
+    arguments: argparse.Namespace, key: bytes, absent: object, serializer: Serializer = CBOR
+) -> Any:
+    """The saved value of a key, or ``absent``."""
+    with _opened(arguments) as reader:
+        if not named_kind(arguments):
+            selection = Selection.of(fsencode(arguments.bucket), key, None, arguments.ordered)
+            kinds = {_option_for(name) for name in reader.names(selection)}
+            choose_kind(arguments, key, [it for it in KindOption if it in kinds])
+        found = absent
+        if named_kind(arguments):
+            found = _read(SavedRing(reader, serializer), arguments, key, absent)
+        if found is absent:
+            _explain_miss(reader, arguments, "no such key")
+        return found
+
+
+def _read(saved: SavedRing, arguments: argparse.Namespace, key: bytes, absent: object) -> Any:
+    try:
+        return _bucket_in(saved, arguments).get(key, absent)
+    except SerializationError:
+        if not (arguments.bucket and arguments.ordinary and arguments.ordered is None):
+            raise
+        return saved.sets(fsencode(arguments.bucket)).get(key, absent)
+
+
+@contextmanager
+def listed(
+    arguments: argparse.Namespace, prefix: bytes, span: dict[str, bytes]
+) -> Iterator[Iterator[bytes]]:
+    """The saved keys that the arguments of ``keys`` select. ``span`` has the bounds of a range."""
+    with _opened(arguments) as reader:
+        if arguments.partition_keys:
+            found = _partition_keys(reader, arguments, prefix)
+        else:
+            keys = _bucket_in(SavedRing(reader, CBOR), arguments, keep_all).keys(prefix)
+            found = _within((it.encode() if isinstance(it, str) else it for it in keys), **span)
+        if arguments.reverse:
+            found = reversed(deque(found, arguments.limit))
+        yield _with_hint(found, reader, arguments)
+
+
+def _with_hint(
+    keys: Iterator[bytes], reader: BackupReader, arguments: argparse.Namespace
+) -> Iterator[bytes]:
+    if (first := next(keys, None)) is None:
+        _explain_miss(reader, arguments, "no such keys")
+    else:
+        yield first
+        yield from keys
+
+
+def _partition_keys(
+    reader: BackupReader, arguments: argparse.Namespace, prefix: bytes
+) -> Iterator[bytes]:
+    scope = bucket_scope(reader.scope, fsencode(arguments.bucket), arguments.atomic)
+    scope = scope._replace(resolver=keep_all)
+    rows = reader.stored((scope.prefix + ITEMS + prefix,))
+    names = (name for name, record in rows if is_shown(scope, record))
+    # The items of a partition key follow each other.
+    found = groupby(split_item(it)[0] for it in names if kind_of(it) is KeyKind.ITEM)
+    return (key for key, _ in found)
+
+
+def _within(
+    keys: Iterable[bytes], start: bytes = b"", stop: bytes = b"", through: bytes = b""
+) -> Iterator[bytes]:
+    if stop and through:
+        raise UsageError("a range has one end: pass --stop to exclude it, or --through")
+    # A sort_key includes the keys with further parts, as a day includes (day, id).
+    compared = len(through) if is_sort_key(through) else None
+    return (
+        key
+        for key in keys
+        if key >= start
+        and not (stop and key >= stop)
+        and not (through and key[:compared] > through)
+    )
+
+
+def _bucket_in(
+    saved: SavedRing, arguments: argparse.Namespace, resolver: Any = None
+) -> SavedBucket:
+    name = fsencode(arguments.bucket)
+    if named_kind(arguments) is KindOption.COUNTER:
+        if not name:
+            raise UsageError("--counters needs --bucket NAME, the name in kv.counters(NAME)")
+        return saved.counters(name)
+    if arguments.atomic:
+        bucket = saved.atomic(name)
+    else:
+        bucket = saved.bucket(name, resolver=resolver) if name else saved
+    return bucket if arguments.ordered is None else bucket.ordered(arguments.ordered)
+
+
+def _option_for(name: bytes) -> KindOption:
+    if kind_of(name) is KeyKind.COUNTER:
+        return KindOption.COUNTER
+    return KindOption.ATOMIC if is_atomic_name(name) else KindOption.ORDINARY
+
+
+def _explain_miss(reader: BackupReader, arguments: argparse.Namespace, missing: str) -> None:
+    """Name the options for the keys of the same bucket, or for all keys if it has none."""
+    for selection in (Selection.of(fsencode(arguments.bucket)), Selection()):
+        places = {}
+        for name in islice(reader.names(selection), SAMPLE_KEYS):
+            if not split_name(name)[0].startswith(b"dynamokv."):
+                places[split_name(name)[0], _option_for(name).value, kind_of(name).value] = name
+        if places:
+            break
+    named = [_options_for(places[it]) for it in sorted(places)[:SHOWN_MAX]]
+    others = f". It has keys with: {', '.join(named)}" if named else ""
+    print(printable(f"dynamokv: {missing} in the backup{others}"), file=sys.stderr)
+
+
+def _options_for(name: bytes) -> str:
+    """The options of ``keys`` that list this storage name."""
+    make = atomic_name if is_atomic_name(name) else name_of
+    options = bucket_options(make(split_name(name)[0], b""))
+    if kind_of(name) is KeyKind.ITEM:
+        return f"{options} --ordered={quoted(shown(split_item(name)[0]))}"
+    return f"{options} --counters" if kind_of(name) is KeyKind.COUNTER else options
