@@ -112,15 +112,6 @@ def add_accept_no_snapshot(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def add_require_snapshot(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "--require-snapshot",
-        action="store_true",
-        help="fail with exit status 5 if the atomic keys cannot be read at one instant (default: "
-        "warn, and go on)",
-    )
-
-
 def add_overwrite(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--overwrite",

@@ -22,7 +22,13 @@ from typing import Any, BinaryIO, Final
 from dynamokv import backup
 from dynamokv.bulk.progress import SHARE
 from dynamokv.cli import connection
-from dynamokv.cli.backups import add_overwrite, add_share, outcome, reporting
+from dynamokv.cli.backups import (
+    add_accept_no_snapshot,
+    add_overwrite,
+    add_share,
+    outcome,
+    reporting,
+)
 from dynamokv.cli.demo.process import exit_on_sigterm
 from dynamokv.cli.export_files import STANDARD, written
 from dynamokv.cli.saved_keys import add_backup_name, names_backup
@@ -79,12 +85,7 @@ def export_arguments(parser: argparse.ArgumentParser) -> None:
     )
     _add_accept_missing(parser, "with --for: succeed even if some keys cannot be copied")
     add_share(parser, SHARE)
-    parser.add_argument(
-        "--accept-no-snapshot",
-        action="store_true",
-        help="succeed even if the atomic keys are not of one instant, so that the file may hold "
-        "half a transaction (default: fail with status 5)",
-    )
+    add_accept_no_snapshot(parser)
 
 
 def export(arguments: argparse.Namespace) -> int:

@@ -70,6 +70,8 @@ ITEM_FIELDS: Final = ("partition_key", "sort_key")
 _ALL_FIELDS: Final = (*FIELDS, *ITEM_FIELDS, "counter", "evict", "sibling", "deleted")
 """Those of JSON and CBOR. In CSV, the last three are columns of data."""
 
+_FLAGS: Final = frozenset(("atomic", "set", "counter", "evict", "deleted", "indexes"))
+_KNOWN: Final = frozenset(_ALL_FIELDS)
 _NOT_OF_ITEMS: Final = ("key", "set", "counter")
 _NOT_OF_COUNTERS: Final = ("atomic", "set", "evict", "sibling", "deleted")
 
@@ -96,6 +98,12 @@ _LAST_MS: Final = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // _MILLISECOND
 
 class Foreign(NamedTuple):
     """A value that no export has written, so that a dict such as ``{"$ref": "a"}`` is no tag."""
+
+    value: Any
+
+
+class Decoded(NamedTuple):
+    """A value that has its final types, so that no part of it is a tag."""
 
     value: Any
 
@@ -242,17 +250,16 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
     Raises:
         ValueError, TypeError, ArithmeticError, RecursionError: it is faulty.
     """
-    if type(found) is dict and _flag(found, "indexes"):
+    flags = _flags_of(found)
+    if "indexes" in flags:
         return _catalog_row(scope, found, defaults)
     _check_fields(found)
-    is_set = _flag(found, "set")
-    is_counter = _flag(found, "counter")
-    evict = _flag(found, "evict")
+    is_set, is_counter, evict = "set" in flags, "counter" in flags, "evict" in flags
     is_ordinary = not (is_set or is_counter or "partition_key" in found)
     # Nothing but an ordinary key can be made atomic by the default.
     is_made_atomic = "atomic" not in found and is_ordinary and defaults.get("atomic", False)
     bucket = _bucket_of(found, defaults)
-    atomic = is_made_atomic or _flag(found, "atomic")
+    atomic = is_made_atomic or "atomic" in flags
     if is_set and atomic:
         raise ValueError("a set cannot be atomic: remove the field 'atomic' or the field 'set'")
     if is_set and evict:
@@ -265,23 +272,24 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
     scope = bucket_scope(scope, bucket, atomic)
     name = _name_in(scope, found)
     value = found["value"]
-    if _flag(found, "deleted"):
+    if "deleted" in flags:
         if value is not None or "sibling" not in found:
             raise ValueError("the field 'deleted' is only for a sibling whose value is null")
         return name, DELETED
     if is_set and value in sets.EMPTY:
         return name, DELETED
-    is_foreign = type(value) is Foreign
-    if is_foreign:
+    if (form := type(value)) in (Foreign, Decoded):
         value = value.value
     wall_ms = scope.clock.wall_ms()
     expires_ms = _expires_ms(found.get("expires"), found.get("ttl"), wall_ms)
     if is_counter:
         return name, counters.imported(value, expires_ms)
-    check_parts(value)
-    data = sets.imported(value, scope.serializer) if is_set else stored_in(value)
-    if data is None:  # the usual case: the file has the value, and not its stored bytes
-        value = value_of(value, lenient=is_foreign)
+    given = None  # the stored bytes, which no encoder has checked
+    if is_set or form is not Decoded:
+        _check_parts(value)
+        given = sets.imported(value, scope.serializer) if is_set else stored_in(value)
+    if (data := given) is None:
+        value = value if form is Decoded else value_of(value, lenient=form is Foreign)
         data = (atomic_calls.encode if atomic else _encoded)(scope, value)
     elif is_made_atomic:
         data = VALUE + data  # the stored value of an ordinary key lacks the byte for its kind
@@ -293,7 +301,8 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
     # The 1 is the time in the version's dot. It is a placeholder, because no ring stores this
     # record as it is.
     record = single_version(1, data, expires_ms)
-    check_limits(name, record, wall_ms)
+    if given is not None or (atomic and expires_ms):
+        check_limits(name, record, wall_ms)
     return name, record
 
 
@@ -335,7 +344,7 @@ def _name_in(scope: Scope, found: dict[str, Any]) -> bytes:
     if "partition_key" in found:
         _refuse_fields(found, "an ordered item", _NOT_OF_ITEMS)
         return scope.ordered(value_of(found["partition_key"])).name(value_of(found["sort_key"]))
-    if _flag(found, "counter"):
+    if found.get("counter"):
         _refuse_fields(found, "a counter", _NOT_OF_COUNTERS)
         scope = scope.counters()
     return scope.name(value_of(found["key"]))
@@ -346,11 +355,7 @@ def _refuse_fields(found: dict[str, Any], kind: str, fields: tuple[str, ...]) ->
         raise ValueError(f"{kind} cannot have the field {wrong[0]!r}: remove it")
 
 
-def _check_fields(found: Any) -> None:
-    if type(found) is not dict:
-        raise ValueError(
-            f"an entry must be an object with 'key' and 'value', not {type(found).__name__}"
-        )
+def _check_fields(found: dict[Any, Any]) -> None:
     keys = ("key",) if found.keys().isdisjoint(ITEM_FIELDS) else ITEM_FIELDS
     if missing := [name for name in (*keys, "value") if name not in found]:
         form = ", ".join(f'"{name}": ...' for name in (*keys, "value"))
@@ -361,14 +366,16 @@ def _check_fields(found: Any) -> None:
             f"the entry has no {missing[0]!r} field; each record must have the form {{{form}}} "
             f"({hint})"
         )
-    if unknown := [name for name in found if name not in _ALL_FIELDS]:
+    if not _KNOWN.issuperset(found):
+        unknown = next(name for name in found if name not in _KNOWN)
         raise ValueError(
-            f"unknown field {reprlib.repr(unknown[0])}: an entry may have {', '.join(_ALL_FIELDS)}"
+            f"unknown field {reprlib.repr(unknown)}: an entry may have {', '.join(_ALL_FIELDS)}"
         )
-    if any(type(found[name]) in (int, float) for name in keys):
-        raise ValueError("a key must be str or bytes, not a number: put it in quotes")
-    if any(type(found.get(name)) is list for name in ("bucket", *keys)):
-        raise ValueError("a key or a bucket's name must be str or bytes, not list")
+    for name in ("bucket", *keys):
+        if (kind := type(found.get(name))) is list:
+            raise ValueError("a key or a bucket's name must be str or bytes, not list")
+        if kind in (int, float) and name != "bucket":
+            raise ValueError("a key must be str or bytes, not a number: put it in quotes")
 
 
 def may_be_atomic(found: Any) -> bool:
@@ -379,7 +386,7 @@ def may_be_atomic(found: Any) -> bool:
     return bool(found.get("atomic", not is_other))
 
 
-def check_parts(value: Any) -> None:
+def _check_parts(value: Any) -> None:
     """Refuse a value of too many parts before it is converted, which would copy it."""
     level = [value]
     parts = 0
@@ -393,11 +400,19 @@ def check_parts(value: Any) -> None:
         level = list(chain.from_iterable(it.values() if type(it) is dict else it for it in level))
 
 
-def _flag(found: dict[Any, Any], field: str) -> bool:
-    flag = found.get(field, False)
-    if type(flag) is not bool:
-        raise ValueError(f"the field {field!r} must be true or false, not {reprlib.repr(flag)}")
-    return flag
+def _flags_of(found: Any) -> set[str]:
+    """The fields of an entry that are true."""
+    if type(found) is not dict:
+        raise ValueError(
+            f"an entry must be an object with 'key' and 'value', not {type(found).__name__}"
+        )
+    flags = found.keys() & _FLAGS
+    for field in sorted(flags):
+        if type(flag := found[field]) is not bool:
+            raise ValueError(f"the field {field!r} must be true or false, not {reprlib.repr(flag)}")
+        if not flag:
+            flags.remove(field)
+    return flags
 
 
 def _encoded(scope: Scope, value: Any) -> bytes:

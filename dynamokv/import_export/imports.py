@@ -127,30 +127,23 @@ def import_from(
             ``"map"`` (only such an object), ``"csv"``, ``"cbor"``, ``"dynamodb"`` (typed
             items, also recognised in JSON and CSV) or ``"cassandra"`` (the CSV of ``COPY TO``).
         bucket: the bucket to import into. An entry that names another one is refused.
-        atomic: make atomic keys of the entries that have no field ``atomic``, and of a table's
-            rows, also with ``sort_column``. Entries of sets, items and counters stay what they are,
-            so it is refused for a file that has no others.
+        atomic: make atomic keys or items of a table's rows, and of the entries of ordinary keys
+            that have no field ``atomic``. It is refused for a file without any.
         key_column: the column or columns of a table's partition key. Each row is then stored as a
             dict, and a repeated key is refused.
         sort_column: those of its sort key. The rows become the items of an ordered bucket.
         expires_column: the column of expiry times, in Unix seconds or ISO 8601; ``""`` for none.
-            It is refused if no row has it.
         columns: names and CQL types for CSV, as in ``"id uuid, tags set<text>"``. Other columns are
             text. For a ``COPY`` without a header, list all in the file's order.
         delimiter: of CSV, if the first row does not show it.
         backslashes: how many a ``COPY`` has written for one, 2 or 4. Needed only if it has any.
-        as_listed: a ``COPY`` has no header, and its columns have the order of ``columns``. Needed
-            only if the file can be read in another way too.
+        as_listed: a ``COPY`` has no header, and its columns have the order of ``columns``.
         table: the table to import, if DynamoDB's JSON has several.
-        accept_missing: import the folder of a DynamoDB export that lacks its manifests. For Redis,
-            see ``import_redis``.
+        accept_missing: take a DynamoDB export without manifests. For Redis, see ``import_redis``.
         overwrite: replace the keys that already exist in the ring. By default, they are skipped.
         share: the fraction of time spent sending requests, above 0 and at most 1.
         progress: called with a ``Progress`` after every 1,024 keys.
         on_first: called with the first entry before it is written, in the form of ``preview``.
-
-    Returns:
-        A ``Restored`` with the numbers of written, skipped and expired keys.
 
     Raises:
         UsageError: an argument or an entry of the file is invalid. The message gives the entry's
@@ -163,10 +156,9 @@ def import_from(
     dialect = _Dialect(delimiter, backslashes, as_listed)
     source = _ImportSource(file, format, schema, dialect, table, accept_missing)
     if isinstance(file, str) and is_redis_url(file):
-        run = partial(import_redis, store, file, bucket=bucket, atomic=atomic)
-        run = partial(run, accept_missing=accept_missing)
-        copied = run(overwrite=overwrite, share=share, progress=progress, on_first=on_first)
-        return Restored("", copied.written, copied.kept, copied.expired)
+        run = partial(import_redis, store, file, bucket=bucket, atomic=atomic, overwrite=overwrite)
+        done = run(accept_missing=accept_missing, share=share, progress=progress, on_first=on_first)
+        return Restored("", done.written, done.kept, done.expired)
     writes = RingWrites(store, Pacer(store, share), overwrite=overwrite, unique=bool(schema.keys))
     rows = source.rows(Internals(store).scope, bucket, atomic)
     return _write(source, rows, writes, progress, FirstEntry(on_first))

@@ -28,14 +28,13 @@ from uuid import UUID
 
 from dynamokv.api.ordered.sort_keys import EXPONENT_MAX, sort_key
 from dynamokv.api.plumbing.calls import Scope
-from dynamokv.bulk.plain_values import CBOR_TYPES, plain
 from dynamokv.bulk.ring_rows import described
 from dynamokv.bulk.written_names import WrittenNames
 from dynamokv.errors import UsageError
 from dynamokv.import_export.advice import NeedsOption, listed, nearest, option
 from dynamokv.import_export.entries import (
     UNIX_SECONDS_MIN,
-    check_parts,
+    Decoded,
     is_date,
     row_of,
     zoned_time,
@@ -140,8 +139,7 @@ def _entry(row: Any, schema: TableSchema) -> dict[str, Any]:
             "the items of --format dynamodb need a key: name the partition key with "
             f"--key-column; the row has {listed(row)}"
         )
-    check_parts(row)
-    entry = {"value": plain(row, CBOR_TYPES)}
+    entry: dict[str, Any] = {"value": Decoded(row)}
     if schema.expires:
         entry["expires"] = _expiry(schema.expires, row.get(schema.expires))
     key = _partition_key([_key_part(row, name, "--key-column") for name in schema.keys])

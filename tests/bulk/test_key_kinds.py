@@ -139,7 +139,8 @@ def test_the_golden_export_survives_each_format(kv, format):
 
 @slow
 def test_the_default_bucket_applies_to_both_but_not_atomic(kv):
-    load(kv, ITEM, COUNTER | {"bucket": None}, bucket="x", atomic=True)
+    plain = {"key": "plain", "value": 1}
+    load(kv, ITEM, COUNTER | {"bucket": None}, plain, bucket="x", atomic=True)
     assert (kv.bucket("x").ordered("p")["s"], kv.counters("x").get("k")) == (1, 1)
 
 

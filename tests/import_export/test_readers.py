@@ -19,7 +19,7 @@ import pytest
 from dynamokv import BackupError, UsageError
 from dynamokv.config.sources import decoded
 from dynamokv.import_export import imports
-from dynamokv.import_export.entries import Foreign
+from dynamokv.import_export.entries import Decoded, Foreign
 from dynamokv.import_export.readers import cbor_reader, csv_reader, file_input
 from dynamokv.import_export.readers.file_input import InvalidEntry, content_of
 
@@ -140,7 +140,7 @@ def test_csv_is_read_as_it_was_written() -> None:
         expected = []
         for key, value in rows:
             line = len(io.StringIO(file.getvalue(), newline="").readlines()) + 1
-            expected.append((f"line {line}", {"key": key, "value": Foreign(value)}))
+            expected.append((f"line {line}", {"key": key, "value": Decoded(value)}))
             writer.writerows([[key, value], *[["", ""]] * random.randint(0, 1)])
         assert located("csv", saved(random, file.getvalue())) == expected
 
@@ -158,7 +158,7 @@ def test_csv_is_read_as_it_was_written() -> None:
     ],
 )
 def test_spaces_around_typed_cells_are_dropped(data: str, value: str) -> None:
-    assert read("csv", data.encode()) == [{"key": "a", "value": Foreign(value), "ttl": 60}]
+    assert read("csv", data.encode()) == [{"key": "a", "value": Decoded(value), "ttl": 60}]
 
 
 @pytest.mark.parametrize(
@@ -186,7 +186,7 @@ def test_a_cell_with_two_meanings_is_refused(data: str, named: str) -> None:
 @pytest.mark.parametrize("ttl", ["86400", "86400.00", "0.500", "86.4000", "3600.125", "-1"])
 def test_a_number_with_one_meaning_is_read(ttl: str) -> None:
     (entry,) = read("csv", f'key;value;ttl\n"1E+12";86.400;{ttl}'.encode())
-    assert entry == {"key": "1E+12", "value": Foreign("86.400"), "ttl": float(ttl)}
+    assert entry == {"key": "1E+12", "value": Decoded("86.400"), "ttl": float(ttl)}
 
 
 @pytest.mark.parametrize("cell", ["Bob ", " Bob", " Bob ", "\xa0", " ", "\tBob"])

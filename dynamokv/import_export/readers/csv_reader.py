@@ -33,7 +33,7 @@ from itertools import pairwise
 from typing import Any, Final
 
 from dynamokv.import_export.advice import NeedsOption
-from dynamokv.import_export.entries import FIELDS, ITEM_FIELDS, Foreign
+from dynamokv.import_export.entries import FIELDS, ITEM_FIELDS, Decoded
 from dynamokv.import_export.readers.dynamodb_types import (
     TYPED_COLUMN,
     CellValues,
@@ -290,9 +290,7 @@ class _Columns:
         others = {name: cell for name, cell in cells.items() if name not in self._fields}
         if entry.get("counter") is True and _COUNT.fullmatch(count := cells["value"].strip()):
             return entry | {"value": int(count)}
-        # ``Foreign`` says that no export wrote the value, so a dict such as ``{"$ref": "a"}`` is
-        # plain data, and no type tag.
-        return entry | {"value": Foreign(cells.get("value", others))}
+        return entry | {"value": Decoded(cells.get("value", others))}
 
     def _text(self, name: str, cell: _Cell, line: int) -> str:
         """The text of a cell in the column of this name, by the rule for spaces."""

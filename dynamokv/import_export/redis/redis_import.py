@@ -10,17 +10,18 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from typing import Final
+from typing import Any, Final
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.for_adapters.internals import Internals
-from dynamokv.api.plumbing.calls import Key
+from dynamokv.api.plumbing.calls import Key, Scope
 from dynamokv.bulk.pace import Pacer
 from dynamokv.bulk.progress import Report
 from dynamokv.bulk.ring_writes import RingWrites
 from dynamokv.errors import InvalidKey, UsageError, ValueTooLarge
 from dynamokv.import_export.entries import FirstEntry, OnFirst, bucket_scope, row_of
 from dynamokv.import_export.redis.layouts import adapter_of
+from dynamokv.import_export.redis.left_out import LeftOutKeys
 from dynamokv.import_export.redis.redis_server import INVALID_KEY, TOO_LARGE, Server
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.logs import get_logger
@@ -109,17 +110,7 @@ def import_redis(
         for key, data, ttl in server.strings(match, progress):
             if adapter := adapter_of(key, data):
                 adapters[adapter] += 1
-            try:
-                entry = {"key": key, "value": _value(data, atomic, text), "ttl": ttl}
-                row = row_of(scope, entry, defaults)
-            except UnicodeDecodeError:
-                server.left_out.add(key, NOT_TEXT)
-            except ValueTooLarge:
-                server.left_out.add(key, TOO_LARGE)
-            except InvalidKey:
-                server.left_out.add(key, INVALID_KEY)
-            else:
-                # A row is a storage name and a record. Only the first is shown to ``on_first``.
+            if row := _row(server.left_out, scope, defaults, text, key, data, ttl):
                 first.offer(*row)
                 writes.add(*row)
     writes.finish()
@@ -129,6 +120,28 @@ def import_redis(
     if not (any(done) or one_node or match in ("*", b"*")):
         raise UsageError(f"no key has the pattern {match!r}: check --match and the URL's database")
     return done
+
+
+def _row(
+    left_out: LeftOutKeys,
+    scope: Scope,
+    defaults: dict[str, Any],
+    text: bool,
+    key: bytes,
+    data: bytes,
+    ttl: float,
+) -> tuple[bytes, bytes] | None:
+    """The storage name and the record of a string; None if it is left out."""
+    try:
+        entry = {"key": key, "value": _value(data, defaults["atomic"], text), "ttl": ttl}
+        return row_of(scope, entry, defaults)
+    except UnicodeDecodeError:
+        left_out.add(key, NOT_TEXT)
+    except ValueTooLarge:
+        left_out.add(key, TOO_LARGE)
+    except InvalidKey:
+        left_out.add(key, INVALID_KEY)
+    return None
 
 
 def _warn_of(adapters: Counter[str]) -> None:
