@@ -227,9 +227,12 @@ class LockLost(DynamoKVError):
 
 
 class IndexNotReady(DynamoKVError):
-    """A query has met a stored index that is still building at its timeout, or has been dropped.
-    Such an index would give only a part of the matches. ``create_index`` and ``drop_index`` also
-    raise it, if their timeout passes."""
+    """A query has met an index that is still building at its timeout, has been dropped, or was
+    never created. Such an index would give only a part of the matches.
+
+    A write raises it if a unique index is declared but not created, or waits to be built again
+    after a restore or a loss of data. Nothing was written. ``create_index`` raises it if some items
+    cannot be indexed, and it and ``drop_index`` if their timeout passes."""
 
 
 class UniqueViolation(DynamoKVError):

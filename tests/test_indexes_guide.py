@@ -162,10 +162,12 @@ def test_livez_answers_while_the_creation_at_the_start_waits_for_the_ring(monkey
     for name, it in {
         "ADDRESS": addresses[1],
         "SEEDS": addresses[0],
+        "PARTITIONS": 4,
         "DATA_DIR": tmp_path / "b",
     }.items():
         monkeypatch.setenv(f"DYNAMOKV_{name}", str(it))
-    exec(re.findall(r"<!-- at each start -->\n```python\n(.*?)```", PAGE, re.S)[0], names := {})
+    [code] = re.findall(r"<!-- at each start -->\n```python\n(.*?)```", PAGE, re.S)
+    exec(code, names := {})  # noqa: S102
     with testclient.TestClient(names["app"]) as client:
         assert client.get("/ring/livez").status_code == 200
         assert client.get("/ring/readyz").status_code == 503

@@ -88,9 +88,9 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         Without asyncio, the result is false if there is no match.
 
         Args:
-            index: the name of a stored or declared index.
+            index: the name of the index.
             partition_key: the value to look up. Like all bounds, it is a plain value, without
-                ``sort_key``. One of another type than the entries logs a warning.
+                ``sort_key``. One of another type than the entries raises ``UsageError``.
             equals: only this sort key. It excludes the other bounds.
             prefix: only sort keys that begin with this text, or with the parts of this tuple.
             start, stop: only ``start <= sort key < stop``.
@@ -99,9 +99,10 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
             limit, reverse, timeout: as for ``keys`` of an ordered bucket.
 
         Raises:
-            IndexNotReady: a stored index is still building after ``timeout``, or has been dropped.
+            IndexNotReady: the index is still building after ``timeout``, or is not stored.
+            InvalidValue: a match does not fit the bucket's ``type``. All others come first.
             UsageError: bounds contradict each other, the index is unknown, or this bucket object
-                lacks its function.
+                lacks its function, or has a ``type`` that does not suit it.
         """
         from dynamokv.api.indexes.index_queries import QueryPages
 
@@ -121,12 +122,11 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         write of any process keeps the index or is refused, also one through this object if the
         index is by a function that ``indexes=`` lacks. Writers may go on meanwhile.
 
-        The call is safe at the start of many hosts at once. It returns an empty report at once if
+        The call is safe at the start of many hosts at once. It returns an empty report if
         an equal index is ready. Otherwise one caller builds while the others wait, and any caller
         goes on where one has died. It also builds an index again that a loss of data has sent back
-        to building. A declared index of the same name keeps its entries, but answers no query until
-        it is ready. An item whose value cannot be indexed is left out, and named in the report.
-        While a function fails for some items, each call checks the whole index, to try them again.
+        to building. Entries that the ring has under its name are kept. At its end, the call
+        compares the function and the bucket's ``type`` with a sample of the entries.
 
         Args:
             timeout: seconds for the whole call; by default, no limit. A build obeys rate limits,
@@ -134,10 +134,12 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
             progress: a plain function, which gets the report so far after each step.
 
         Raises:
-            UsageError: the bucket has another index of this name, or this one was dropped.
+            UsageError: the bucket has another index of this name; this one was dropped; or its
+                function or the bucket's ``type`` does not agree with the index.
             UniqueViolation: items have the same value in a unique index, which stays unfinished.
                 Change its ``duplicates``, and call again.
-            IndexNotReady: the timeout has passed. The text says why. Call again to go on.
+            IndexNotReady: the timeout has passed, or some items cannot be indexed. The text says
+                why. Call again to go on.
         """
         from dynamokv.api.indexes.index_lifecycle import create_index
 
@@ -154,16 +156,16 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         fail from the start, and writers may go on. First deploy without its queries and its
         ``create_index``, which would bring it back. Then drop it, and only then remove it from
         ``indexes=``, where it has no effect any more. Any caller can finish the drop of one that
-        died, and a further call deletes what is left under the name. If the bucket has ever had a
-        stored index, the call also ends one that is only declared.
+        died, and a further call deletes what is left under the name. It also works in a full
+        ring.
         ``progress`` gets the number of deleted entries; ``timeout`` is that of ``create_index``."""
         from dynamokv.api.indexes.index_lifecycle import drop_index
 
         return self._run(drop_index(self._session, self._scope, name, timeout, progress))
 
     def indexes(self, *, timeout: Duration | None = None) -> list[StoredIndex]:
-        """Return the stored indexes of this bucket with their states, the oldest first. Those that
-        are only declared are not among them. Errors are those of ``get``."""
+        """Return the stored indexes of this bucket with their states, the oldest first.
+        Errors are those of ``get``."""
         from dynamokv.api.indexes.index_lifecycle import stored_indexes
 
         return self._run(stored_indexes(self._scope, timeout))
@@ -176,10 +178,8 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         progress: Callable[[IndexReport], object] | None = None,
     ) -> IndexReport:
         """Compare an index with all items of the bucket, and return what differs. With ``repair``,
-        also mend it. An index that is only declared needs that once all writers have it, after it
-        has changed, after an import or a restore, and after writes without it. Writers may go on
-        meanwhile. After an error, call it again. The bucket's ``timeout`` applies to each item.
-        ``progress`` is that of ``create_index``."""
+        also mend it. Writers may go on meanwhile. After an error, call it again. The bucket's
+        ``timeout`` applies to each item. ``progress`` is that of ``create_index``."""
         from dynamokv.api.indexes.index_checks import check_index
 
         return self._run(check_index(self._session, self._scope, index, repair, progress))

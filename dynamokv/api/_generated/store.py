@@ -433,9 +433,9 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         counter. Atomic keys have no local copies, so ``max_stale`` raises ``UsageError``.
 
         In a bucket with indexes, each write is a transaction that also changes the index entries,
-        and ``query`` finds items by them. Every write keeps those of ``create_index``. ``indexes``
-        supplies their functions, if they have any, and declares further indexes, which only the
-        bucket objects that declare them keep."""
+        and ``query`` finds items by them. An index exists once ``create_index`` has stored it.
+        ``indexes`` only supplies functions. While one of them is not stored, its queries raise
+        ``IndexNotReady``. So do writes if it is unique or has entries, unless it is ``staged``."""
         # Imported at the first use, because every application waits for its imports.
         from dynamokv.api.atomic.blocking import AtomicBucket
 
