@@ -53,7 +53,7 @@ from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
 
 if TYPE_CHECKING:
-    from dynamokv.api.typed.unknown_fields import UnknownFields
+    from dynamokv.api.typed.unknown_fields import KeptFields
 
 NO_RESOLVER: Final = (
     "update() of an ordinary key needs a resolver, because the default would drop one of two "
@@ -165,7 +165,7 @@ def _attempt(
         raise
 
 
-def _read(scope: Scope, key: Key, default: Any) -> Call[tuple[Entry, int, UnknownFields | None]]:
+def _read(scope: Scope, key: Key, default: Any) -> Call[tuple[Entry, int, KeptFields | None]]:
     """``calls.read_expiring``, and the stored fields that the bucket's class lacks."""
     started = scope.clock.monotonic()
     reply = yield from _sealed_get(scope, key)

@@ -306,7 +306,7 @@ class TypedSerializer:
         kind = self.value_type
         completed = None
         if type(value) is Revision:
-            value, completed = value.value, value.completed
+            completed, value = value.completed, value.value
         # A custom serializer may compress repeated parts, and support no other types than JSON's.
         is_custom = self.inner is not CBOR
         outline = kind.measure(value, max(bytes_max, REPEATS_MAX) if is_custom else bytes_max)

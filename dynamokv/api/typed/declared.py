@@ -47,7 +47,7 @@ class DeclaredType:
     def stored_names(self, value: object) -> dict[str, list[list[Any]]]:
         """For each field of an object or a ``TypedDict``, the paths in the stored dict from which
         it is read: those of its aliases, and then its name. Empty for any other value."""
-        found = {}
+        found: dict[str, list[list[Any]]] = {}
         for schema in self._choices(value):
             fields = schema.get("fields", {})
             if isinstance(fields, list):  # of a dataclass

@@ -108,7 +108,7 @@ def outline_of(value: object, items_max: float = ITEMS_MAX) -> Outline | None:
     return None
 
 
-def _by_class(level: list[list[Any]], columns: list[list[Any]]) -> list[tuple[type, list[Any]]]:
+def _by_class(level: list[list[Any]], columns: list[list[Any]]) -> list[tuple[Any, list[Any]]]:
     """The parts of a level by their classes. The order of the classes is added to ``columns``."""
     found: dict[type, list[Any]] = {}
     for group in level:

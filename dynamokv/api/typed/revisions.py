@@ -20,7 +20,7 @@ from dynamokv.ports import Serializer
 from dynamokv.util.interrupts import ignoring
 
 if TYPE_CHECKING:
-    from dynamokv.api.typed.unknown_fields import UnknownFields
+    from dynamokv.api.typed.unknown_fields import KeptFields
 
 RECENT_READS_MAX: Final = 64
 RECENT_BYTES_MAX: Final = 16 * limits.KiB
@@ -46,16 +46,16 @@ def unknown_in(
     stored: Sequence[bytes],
     values: Sequence[Any] | None = None,
     resolver: Resolver = latest,
-) -> UnknownFields | None:
+) -> KeptFields | None:
     """The unknown fields of a key's stored values, newest first; None if there are none. ``values``
     are the objects that the application gets for them, which it must not have changed yet."""
     if not may_lack_fields(serializer) or not stored:
         return None
     from dynamokv.api.siblings.merging import ValueMerger
-    from dynamokv.api.typed.unknown_fields import UnknownFields  # it imports pydantic
+    from dynamokv.api.typed.unknown_fields import KeptFields  # it imports pydantic
 
     merger = ValueMerger(greatest=resolver is merge) if resolver in (union, merge) else None
-    unknown = UnknownFields(serializer.value_type, serializer.inner is not CBOR, merger)
+    unknown = KeptFields(serializer.value_type, serializer.inner is not CBOR, merger)
     for at, data in enumerate(stored[:1] if resolver is latest else stored):
         with ignoring(errors.SerializationError):  # a value that does not fit can be overwritten
             value = serializer.loads(data) if values is None else values[at]
@@ -63,6 +63,6 @@ def unknown_in(
     return unknown if unknown.siblings else None
 
 
-def revised(value: Any, unknown: UnknownFields | None) -> Any:
+def revised(value: Any, unknown: KeptFields | None) -> Any:
     """What to encode for a value, so that these fields stay."""
     return value if unknown is None else Revision(value, unknown.completed)

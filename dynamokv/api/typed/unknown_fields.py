@@ -40,8 +40,8 @@ Pairs: TypeAlias = dict[StoredObject, StoredObject]
 _fingerprint = ValueMerger(greatest=False).fingerprint
 
 
-class UnknownFields:
-    """Those of a key's values.
+class KeptFields:
+    """The unknown fields of a key's values.
 
     Args:
         merger: combines the values of a field that several siblings have. Without one, the first

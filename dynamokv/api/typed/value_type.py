@@ -202,6 +202,7 @@ def _without_sets_of_objects(value: Any) -> Any:
         return value if outline and outline.is_plain else type(value)()
     if isinstance(value, SECRETS):
         return value
+    parts: dict[Any, Any]
     if (fields := fields_of(value)) is not None:
         declared = getattr(value, "__dataclass_fields__", fields)  # others may form cycles
         parts = {name: part for name, part in fields.items() if name in declared}
