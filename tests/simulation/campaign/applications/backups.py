@@ -5,8 +5,8 @@ writers are busiest around the pause, and between the requests of a backup. Oper
 freeze, and one ``PAUSE`` may be late.
 
 Rules:
-    - Each backup is read back as a restore reads it. One that claims a snapshot must be the history
-      at one instant (``checkers/backups.py``). Some are also restored into a new ring.
+    - Each backup is read back as a restore reads it. One that succeeds must be the history at
+      one instant (``checkers/backups.py``). Some are also restored into a new ring.
     - Where only the operators have mishaps, no write fails.
     - Operators linger while partitions move. A member drops none that a snapshot needs, unless it
       moves back there, or the store may be short of room.
@@ -75,6 +75,8 @@ _PREFIX: Final = atomic_name(BUCKET.encode(), b"")
 class MemoryTarget:
     """``backup.targets.Target`` in a dictionary."""
 
+    reuse_ms = None
+
     def __init__(self) -> None:
         self._files: dict[str, bytes] = {}
 
@@ -84,11 +86,17 @@ class MemoryTarget:
     def read(self, name, offset=0, size=None):
         return self._files[name][offset:][:size]
 
+    def is_sound(self, name):
+        return name in self._files
+
     def write(self, name, data):
         self._files[name] = bytes(data)
 
     def delete(self, name):
         self._files.pop(name, None)
+
+    def interrupt(self):
+        pass
 
     def close(self):
         pass
@@ -297,12 +305,13 @@ class Backups(TransactionUsers):
             world.happened["backups that failed"] += 1
             self._note_failure(error)
             return
-        values = dict(_values_in(target, summary.name))
-        if not summary.consistent:
+        except errors.NoSnapshot:
+            dict(_values_in(target, Catalog(target).chosen(None)))  # it is kept, and can be read
             world.happened["backups without a snapshot"] += 1
             if is_healed and not self._has_lasting_trouble:
                 self.report("all is healed, and a backup has no snapshot")
             return
+        values = dict(_values_in(target, summary.name))
         history = self._ledger.history
         circumstances["after a lost one"] = operator.pauses > 1
         before, after = operator.record, world.record()
