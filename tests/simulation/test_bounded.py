@@ -7,6 +7,7 @@ import pytest
 from dynamokv.protocol.extensions.eviction.backpressure import WaitingWrites
 from dynamokv.protocol.extensions.eviction.evictor import Evictor
 from dynamokv.protocol.extensions.feeds.watch.replicas import WatchedReplicas
+from dynamokv.runtime.calls.put_order import PutOrder
 from dynamokv.runtime.waiting import needs
 from dynamokv.storage.lsm.options import Compression, LSMOptions
 from dynamokv.testing.simulation.bound import SimulatedBound
@@ -92,6 +93,8 @@ def test_a_watcher_that_misses_an_eviction_is_found(monkeypatch):
 def test_a_write_that_overtakes_one_of_its_key_is_found(monkeypatch):
     plan = replace(CALM, seconds=3.0, applications={"cache": 3, "write order": 6})
     assert not found_in(plan)
+    # Both the caller and the member keep the order of writes that wait for room.
+    monkeypatch.setattr(PutOrder, "add", lambda *_: True)
     monkeypatch.setattr(needs, "names_written", lambda _: ())
     assert "(order)" in found_in(plan)
 
