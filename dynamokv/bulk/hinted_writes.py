@@ -1,4 +1,4 @@
-"""Warns that a backup or an export may miss writes that wait for hinted handoff.
+"""Lets a backup or an export wait for hinted handoff, and warns of the hints that remain.
 
 Both read a quorum of each key's owners. A sloppy write may be on fewer owners than that, or only in
 the hints of fallback members.
@@ -6,22 +6,39 @@ the hints of fallback members.
 Rules:
     - The members are asked before the first key is read. A hint that is delivered later may reach
       its owner after that key was read.
-    - It is a warning, not an error, because a backup matters most while members are failing.
+    - Hints for members that answer are waited for, so that a backup just after an outage has the
+      writes of that outage.
+    - Other hints cannot be delivered. They are a warning, not an error, because a backup matters
+      most while members are failing.
 """
 
 from __future__ import annotations
+
+from typing import Final
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.bulk.pace import RETRY_SECONDS
 from dynamokv.util.logs import get_logger
 
+DELIVERY_SECONDS: Final = 30.0
+"""The longest wait. Members that answer this process may still not reach each other."""
+
+LOOK_SECONDS: Final = 0.5
+
 _log = get_logger("dynamokv.backup")
 
 
 def warn_of_hints(store: BlockingStore, task: str) -> None:
-    """Log a warning if a member has hints, or may have some. ``task`` is what the warning names."""
-    holders, silent = Internals(store).hint_holders(RETRY_SECONDS)
+    """Wait for the hints that can be delivered. Then log a warning if a member has hints, or may
+    have some. ``task`` is what the warning names."""
+    ring = Internals(store)
+    until = ring.clock.monotonic() + DELIVERY_SECONDS
+    found = ring.hint_holders(RETRY_SECONDS)
+    while found.are_deliverable and ring.clock.monotonic() < until:
+        ring.sleep(LOOK_SECONDS)
+        found = ring.hint_holders(RETRY_SECONDS)
+    holders, silent, _ = found
     reasons = [f"hints wait on {', '.join(holders)}"] if holders else []
     if silent:
         reasons.append(f"{', '.join(silent)} did not answer, and may hold hints")

@@ -24,3 +24,17 @@ def test_both_warn_until_all_members_answer_and_have_no_hints(ring, kv, tmp_path
     ring.restart(2)
     ring.advance(30)
     assert not warnings()
+
+
+@pytest.mark.slow
+def test_a_backup_just_after_an_outage_has_its_sloppy_writes(ring, kv, tmp_path, caplog):
+    keys = [f"key-{number}" for number in range(20)]
+    ring.add()
+    ring.add()
+    ring.advance(30)
+    ring.partition([ring[0]])
+    ring.advance(10)
+    ring[0].batch_put(dict.fromkeys(keys, 1), consistency="ANY")
+    ring.heal()
+    assert backup.create(kv, tmp_path, share=1).keys == len(keys)
+    assert "sloppy" not in caplog.text

@@ -6,16 +6,31 @@ from dynamokv.api.inspection.questions import ANSWER_MS, Inquiry
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.handles import BaseStore
 from dynamokv.records.keys import name_of
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.inspection import InspectTopic
 
 
-def hint_holders(store: BaseStore, patience: float) -> Call[tuple[list[str], list[str]]]:
-    """The addresses of the members that hold hints, and of those that do not answer.
-    ``patience`` is as for ``Inquiry``."""
+class HintHolders(NamedTuple):
+    """What the members say of their hints.
+
+    Attributes:
+        holders: the addresses of the members that hold hints.
+        silent: the addresses of the members that do not answer.
+        are_deliverable: some of the hints are for a member that answers.
+    """
+
+    holders: list[str]
+    silent: list[str]
+    are_deliverable: bool
+
+
+def hint_holders(store: BaseStore, patience: float) -> Call[HintHolders]:
+    """Ask all members. ``patience`` is as for ``Inquiry``."""
     inquiry = Inquiry(store._session.running().state, ANSWER_MS, patience)
     # The answer about any key names the targets of all the member's hints.
     answers = yield from inquiry.ask_all(InspectTopic.KEY, name_of(b"", b"-"))
-    return (
+    return HintHolders(
         sorted(inquiry.address_of(it) for it, answer in answers.items() if answer.get("hinted")),
         sorted(address for it, address in inquiry.addresses.items() if it in inquiry.failures),
+        any(it in answers for answer in answers.values() for it in answer.get("hinted", ())),
     )
