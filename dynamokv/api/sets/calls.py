@@ -54,7 +54,7 @@ from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.plumbing.turns import TURN_SECONDS, ForTurn, Turn
 from dynamokv.api.receipts import Entry
 from dynamokv.api.serializers.value_size import check_repeats
-from dynamokv.api.serializers.values import PLAIN, decode_value, encode_value
+from dynamokv.api.serializers.values import PLAIN, decode_value, decode_values, encode_value
 from dynamokv.api.sets import stored
 from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX, SetState
 from dynamokv.ports import Serializer
@@ -194,7 +194,7 @@ def _page_of_records(session: Access, scope: Scope, pages: Pages) -> Call[list[t
 
 def items_of(state: SetState, serializer: Serializer) -> set[Any]:
     """The items of a state, decoded."""
-    return {decode_value(data, serializer) for data in state.items}
+    return set(decode_values(state.items, serializer))
 
 
 def encode_items(items: Iterable[Any], serializer: Serializer) -> dict[Hashable, bytes]:
@@ -503,8 +503,9 @@ class Change:
         added = {item: data for it in reversed(changes) for item, data in it._added.items()}
         removed = {item for change in changes for item in change._removed or ()}
         replaced = set()
-        for data in reversed(state.items):
-            item = decode_value(data, self._scope.serializer)
+        newest_first = state.items[::-1]
+        items = decode_values(newest_first, self._scope.serializer)
+        for data, item in zip(newest_first, items, strict=True):
             if item in added:
                 added[item] = data  # as in a Python set, True does not take the place of 1
                 replaced.add(data)
