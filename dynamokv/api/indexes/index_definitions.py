@@ -129,9 +129,11 @@ def keys_in(index: Index[Any], value: object) -> list[tuple[Any, Any]]:
         return [(first, second)]
     if not isinstance(first, (list, tuple, set)):
         raise TypeError(f"{index.each!r} must be a list, not a {type(first).__name__}")
-    if len(elements := {*first} - {None}) > ELEMENTS_MAX:
+    # Within one zone, ``==`` takes the two passes of a repeated hour for the same.
+    elements = {(it, getattr(it, "fold", 0)) for it in first if it is not None}
+    if len(elements) > ELEMENTS_MAX:
         raise ValueError(f"{len(elements):,} distinct elements, the limit is {ELEMENTS_MAX}")
-    return [(it, second) for it in elements]
+    return [(it, second) for it, _ in elements]
 
 
 def _steps_of(path: object) -> list[str]:
