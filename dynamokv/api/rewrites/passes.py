@@ -58,6 +58,8 @@ class Rewrite:
         after: str | None,
         progress: Progress,
     ) -> None:
+        if scope.intercept:
+            session.running()  # raises, because a transaction cannot list keys
         self._is_atomic = scope.prefix >= atomic_name(b"", b"")
         if not (self._is_atomic or scope.chose_resolver):
             raise errors.UsageError(NO_RESOLVER)

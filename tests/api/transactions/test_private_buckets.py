@@ -150,7 +150,7 @@ REFUSED = {
     "query": ("i", 1),
     **dict.fromkeys(["check_index", "drop_index"], ("i",)),
     "create_index": (Index("i", int),),
-    "indexes": (),
+    **dict.fromkeys(["indexes", "rewrite"], ()),
 }
 
 
