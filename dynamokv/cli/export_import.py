@@ -13,11 +13,11 @@ import gzip
 import json
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from functools import partial
 from os import fsencode
 from pathlib import Path
-from typing import Any, BinaryIO, Final
+from typing import Any, BinaryIO, Final, TextIO
 
 from dynamokv import backup
 from dynamokv.bulk.progress import SHARE
@@ -35,6 +35,7 @@ from dynamokv.cli.saved_keys import add_backup_name, names_backup
 from dynamokv.cli.selection_options import add_selection, selection_in
 from dynamokv.cli.text import printable, show
 from dynamokv.errors import UsageError
+from dynamokv.import_export.exports import EntryWriter
 from dynamokv.import_export.imports import preview_by_key
 from dynamokv.import_export.redis.redis_server import is_redis_url
 
@@ -109,11 +110,14 @@ def export(arguments: argparse.Namespace) -> int:
     options = selection_in(arguments) | {"accept_no_snapshot": arguments.accept_no_snapshot}
     with (
         exit_on_sigterm(),
-        _exporter(arguments) as write_to,
+        ExitStack() as stack,
         written(arguments.file) as plain,
         _compressed(plain, arguments.file) as file,
         reporting(sys.stderr) as report,
     ):
+        # If the ring cannot be reached, a pipe must not look like the export of an empty ring.
+        with EntryWriter(file, format):
+            write_to = stack.enter_context(_exporter(arguments))
         count = write_to(file, format=format, progress=report, **options)
     print(f"{count:,} keys written", file=sys.stderr)
     return 0
@@ -292,9 +296,15 @@ def import_(arguments: argparse.Namespace) -> int:
 
 def _show_first(entry: dict[str, Any]) -> None:
     """Print to standard error, because scripts read the result from standard output."""
-    if len(text := json.dumps(entry, ensure_ascii=False)) > FIRST_CHARACTERS_MAX:
+    if len(text := _as_json(entry, sys.stderr)) > FIRST_CHARACTERS_MAX:
         text = f"{text[:FIRST_CHARACTERS_MAX]}..."
-    print(f"first item: {printable(text)}", file=sys.stderr)
+    print(f"first item: {text}", file=sys.stderr)
+
+
+def _as_json(entry: dict[str, Any], stream: TextIO) -> str:
+    """One line, with JSON's escapes for what the stream would not show."""
+    text = json.dumps(entry, ensure_ascii=not (stream.encoding or "").lower().startswith("utf"))
+    return "".join(it if it.isprintable() else json.dumps(it)[1:-1] for it in text)
 
 
 def _show_first_key(entry: dict[str, Any]) -> None:
@@ -327,7 +337,7 @@ def _dry_run(arguments: argparse.Namespace, table: dict[str, Any]) -> int:
         for entry in entries[: PREVIEW_ENTRIES - len(first)]:
             first.append(entry)
             if not arguments.json:
-                print(printable(json.dumps(entry, ensure_ascii=False)), flush=True)
+                print(_as_json(entry, sys.stdout), flush=True)
     left_out = f"; left out because they have expired: {expired:,}" if expired else ""
     text = f"{count:,} entries are valid{left_out}; nothing was written"
     show(arguments, text, {"entries": count, "expired": expired, "first": first})

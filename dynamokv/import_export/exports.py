@@ -252,7 +252,7 @@ class _Export:
             bucket = Internals(Internals(self._store).adapter_bucket(prefix[1:]))
             label = bucket.large_entries().label_name(key, head)
             for part in (*part_names(head.token, head.parts), label):
-                # A part may have been evicted. The import reports such an entry.
+                # A part may have been evicted. An import counts such an entry as expired.
                 yield from rows.atomic_records([_PARTS + part.encode()]).items()
         yield name, record
 

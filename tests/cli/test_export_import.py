@@ -78,6 +78,13 @@ def test_a_file_that_the_shell_has_opened_is_not_replaced(kv, tmp_path: Path, ca
     assert capfd.readouterr().out == entry
 
 
+def test_an_export_without_its_ring_does_not_pass_for_an_empty_one(kv, tmp_path, capfd) -> None:
+    """In a pipe, the import then succeeded without any key."""
+    assert main(["export", str(tmp_path / "no ring")]) != 0
+    with pytest.raises(dynamokv.UsageError):
+        backup.import_from(kv, io.BytesIO(capfd.readouterr().out.encode()))
+
+
 def test_an_export_is_what_its_name_says(kv, tmp_path: Path, capsys) -> None:
     for name, named in {
         "a.csv": "cannot be CSV",

@@ -11,6 +11,7 @@ import pytest
 import dynamokv
 from dynamokv import backup, sort_key
 from dynamokv.api.large.bucket import LargeBucket
+from dynamokv.bulk.snapshot import RingSnapshot, SnapshotLost
 from dynamokv.cli import main
 from dynamokv.testing import Ring
 
@@ -110,3 +111,22 @@ def test_an_older_backup_is_read_by_its_name_with_keys_that_have_expired(tmp_pat
     assert (out, name in err) == ("new\nold\n", True)
     assert main(["export", str(tmp_path), "--name", name]) == 0
     assert json.loads(capsys.readouterr().out)["value"] == "old"
+
+
+def test_the_export_of_a_backup_without_a_snapshot_has_to_be_accepted(
+    tmp_path, capsys, monkeypatch
+) -> None:
+    def refuse(*_) -> None:
+        lost = SnapshotLost("a member does not answer")
+        lost.is_final = True
+        raise lost
+
+    monkeypatch.setattr(RingSnapshot, "take", refuse)
+    with Ring(1, partitions=4) as ring:
+        ring[0].atomic("bank").put("ada", 100)
+        ring[0].bucket("plain").put("ada", 1)
+        backup.create(ring[0], tmp_path, accept_no_snapshot=True)
+    assert main(["export", str(tmp_path)]) == 5
+    assert "--accept-no-snapshot" in capsys.readouterr().err
+    assert main(["export", str(tmp_path), "--accept-no-snapshot"]) == 0
+    assert main(["export", str(tmp_path), "--bucket", "plain"]) == 0
