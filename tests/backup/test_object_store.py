@@ -24,6 +24,7 @@ from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.backup import object_store
 from dynamokv.backup.s3_settings import store_options
 from dynamokv.backup.targets import Target, open_target
+from dynamokv.cli import main
 from dynamokv.testing.ring import Ring
 
 pytestmark = pytest.mark.slow
@@ -598,3 +599,14 @@ def test_one_ctrl_c_ends_a_backup_while_the_store_hangs(store, monkeypatch, meth
         finally:
             process.kill()
             over.set()
+
+
+def test_the_commands_read_a_backup_without_a_ring(tmp_path: Path, capsys) -> None:
+    place = f"s3://backups/{tmp_path.name}"
+    with Ring(1, partitions=4) as ring:
+        ring[0].atomic("users").put("ada", "Ada")
+        backup.create(ring[0], place)
+    for command, *words in (["get", "ada"], ["keys", "--atomic"], ["export"]):
+        assert main([command, place, *words, "--bucket", "users"]) == 0
+    entry = '{"bucket": "users", "key": "ada", "value": "Ada", "atomic": true}'
+    assert capsys.readouterr().out.splitlines() == ["Ada", "ada", entry]

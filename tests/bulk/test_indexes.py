@@ -283,7 +283,8 @@ def test_the_golden_export_survives_each_format(kv, other, format):
     backup.import_from(other, io.BytesIO(exported(kv, format=format)), format=format)
     assert exported(other, bucket="users") == GOLDEN
     assert exported(other).splitlines()[0] == GOLDEN.splitlines()[0]
-    assert exported(other, bucket="others") == b""
+    other.atomic("others").put("k", 1)
+    assert b"indexes" not in exported(other, bucket="others")
     assert states(other) == {"email": "ready", "tag": "ready", "initial": "building"}
 
 
