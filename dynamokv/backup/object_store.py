@@ -23,7 +23,6 @@ import asyncio
 import re
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import wait
 from contextlib import suppress
@@ -39,6 +38,7 @@ from dynamokv.backup.s3_settings import store_options
 from dynamokv.bulk.background import in_background
 from dynamokv.errors import BackupError, UsageError
 from dynamokv.util import forks
+from dynamokv.util.real_time import monotonic
 
 T = TypeVar("T")
 
@@ -205,9 +205,9 @@ class ObjectStoreTarget:
             if (error := attempt.exception()) is None:
                 self._has_answered = True
                 return attempt.result()
-            until = min(until, time.monotonic() + sum(PAUSES_SECONDS))
+            until = min(until, monotonic() + sum(PAUSES_SECONDS))
             pause = next(pauses, None) if self._may_pass(error) else None
-            if pause is None or time.monotonic() > until:
+            if pause is None or monotonic() > until:
                 raise s3_errors.explained(f"{self._url} {failure}", error) from error
             self._pause(pause)
         raise BackupError(f"{self._url} {failure}, because the backup was interrupted")
