@@ -72,7 +72,8 @@ INDEXES = (
     Mutant(
         "a write passes a unique declaration that is not stored",
         Edit(_API + "index_upkeep:IndexUpkeep.write", "index.unique or ", ""),
-        "api/indexes/test_declarations.py::test_a_unique_declaration_refuses_writes",
+        "api/indexes/test_declarations.py"
+        "::test_a_unique_declaration_refuses_writes_until_it_is_created",
     ),
     Mutant(
         "a write passes the entries of a declaration that is not stored",
