@@ -48,6 +48,11 @@ RECORD_BYTES_MAX: Final = 8 * MiB
 partitioned owners may each reach it, and their merged record still fits into
 ``FRAME_BYTES_MAX``."""
 
+MERGED_SIBLINGS_MAX: Final = 30_000
+MERGED_RECORD_BYTES_MAX: Final = 3 * RECORD_BYTES_MAX
+"""What three partitioned owners may have written together, with the highest ``sibling_cap``. A
+restore or an import may write as much, so that every saved key comes back whole."""
+
 CLOCK_DRIFT_MAX_MS: Final = 10_000
 """A timestamp further ahead than this is refused. Otherwise one wrong clock would drag all other
 hybrid clocks into the future."""

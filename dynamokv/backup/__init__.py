@@ -5,9 +5,11 @@ on their storage engines, or on their disks.
 """
 
 from dynamokv.backup.creation import Summary, create
-from dynamokv.backup.restoration import Found, find, restore, verify
+from dynamokv.backup.inspection import Found, find, verify
+from dynamokv.backup.restoration import RestoreReport, restore
 from dynamokv.backup.saved import SavedBucket, SavedRing, read
 from dynamokv.backup.saved_export import export_backup
+from dynamokv.bulk.changes import ChangedKey
 from dynamokv.bulk.progress import Progress, Restored
 from dynamokv.import_export.exports import FORMATS, export_to
 from dynamokv.import_export.imports import IMPORT_FORMATS, import_from, preview
@@ -18,10 +20,12 @@ __all__ = [
     "ADAPTERS",
     "FORMATS",
     "IMPORT_FORMATS",
+    "ChangedKey",
     "Copied",
     "Found",
     "Moved",
     "Progress",
+    "RestoreReport",
     "Restored",
     "SavedBucket",
     "SavedRing",

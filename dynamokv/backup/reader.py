@@ -30,6 +30,8 @@ from dynamokv.backup import frames, lists
 from dynamokv.backup.catalog import Catalog, damaged
 from dynamokv.backup.lists import Frame, ListedKey
 from dynamokv.backup.targets import open_target
+from dynamokv.bulk.atomic_writes import PART
+from dynamokv.bulk.changes import PARTS
 from dynamokv.bulk.definitions import CATALOGS
 from dynamokv.bulk.progress import KEYS_A_REPORT, Progress, Report
 from dynamokv.bulk.selection import Selection
@@ -43,7 +45,7 @@ from dynamokv.records.keys import (
     partition_of,
     split_name,
 )
-from dynamokv.records.part_names import HEAD_TRAILER, PARTS_BUCKET
+from dynamokv.records.part_names import HEAD_TRAILER
 from dynamokv.util.classes import NamedTuple
 
 Row: TypeAlias = tuple[bytes, bytes]
@@ -51,11 +53,6 @@ Row: TypeAlias = tuple[bytes, bytes]
 
 FRAMES_CACHED: Final = 128
 """Data frames in memory: 64 MiB, unless records are large."""
-
-PARTS: Final = atomic_name(PARTS_BUCKET.encode(), b"")
-"""What the storage names of the parts and labels of large entries begin with."""
-
-_PART: Final = PARTS + b"part:"
 
 
 class StoppedClock(NamedTuple):
@@ -111,20 +108,13 @@ class BackupReader:
         self, prefixes: tuple[bytes, ...], progress: Report = lambda _: None
     ) -> Iterator[Row]:
         """The rows whose names begin with one of the prefixes, as they are stored."""
-        partitions = len(self.manifest.partitions)
-        is_all = prefixes == lists.ALL
-        count = 0
-        for count, entry in enumerate(self._entries(prefixes), 1):
+        for entry in self._entries(prefixes, progress):
             yield entry.key[ROW_PREFIX_BYTES:], self._record(entry)
-            if not count % KEYS_A_REPORT:
-                # A manifest of version 1 has no partitions, so the progress of a part is unknown.
-                passed = partition_of(entry.key) / partitions if partitions else 0.0
-                progress(Progress(count / self.manifest.keys if is_all else passed, count, 0))
-        if is_all and count != self.manifest.keys:
-            raise BackupDamaged(
-                f"the backup has {count:,} keys instead of {self.manifest.keys:,}: restore "
-                "another backup, and make a new backup in another location"
-            )
+
+    def record_of(self, name: bytes) -> bytes | None:
+        """The record of one storage name, if the backup has it."""
+        entries = (it for it in self._entries((name,)) if it.key[ROW_PREFIX_BYTES:] == name)
+        return next(map(self._record, entries), None)
 
     def rows(self, selection: Selection, progress: Report = lambda _: None) -> Iterator[Row]:
         """The selected rows with all that they need, in the order in which they can be written:
@@ -134,10 +124,11 @@ class BackupReader:
             yield from self.stored(tuple(map(catalog_name, scopes)) or (CATALOGS,))
         large: dict[bytes, Row] = {}  # by the token of the head, in hexadecimal
         is_all = not selection.buckets
-        for row in self.stored(selection.prefixes, progress):
-            name, record = row
+        for entry in self._entries(selection.prefixes, progress):
+            name = entry.key[ROW_PREFIX_BYTES:]
             if name.startswith((CATALOGS, PARTS)) or not (is_all or name in selection):
                 continue
+            row = name, (record := self._record(entry))
             if record.endswith(HEAD_TRAILER) and (head := head_of(row)):
                 large[head.token.hex().encode()] = row
             else:
@@ -155,14 +146,30 @@ class BackupReader:
         for token, row in large.items():
             head = head_of(row)
             assert head is not None
-            parts = [it for it in pieces[token] if it.key.startswith(_PART, ROW_PREFIX_BYTES)]
+            parts = [it for it in pieces[token] if it.key.startswith(PART, ROW_PREFIX_BYTES)]
             if len(parts) == head.parts or (head.is_lasting and not head.is_evictable):
                 for entry in pieces[token]:
                     yield entry.key[ROW_PREFIX_BYTES:], self._record(entry)
                 yield row
 
-    def _entries(self, prefixes: tuple[bytes, ...]) -> Iterator[ListedKey]:
-        return self.catalog.entries([name for name, _ in self.manifest.lists], prefixes)
+    def _entries(
+        self, prefixes: tuple[bytes, ...], progress: Report = lambda _: None
+    ) -> Iterator[ListedKey]:
+        partitions = len(self.manifest.partitions)
+        is_all = prefixes == lists.ALL
+        count = 0
+        files = [name for name, _ in self.manifest.lists]
+        for count, entry in enumerate(self.catalog.entries(files, prefixes), 1):
+            yield entry
+            if not count % KEYS_A_REPORT:
+                # A manifest of version 1 has no partitions, so the progress of a part is unknown.
+                passed = partition_of(entry.key) / partitions if partitions else 0.0
+                progress(Progress(count / self.manifest.keys if is_all else passed, count, 0))
+        if is_all and count != self.manifest.keys:
+            raise BackupDamaged(
+                f"the backup has {count:,} keys instead of {self.manifest.keys:,}: restore "
+                "another backup, and make a new backup in another location"
+            )
 
     def _record(self, entry: ListedKey) -> bytes:
         found = self._frames.get(entry.frame)

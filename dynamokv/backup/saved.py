@@ -16,7 +16,8 @@ from dynamokv.api.serializers.values import CBOR
 from dynamokv.api.sets.calls import items_of
 from dynamokv.api.sets.stored import set_in
 from dynamokv.api.siblings.resolvers import Resolver, ResolverName
-from dynamokv.backup.reader import PARTS, BackupReader, Row, head_of, open_backup
+from dynamokv.backup.reader import BackupReader, Row, head_of, open_backup
+from dynamokv.bulk.changes import PARTS
 from dynamokv.ports import Serializer
 from dynamokv.records import record as records
 from dynamokv.records.counters import CounterParts
@@ -45,9 +46,8 @@ class SavedBucket:
     def get(self, key: Key, default: Any = None) -> Any:
         """The saved value of a key, or ``default``."""
         name = self._scope.name(key)
-        # The key sorts before longer ones only within its partition, so the search may pass those.
-        row = next((it for it in self._reader.stored((name,)) if it[0] == name), None)
-        value = self._decode(self._reader, self._scope, row) if row else _ABSENT
+        record = self._reader.record_of(name)
+        value = self._decode(self._reader, self._scope, (name, record)) if record else _ABSENT
         return default if value is _ABSENT else value
 
     def items(self, prefix: Key = "") -> Iterator[tuple[str | bytes, Any]]:

@@ -4,7 +4,7 @@ Rules:
     - A restore assigns the saved count, and never adds it. So it can be repeated. The saved shares
       mean nothing in another ring, and the same ring may have folded them since.
     - If the ring has the counter with another count, nothing tells which increments both include.
-      Their sum could count some twice. So one of them stays, and a warning names both.
+      Their sum could count some twice. So the saved one replaces it, or else a warning names both.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import Any, Final
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.bulk.changes import Effects, effect_of
 from dynamokv.bulk.ring_rows import described, single_version
 from dynamokv.records.counters import AMOUNT_BYTES, Count, CounterParts, FoldedShares
 from dynamokv.types import Consistency
@@ -56,24 +57,22 @@ class CounterWrites:
     def __init__(self, store: Internals, *, overwrite: bool) -> None:
         self._store = store
         self._overwrite = overwrite
-        self._outcome = "the ring's count is " + ("replaced" if overwrite else "kept")
         self._differing = 0
 
-    def choose(self, saved: dict[bytes, Count | None], own: set[bytes]) -> Call[list[bytes]]:
-        """The names to write. ``saved`` has None for a counter that is to be deleted. ``own`` are
-        those that this import has written before."""
+    def choose(self, saved: dict[bytes, Count | None], own: set[bytes]) -> Call[Effects]:
+        """The counters that get their saved count. ``saved`` has None for one that is to be
+        deleted. ``own`` are those that this import has written before, and so may replace."""
         found = yield from self._store.read_records(list(saved), Consistency.QUORUM)
         wall_ms = self._store.clock.wall_ms()
-        chosen = []
+        effects = {}
         for name, count in saved.items():
-            # The ring's count, from the record in ``found``. One that this import has written
-            # itself is no conflict, and is replaced.
-            held = None if name in own else CounterParts.of(found[name][0]).count(wall_ms)
-            if held and count and held.value != count.value:
+            held = CounterParts.of(found[name][0]).count(wall_ms)
+            if self._overwrite or name in own or not held:
+                is_same = held == count
+                effects[name] = effect_of(is_held=bool(held), is_saved=bool(count), is_same=is_same)
+            elif count and held.value != count.value:
                 self._note_difference(name, held.value, count.value)
-            if self._overwrite or not held:
-                chosen.append(name)
-        return chosen
+        return effects
 
     def write(self, left: dict[bytes, Count | None]) -> Call[object]:
         """Assign these counts. Each is removed once it is written, because a retry would undo the
@@ -89,18 +88,15 @@ class CounterWrites:
     def finish(self) -> None:
         """Log the differences that were not named."""
         if (others := self._differing - NAMED_MAX) > 0:
-            _log.warning(
-                "%d more counters have another count in the ring: %s", others, self._outcome
-            )
+            _log.warning("%d more counters have another count in the ring, which is kept", others)
 
     def _note_difference(self, name: bytes, held: int, saved: int) -> None:
         self._differing += 1
         if self._differing <= NAMED_MAX:
             _log.warning(
-                "%s is %d in the ring, and was saved as %d: %s. Both may include the same "
-                "increments, so add any missing ones with incr()",
+                "%s is %d in the ring, and was saved as %d: the ring's count is kept. Both may "
+                "include the same increments, so add any missing ones with incr()",
                 described(name),
                 held,
                 saved,
-                self._outcome,
             )

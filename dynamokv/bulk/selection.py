@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from dynamokv.api.plumbing.calls import Key, Scope
 from dynamokv.api.serializers.key_names import shown
@@ -28,6 +28,9 @@ Keys: TypeAlias = Key | Iterable[Key] | None
 
 Word: TypeAlias = tuple[str, bytes]
 """What a word names, such as ``"bucket"``, and the word itself."""
+
+PREFIXES_MAX: Final = 64
+"""Each prefix costs a listing of the ring. Beyond this many, wider prefixes take their place."""
 
 
 @dataclass(frozen=True)
@@ -78,6 +81,10 @@ class Selection:
         names = {make(it, start) for make in _MAKERS for it in self.buckets for start in starts}
         if not self.partition_keys:
             names |= {name_of(it, COUNTERS + start) for it in self.buckets for start in starts}
+        if len(names) > PREFIXES_MAX:
+            names = {make(it, b"") for make in _MAKERS for it in self.buckets}
+        if len(names) > PREFIXES_MAX:
+            names = set()
         found: list[bytes] = []
         for name in sorted(names):
             if not (found and name.startswith(found[-1])):
@@ -85,11 +92,13 @@ class Selection:
         return tuple(found) or (b"",)
 
     def __contains__(self, name: bytes) -> bool:
-        if not name.startswith(self.prefixes):
+        if self.buckets and split_name(name)[0] not in self.buckets:
             return False
         if self.has_whole_buckets:
             return True
         if (kind_of(name) is KeyKind.ITEM) != bool(self.partition_keys):
+            return False
+        if self.partition_keys and split_item(name)[0] not in self.partition_keys:
             return False
         key = own_key(name)
         if self.key_prefixes:

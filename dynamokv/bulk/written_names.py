@@ -1,30 +1,40 @@
-"""The keys that an import has written, so that it can tell a repeated key from one that the ring
-had before. They are kept in a temporary database, which spills to the disk: a file may have more
-keys than fit into memory."""
+"""The keys that a restore or an import has to remember, such as those that it has written. They are
+kept in a temporary database, which spills to the disk: a file may have more keys than fit into
+memory."""
 
 from __future__ import annotations
 
 import weakref
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from itertools import repeat
 
 from dynamokv.errors import BackupError
 
 
 class WrittenNames:
-    """A set of storage names. Its methods raise ``BackupError`` if the disk is full."""
+    """A set of storage names, each with an optional record. Its methods raise ``BackupError`` if
+    the disk is full."""
 
     def __init__(self) -> None:
-        import sqlite3  # some builds of Python lack it, and only imports need it
+        import sqlite3  # some builds of Python lack it, and a plain restore does not need it
 
         self._database = sqlite3.connect("", check_same_thread=False)
         weakref.finalize(self, self._database.close)
-        self._database.execute("CREATE TABLE names (name BLOB PRIMARY KEY) WITHOUT ROWID")
+        self._database.execute(
+            "CREATE TABLE names (name BLOB PRIMARY KEY, record BLOB) WITHOUT ROWID"
+        )
 
-    def update(self, names: Iterable[bytes]) -> None:
-        """Add these names."""
+    def update(self, names: Iterable[bytes], records: Iterable[bytes] | None = None) -> None:
+        """Add these names, or replace their records."""
+        rows = zip(names, records or repeat(None), strict=False)
         with self._explained():
-            self._database.executemany("INSERT OR IGNORE INTO names VALUES (?)", zip(names))
+            self._database.executemany("INSERT OR REPLACE INTO names VALUES (?, ?)", rows)
+
+    def discard(self, names: Iterable[bytes]) -> None:
+        """Remove those of these names that were added."""
+        with self._explained():
+            self._database.executemany("DELETE FROM names WHERE name = ?", zip(names))
 
     def intersection(self, names: Iterable[bytes]) -> set[bytes]:
         """Those of these names that were added."""
@@ -33,12 +43,25 @@ class WrittenNames:
         with self._explained():
             return {name for name in names if execute(query, (name,)).fetchone()}
 
+    def first(self) -> bytes | None:
+        """The lowest name, if there is any."""
+        return self._one("SELECT min(name) FROM names")
+
+    def record_of(self, name: bytes) -> bytes | None:
+        """The record that was added with a name, if any."""
+        return self._one("SELECT record FROM names WHERE name = ?", name)
+
+    def _one(self, query: str, *values: bytes) -> bytes | None:
+        with self._explained():
+            row = self._database.execute(query, values).fetchone()
+        return row[0] if row else None
+
     @contextmanager
     def _explained(self) -> Iterator[None]:
         try:
             yield
         except self._database.OperationalError as error:
             raise BackupError(
-                f"cannot keep the list of imported keys in a temporary file ({error}): set TMPDIR "
-                "to a directory with free space, and import the file again"
+                f"cannot keep the list of written keys in a temporary file ({error}): set TMPDIR "
+                "to a directory with free space, and try again"
             ) from error

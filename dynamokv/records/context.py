@@ -7,11 +7,15 @@ wrong checksum is refused::
 
     of a read     kind u8 = 1 | checksum 8 bytes | context entries
     of a write    kind u8 = 2 | checksum 8 bytes | dot 16 bytes | context entries
+    of a copy     kind u8 = 7 | the rest of the token of a read
 
 The token of a write covers the context that the client sent, and the write itself. It does not
 cover siblings that the coordinator kept, because the client has not seen them. The dot of the write
 is stored separately: a context that covered it would also cover every earlier write of the same
 actor.
+
+A restore or an import copies siblings that a ring has held already, so its token says that
+``sibling_cap`` does not apply. Members before feature level 20 refuse that token.
 
 The members share the key of the checksum. It is part of the topology record, and never sent to
 clients.
@@ -28,6 +32,7 @@ from dynamokv.types import ACTOR_BYTES, Actor
 
 READ_TOKEN = b"\x01"
 WRITE_TOKEN = b"\x02"
+COPY_TOKEN = b"\x07"  # no single flipped bit makes it of another kind
 SEAL_BYTES = 8
 DOT_BYTES = ACTOR_BYTES + 8
 
@@ -59,6 +64,11 @@ def token_of(record: bytes, seal: bytes) -> bytes:
     return READ_TOKEN + seal + records.context_bytes(record)
 
 
+def for_copy(token: bytes) -> bytes:
+    """The token of a copy, which replaces what this token of a read does."""
+    return COPY_TOKEN + token[1:]
+
+
 def context_in(token: bytes) -> Context:
     """The context of a token from ``token_of``. Its checksum is not verified."""
     return records.decode_context(token[_HEAD_BYTES:])
@@ -82,6 +92,8 @@ def open_token(token: bytes, row_key: bytes, context_key: bytes) -> Context:
     Raises:
         ValueError: the token is damaged, forged, or belongs to another key or ring.
     """
+    if token[:1] == COPY_TOKEN:
+        token = READ_TOKEN + token[1:]
     kind = token[:1]
     seal = token[1:_HEAD_BYTES]
     body = token[_HEAD_BYTES:]

@@ -20,7 +20,7 @@ from dynamokv.cli import main
 from dynamokv.protocol.base.effects import Manage
 from dynamokv.testing.ring import Ring
 from dynamokv.wire.messages import Management, ManageRequest
-from tests.advice.following import command_in, named, refusal, said
+from tests.advice.following import command_in, refusal, said
 from tests.advice.simulated import (
     ITEMS,
     assert_serves,
@@ -79,7 +79,7 @@ def test_a_new_backup_is_whole_once_the_damaged_file_is_aside(ring, new, tmp_pat
     (location / said(message, r"backup file (\S+)")).rename(tmp_path / "aside")
     ring.advance(1)
     backup.create(ring[0], location)
-    backup.restore(new[0], location)
+    backup.restore(new[0], location, keep_existing=True)
     assert_serves(new[0])
 
 
@@ -95,7 +95,7 @@ def test_a_backup_that_lacks_keys_is_replaced_where_its_error_says(
     location = tmp_path / ("new" if "another location" in said(message, "new backup.*") else "old")
     ring.advance(1)
     backup.create(ring[0], location)
-    backup.restore(new[0], location)
+    backup.restore(new[0], location, keep_existing=True)
     assert_serves(new[0])
 
 
@@ -111,17 +111,19 @@ def test_a_backup_has_a_snapshot_once_the_named_check_passes(tmp_path):
         assert backup.create(ring[0], tmp_path).consistent
 
 
-def test_all_siblings_are_restored_with_more_of_the_named_setting(ring, tmp_path):
+def test_all_siblings_are_restored_after_the_named_command(ring, tmp_path):
     for value in range(3):
         ring[0].put("busy", value, context=dynamokv.REPLACE_NOTHING)
     backup.create(ring[0], tmp_path)
-    with Ring(1, partitions=4, sibling_cap=2) as small:
-        restart(small, **named(refusal(backup.restore, small[0], tmp_path), sibling_cap=3))
-        backup.restore(small[0], tmp_path)
+    with Ring(1, partitions=4, sibling_cap=2, rollback_to="0.9.0") as small:
+        (command,) = command_in(refusal(backup.restore, small[0], tmp_path))
+        restart(small, rollback_to="")
+        assert run(small, [command, small[0].address]) == 0
+        backup.restore(small[0], tmp_path, keep_existing=True)
         assert sorted(small[0].read("busy").values) == [0, 1, 2]
 
 
-def test_a_large_entry_is_imported_after_the_bucket_that_the_warning_names(ring, new, caplog):
+def test_a_large_entry_is_imported_after_the_bucket_that_the_error_names(ring, new):
     page = Random(0).randbytes(3 << 20)
     LargeBucket(ring[0].atomic("pages"), is_lasting=True).put("home", page)
     pages = LargeBucket(new[0].atomic("pages"), is_lasting=True)
@@ -132,9 +134,9 @@ def test_a_large_entry_is_imported_after_the_bucket_that_the_warning_names(ring,
         file = io.BytesIO(b"".join(it for it in lines if json.loads(it).get("bucket") == bucket))
         backup.import_from(new[0], file, overwrite=True)
 
-    load("pages")
+    message = refusal(load, "pages")
     assert pages.get("home") == "old"
-    load(said(caplog.text, r"import the bucket (\S+) first"))
+    load(said(message, r"import the bucket (\S+) first"))
     load("pages")
     assert pages.get("home") == page
 
@@ -157,10 +159,10 @@ def test_a_restore_ends_without_the_duplicate_that_the_named_command_shows(ring,
     backup.create(ring[0], tmp_path)
     ring[0].atomic("dynamokv.indexes").ordered(dynamokv.sort_key("users", "email", "a")).clear()
     users["twin"] = {"email": "a"}
-    command, action = command_in(refusal(backup.restore, ring[0], tmp_path))
+    command, action = command_in(refusal(backup.restore, ring[0], tmp_path, keep_existing=True))
     assert run(ring, [command, ring[0].address, action, "email", "--bucket", "users"])
     users[said(capsys.readouterr().out, r"duplicate: (\w+)")] = {"email": "b"}
-    backup.restore(ring[0], tmp_path)
+    backup.restore(ring[0], tmp_path, keep_existing=True)
 
 
 def test_the_command_that_an_import_offers_creates_the_index_of_the_model(ring, caplog):

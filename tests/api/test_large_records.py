@@ -6,7 +6,7 @@ import json
 import pytest
 
 from dynamokv import REPLACE_NOTHING, backup, limits
-from dynamokv.bulk import ring_writes
+from dynamokv.bulk import atomic_writes
 from dynamokv.protocol.base.effects import PartMerged, Send
 from dynamokv.protocol.overload import large_records
 from dynamokv.protocol.replica import requests
@@ -94,7 +94,7 @@ def test_an_import_reads_few_of_the_values_that_it_replaces_at_once(ring, monkey
     lines = [json.dumps({"bucket": "b", "atomic": atomic, "key": it, "value": 1}) for it in KEYS]
     backup.import_from(kv, io.BytesIO("\n".join(lines).encode()), overwrite=True)
     assert dict(bucket.items()) == dict.fromkeys(KEYS, 1)
-    assert 1 <= max(unreplaced) <= ring_writes.FIRST_ATOMIC_KEYS
+    assert 1 <= max(unreplaced) <= atomic_writes.FIRST_ATOMIC_KEYS
 
 
 def test_a_stale_coordinator_deletes_the_large_values_that_it_has_missed(monkeypatch):

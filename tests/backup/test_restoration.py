@@ -21,7 +21,7 @@ from typing import Any, Final
 import pytest
 
 from dynamokv import BackupError, Indeterminate, Overloaded, backup
-from dynamokv.bulk import ring_rows, ring_writes, snapshot_rows
+from dynamokv.bulk import atomic_writes, ring_rows, ring_writes, snapshot_rows
 from dynamokv.bulk.pace import Pacer
 from dynamokv.bulk.ring_writes import RingWrites
 from dynamokv.import_export.exports import FORMATS
@@ -107,7 +107,7 @@ def test_keys_that_a_ring_has_stay(place: Path, other: Ring) -> None:
     kv.put("key-1", "mine")
     kv.put("mine", "mine")
     kv.atomic("stock").put("pens", 1)
-    assert backup.restore(kv, place)[1:] == (24, 2, 0)
+    assert backup.restore(kv, place, keep_existing=True)[1:] == (24, 2, 0)
     assert (kv["key-1"], kv["key-2"], kv["mine"]) == ("mine", 2, "mine")
     assert kv.atomic("stock").get("pens") == 1
 
@@ -128,20 +128,19 @@ def test_they_are_replaced_on_request(place: Path, other: Ring) -> None:
 def test_a_restore_can_be_repeated(place: Path, other: Ring) -> None:
     kv = other.client()
     backup.restore(kv, place)
-    assert backup.restore(kv, place)[1:] == (0, 26, 0)
+    assert backup.restore(kv, place, keep_existing=True)[1:] == (0, 26, 0)
     assert backup.restore(kv, place, overwrite=True)[1:] == (26, 0, 0)
     assert kv.read("twins").values == ["new", "old"]
 
 
 @pytest.mark.slow
-def test_a_key_with_a_part_of_its_siblings_is_kept_and_named(place, other, caplog) -> None:
+def test_a_key_with_a_part_of_its_siblings_is_kept(place, other) -> None:
     """The application's choice of a sibling was taken for an interrupted restore, and replaced."""
     kv = other.client()
     kv.put("twins", "old")
     kv.put("hidden", "older")
-    assert backup.restore(kv, place)[1:] == (24, 2, 0)
+    assert backup.restore(kv, place, keep_existing=True)[1:] == (24, 2, 0)
     assert (kv.get("twins"), kv.get("hidden")) == ("old", "older")
-    assert all(it in caplog.text for it in ("'twins'", "'hidden'", "--overwrite"))
     backup.restore(kv, place, overwrite=True)
     assert kv.read("twins").values == ["new", "old"]
     assert not kv.read("hidden").exists
@@ -283,7 +282,7 @@ def test_locks_in_files_of_an_earlier_release_are_skipped(locked, tmp_path, form
         file.seek(0)
         done = backup.import_from(locked, file, format=form, overwrite=overwrite)
     else:
-        done = backup.restore(locked, tmp_path, overwrite=overwrite)
+        done = backup.restore(locked, tmp_path, overwrite=overwrite, keep_existing=not overwrite)
     assert done.written + done.kept == 2
     held = call(read(names=[HELD]))
     assert (held.applied, held.version) == (True, renewed.version)
@@ -331,7 +330,7 @@ def test_an_overwriting_restore_does_not_bring_back_an_old_version(kv, saved, tm
 
 
 def test_unchanged_keys_keep_their_versions(kv, saved, tmp_path):
-    assert backup.restore(kv, tmp_path).kept == len(KEYS)
+    assert backup.restore(kv, tmp_path, keep_existing=True).kept == len(KEYS)
     assert versions(kv) == saved
 
 
@@ -339,12 +338,12 @@ def test_unchanged_keys_keep_their_versions(kv, saved, tmp_path):
 def test_clocks_far_behind_are_reported_and_a_later_restore_raises_the_versions(
     saved, tmp_path, monkeypatch, caplog
 ):
-    monkeypatch.setattr(ring_writes, "CATCH_UP_SECONDS", 1.0)
+    monkeypatch.setattr(atomic_writes, "CATCH_UP_SECONDS", 1.0)
     with Ring(3, seed=2) as other:
         assert backup.restore(other[0], tmp_path).written == len(KEYS)
         assert caplog.text.count("lower versions") == 1
         other.advance(10)
-        assert backup.restore(other[0], tmp_path).kept == len(KEYS)
+        assert backup.restore(other[0], tmp_path, keep_existing=True).kept == len(KEYS)
         assert are_above(versions(other[0]), saved)
 
 

@@ -51,7 +51,9 @@ def save(request, tmp_path):
     def save(kv):
         if request.param == "backup":
             backup.create(kv, tmp_path, share=1)
-            return lambda to, **options: backup.restore(to, tmp_path, **options)
+            return lambda to, overwrite=False: backup.restore(
+                to, tmp_path, overwrite=overwrite, keep_existing=not overwrite
+            )
         data = exported(kv, bucket=None if request.param == "export" else "users")
         return lambda to, **options: backup.import_from(to, io.BytesIO(data), **options)
 
@@ -122,7 +124,7 @@ def test_an_interrupted_restore_makes_no_index_ready(kv, other, tmp_path, monkey
     with pytest.raises(KeyboardInterrupt):
         backup.restore(other, tmp_path, progress=interrupt)
     assert states(other) == {}
-    backup.restore(other, tmp_path)
+    backup.restore(other, tmp_path, keep_existing=True)
     assert owners(other, *"abcdef") == [*"abcdef"]
 
 
@@ -228,17 +230,6 @@ def test_an_index_by_a_function_stays_building(kv, other, save, caplog):
     caplog.clear()
     copy(other)
     assert (states(other), caplog.text) == ({"email": "ready"}, "")
-
-
-@slow
-def test_a_restore_goes_on_beside_an_index_by_a_function(kv, other, tmp_path):
-    fill(kv, ada="a")
-    kv.atomic("zoo").batch_put(animals := {str(it): it for it in range(20)})
-    backup.create(kv, tmp_path, share=1)
-    users = fill(other, BY_FUNCTION, bob="b")
-    with pytest.raises(UsageError, match="index drop"):
-        backup.restore(other, tmp_path)
-    assert ([*users], dict(other.atomic("zoo").items())) == (["bob"], animals)
 
 
 @slow

@@ -63,7 +63,9 @@ def test_each_incremental_backup_restores_its_state_into_another_ring(ring, kv, 
             new = other.client()
             assert Internals(new).topology().seed != Internals(kv).topology().seed
             for overwrite, written in ((False, made.keys), (False, 0), (True, made.keys)):
-                done = backup.restore(new, tmp_path, name=made.name, overwrite=overwrite)
+                done = backup.restore(
+                    new, tmp_path, name=made.name, overwrite=overwrite, keep_existing=not overwrite
+                )
                 assert done[1:] == (written, made.keys - written, 0)
                 pages = {room: list(new.bucket("b").ordered(room).items()) for room in items}
                 assert (pages, dict(new.counters("b").items())) == state
@@ -81,13 +83,13 @@ def test_another_count_in_the_ring_is_never_added_or_silent(
     views = kv.counters("views")
     for key in "ab":
         views.incr(key, 2)
-    for overwrite, count, outcome in ((False, 5, "kept"), (True, 3, "replaced")):
-        caplog.clear()
-        backup.restore(kv, tmp_path, overwrite=overwrite)
-        assert dict(views.items()) == {"a": count, "b": count, "c": 3}
-        named, others = [it for it in caplog.messages if outcome in it]
-        assert "'views' is 5 in the ring, and was saved as 3" in named
-        assert others.startswith("1 more")
+    backup.restore(kv, tmp_path, keep_existing=True)
+    assert dict(views.items()) == {"a": 5, "b": 5, "c": 3}
+    named, others = [it for it in caplog.messages if "kept" in it]
+    assert "'views' is 5 in the ring, and was saved as 3" in named
+    assert others.startswith("1 more")
+    assert backup.restore(kv, tmp_path, overwrite=True).changed == 2
+    assert dict(views.items()) == {"a": 3, "b": 3, "c": 3}
     for member in ring:
         member.counters("views").incr("a")
     assert views.get("a") == 6

@@ -165,7 +165,7 @@ def test_a_restore_writes_all_siblings_of_a_key_or_none(
         yield from take_back(self, *arguments)
 
     monkeypatch.setattr(ring_writes.RingWrites, "_take_back", after_a_write)
-    with Ring(1, partitions=4, sibling_cap=2) as small:
+    with Ring(1, partitions=4, sibling_cap=2, rollback_to="0.9.0") as small:
         if before:
             small[0].put("busy", before)
         with pytest.raises(dynamokv.TooManySiblings, match="left out: 1, such as the key 'busy'"):

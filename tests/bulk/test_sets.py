@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import itertools
 import json
 
 import cbor2
@@ -68,7 +69,7 @@ def test_restored_sets_have_their_items_and_merge_again(source, saved, ring, kv)
     b.add("ada", "tea")
     ring.heal()
     assert carts.get("ada", consistency="ALL") == {"tea", ("eggs", 6)}
-    assert backup.restore(kv, saved).written == 0
+    assert backup.restore(kv, saved, keep_existing=True).written == 0
     assert expiries(kv) == expiries(source[0])
 
 
@@ -105,7 +106,10 @@ def test_an_interrupted_restore_of_an_oversized_set_is_completed(ring, kv, tmp_p
     backup.create(kv, tmp_path)
 
     def interrupt(reply):
-        raise KeyboardInterrupt
+        if next(replies) == 1:  # the first has marked the key as unfinished
+            raise KeyboardInterrupt
+
+    replies = itertools.count()
 
     with Ring(1, seed=9) as other:
         with monkeypatch.context() as patched:
@@ -113,7 +117,8 @@ def test_an_interrupted_restore_of_an_oversized_set_is_completed(ring, kv, tmp_p
             with pytest.raises(KeyboardInterrupt):
                 backup.restore(other[0], tmp_path)
         assert len(other[0].sets("carts").get("ada")) == 2
-        assert [backup.restore(other[0], tmp_path).written for _ in range(2)] == [1, 0]
+        written = [backup.restore(other[0], tmp_path, keep_existing=True).written for _ in range(2)]
+        assert written == [1, 0]
         assert other[0].sets("carts").get("ada") == set(items)
 
 
@@ -137,13 +142,13 @@ def test_the_largest_set_is_imported_whole_and_a_larger_one_is_refused():
 
 
 @pytest.mark.parametrize("before", [set(), {"tea"}])
-def test_a_set_beyond_the_sibling_cap_is_left_out_whole(monkeypatch, before):
+def test_a_set_beyond_the_sibling_cap_is_left_out_whole_during_an_upgrade(monkeypatch, before):
     monkeypatch.setattr(sets, "SET_BYTES_MAX", 110)
     file = lines_of(set_entry([letter * 100 for letter in "abc"]), set_entry(["pen"], "bob"))
-    with Ring(1, partitions=4, sibling_cap=2) as ring:
+    with Ring(1, partitions=4, sibling_cap=2, rollback_to="0.9.0") as ring:
         carts = ring[0].sets("carts")
         carts.add("ada", *before)
-        with pytest.raises(TooManySiblings, match=r"'ada' in the bucket 'carts'.*sibling_cap"):
+        with pytest.raises(TooManySiblings, match=r"'ada' in the bucket 'carts'.*finish-upgrade"):
             backup.import_from(ring[0], file, overwrite=True)
         assert (carts.get("ada"), carts.get("bob")) == (before, {"pen"})
 

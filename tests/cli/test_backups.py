@@ -81,13 +81,18 @@ def test_a_ring_is_backed_up_and_restored(
     assert capsys.readouterr().out == f"{names[2]}: 100 keys, all sound\n"
     other.put("key-2", "mine")
     ring = [other.address, place, "--cluster", "other"]
-    assert main(["restore", *ring, "--name", names[1]]) == 0
+    assert main(["restore", *ring, "--name", names[1]]) == 2
+    assert "--keep-existing" in capsys.readouterr().err
+    assert main(["restore", *ring, "--name", names[1], "--keep-existing"]) == 0
     assert capsys.readouterr().out == (
-        f"{names[1]}: 99 keys written; left as the ring has them: 1 (--overwrite replaces them)\n"
+        f"{names[1]}: 99 keys added, 0 changed, 0 deleted; left as the ring has them: 1\n"
     )
     assert (other["key-1"], other["key-2"]) == ("new 1", "mine")
     assert main(["restore", *ring, "--overwrite"]) == 0
-    assert capsys.readouterr().out == f"{names[2]}: 100 keys written\n"
+    assert (
+        capsys.readouterr().out
+        == f"{names[2]}: 0 keys added, 2 changed, 0 deleted; the same already: 98\n"
+    )
     assert (other["key-1"], other["key-2"]) == ("new 2", 2)
 
 

@@ -240,7 +240,7 @@ def test_keys_that_all_owners_have_lost_fail_until_they_are_given_up_and_restore
     assert main(["abandon", str(tmp_path / "0"), "--accept-loss"]) == 0
     with running() as members:
         until(lambda: all(it.status()["healthy"] for it in members), "the end of the quarantine")
-        backup.restore(members[0], tmp_path / "backup")
+        backup.restore(members[0], tmp_path / "backup", keep_existing=True)
         assert members[0].batch_get(values, consistency="ALL") == values
 
 

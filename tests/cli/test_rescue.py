@@ -46,7 +46,7 @@ def test_the_writes_that_only_a_dropped_region_had_are_restored(tmp_path, monkey
             join("us")
         assert eu.batch_get(orders) == dict.fromkeys(orders)
         assert main(["rescue", str(tmp_path / "us"), str(tmp_path / "saved")]) == 0
-        backup.restore(eu, tmp_path / "saved")
+        backup.restore(eu, tmp_path / "saved", keep_existing=True)
         assert eu.batch_get(orders) == orders
         assert len(eu.status()["members"]) == 1
 
@@ -96,7 +96,7 @@ def test_writes_that_lie_only_in_hints_are_saved(tmp_path):
         store.apply([(key, None), *rows], sync=True)
     assert main(["rescue", str(tmp_path / "old"), str(tmp_path / "saved")]) == 0
     with dynamokv.join("127.0.0.1:0") as kv:
-        backup.restore(kv, tmp_path / "saved")
+        backup.restore(kv, tmp_path / "saved", keep_existing=True)
         assert kv.read("cart").values == ["milk", "tea"]
 
 
@@ -114,7 +114,7 @@ def test_the_newest_copy_among_several_directories_is_saved(tmp_path, monkeypatc
     assert "different rings" in capsys.readouterr().err
     assert main(["rescue", "before", "new", "after", "saved"]) == 0
     with dynamokv.join("127.0.0.1:0") as kv:
-        backup.restore(kv, "saved")
+        backup.restore(kv, "saved", keep_existing=True)
         assert kv.batch_get(["changed", "deleted"]) == {"changed": 2, "deleted": None}
 
 
@@ -147,7 +147,7 @@ def test_items_and_counters_are_saved_and_no_increment_counts_twice(tmp_path, mo
     assert main(["rescue", "stale", "hinted", "saved"]) == 0
     with dynamokv.join("127.0.0.1:0") as kv:
         kv.counters("views").incr("in both", 3)
-        backup.restore(kv, "saved")
+        backup.restore(kv, "saved", keep_existing=True)
         assert list(kv.ordered("lobby").items()) == [("hinted", 10), ("stale", 1)]
         assert dict(kv.counters("views").items()) == {"only here": 11, "in both": 3}
     assert "is 3 in the ring, and was saved as 11" in caplog.text
@@ -171,7 +171,7 @@ def test_a_held_key_follows_its_primary_or_is_reported(
     assert main(["rescue", str(tmp_path / "store"), str(tmp_path / "saved")]) == 0
     assert capsys.readouterr().err.count("no commit in the key 'ada'") == reported
     with dynamokv.join(partitions=4) as kv:
-        backup.restore(kv, tmp_path / "saved")
+        backup.restore(kv, tmp_path / "saved", keep_existing=True)
         assert balances(kv.atomic("bank").ordered("p")) == saved
 
 

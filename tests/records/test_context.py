@@ -14,6 +14,7 @@ from dynamokv.records.context import (
     SEAL_BYTES,
     WRITE_TOKEN,
     context_in,
+    for_copy,
     open_token,
     own_dot,
     seal_of,
@@ -82,6 +83,11 @@ def test_the_token_of_a_replaced_put_covers_nothing_and_cannot_be_extended() -> 
     assert (open_token(NOTHING_SEEN, KEY, RING), own_dot(NOTHING_SEEN)) == ({}, None)
     with REFUSED:
         open_token(NOTHING_SEEN + ENTRIES, KEY, RING)
+
+
+def test_the_token_of_a_copy_covers_what_that_of_its_read_does() -> None:
+    assert open_token(for_copy(NOTHING_SEEN), b"any", bytes(16)) == {}
+    assert own_dot(for_copy(NOTHING_SEEN)) is None
 
 
 def test_a_receipt_is_not_taken_for_a_read() -> None:

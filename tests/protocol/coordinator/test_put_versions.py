@@ -9,7 +9,7 @@ from dynamokv.causality.vector_clock import Dot, KeyState, join
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.new_versions import CONTEXT_ENTRIES_MAX
 from dynamokv.records import record as records
-from dynamokv.records.context import token_after, token_of
+from dynamokv.records.context import for_copy, token_after, token_of
 from dynamokv.records.keys import name_of
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
@@ -172,6 +172,15 @@ def test_a_sibling_beyond_the_cap_is_refused() -> None:
     effects = lone.put(contexts=[stale], ticket=2)
     assert (reply(effects).errors, of(e.Write, effects)) == ([PutError.SIBLINGS], [])
     assert lone.state.counters["sibling_cap_refused"] == 1
+
+
+@pytest.mark.parametrize(("most", "errors"), [(4, []), (3, [PutError.SIBLINGS])])
+def test_a_copy_may_pass_the_cap_up_to_what_a_merge_can_make(monkeypatch, most, errors) -> None:
+    monkeypatch.setattr(limits, "MERGED_SIBLINGS_MAX", most)
+    lone = SingleNode(sibling_cap=2)
+    lone.hold(siblings(3))
+    effects = lone.put(contexts=[for_copy(lone.token(record()))], level=ONE)
+    assert reply(effects if errors else lone.durable()).errors == errors
 
 
 def test_a_put_that_does_not_raise_the_number_may_pass_the_cap() -> None:

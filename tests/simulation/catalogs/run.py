@@ -279,7 +279,9 @@ class CatalogRun:
             if is_import:
                 backup.import_from(self._operator, io.BytesIO(self._export), overwrite=overwrite)
             else:
-                backup.restore(self._operator, self._folder, overwrite=overwrite)
+                backup.restore(
+                    self._operator, self._folder, overwrite=overwrite, keep_existing=not overwrite
+                )
 
         # A file gives its indexes to a bucket without a catalog.
         self._promises.needs_cure |= not self._has_catalog()

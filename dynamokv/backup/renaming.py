@@ -1,0 +1,57 @@
+"""Gives the rows of one bucket the name of another, for a restore beside the live bucket.
+
+Rules:
+    - The catalog of its indexes is renamed too. Their entries are built from the items.
+    - A large entry gets parts of its own, under a new token. With shared parts, deleting the copy
+      would destroy the live entry.
+    - The new token follows from the old one, so a repeated restore writes the same rows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from hashlib import blake2b
+
+from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.indexes.index_catalog import catalog_name
+from dynamokv.api.large.heads import TOKEN_BYTES, Head
+from dynamokv.api.plumbing.calls import Scope
+from dynamokv.backup.reader import Row, head_of, token_in
+from dynamokv.bulk.atomic_writes import PART
+from dynamokv.bulk.changes import PARTS
+from dynamokv.bulk.definitions import CATALOGS
+from dynamokv.records import record as records
+from dynamokv.records.keys import atomic_name, is_atomic_name, name_of, split_name
+
+
+def renamed(rows: Iterable[Row], bucket: bytes, store: Internals) -> Iterator[Row]:
+    """The rows of one bucket, as ``BackupReader.rows`` gives them, for the bucket of this name."""
+    items = Internals(store.adapter_bucket(bucket))
+    for name, record in rows:
+        if name.startswith(CATALOGS):
+            yield catalog_name(items.scope), record
+        elif name.startswith(PARTS):
+            old = bytes.fromhex(token_in(name).decode())
+            new = _token_for(old, bucket)
+            if name.startswith(PART):
+                yield name.replace(old.hex().encode(), new.hex().encode()), record
+            else:
+                yield _label_name(items, record, new), record.replace(old, new)
+        else:
+            if head := head_of((name, record)):
+                record = record.replace(head.token, _token_for(head.token, bucket))
+            make = atomic_name if is_atomic_name(name) else name_of
+            yield make(bucket, split_name(name)[1]), record
+
+
+def _token_for(token: bytes, bucket: bytes) -> bytes:
+    """The first half of a token has the size of its entry, and stays."""
+    half = TOKEN_BYTES // 2
+    return token[:half] + blake2b(token + bucket, digest_size=half).digest()
+
+
+def _label_name(items: Internals, record: bytes, token: bytes) -> bytes:
+    key, _, parts = atomic_calls.decode(Scope(), records.decode(record).versions[0].value)
+    head = Head(token, parts, is_compressed=False, is_lasting=False, size=0, checksum=b"")
+    return PARTS + items.large_entries().label_name(key, head).encode()

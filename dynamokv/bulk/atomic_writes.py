@@ -1,0 +1,208 @@
+"""Writes the atomic keys of a restore or an import: a read, and then a compare-and-set.
+
+Rules:
+    - A key is written as any application writes it, so its indexes are kept. A write of the
+      application between the read and the compare-and-set stays.
+    - A key that has its saved value already is not written, so that watchers see no change.
+    - A key gets a version above its saved one, because ``compare_and_set`` and fencing rely on
+      versions that only grow. Versions are hybrid times, so a lower one means that this ring's
+      clock is behind. The key is then written again when that clock has caught up.
+    - Unique values may have shifted since the backup: another item, the *holder*, has the saved
+      value of an item. That item is *blocked*, and is written after all others, each after its
+      holder. If blocked items wait for each other in a cycle, one holder gives up its index entry.
+      It keeps its value until the others are written, so no item is ever missing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.large.heads import head_in
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.bulk.changes import PARTS, Effect, Effects, effect_of
+from dynamokv.bulk.pace import Pacer
+from dynamokv.bulk.ring_indexes import RingIndexes
+from dynamokv.bulk.ring_rows import ask_atomic
+from dynamokv.bulk.written_names import WrittenNames
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.errors import UniqueViolation, UsageError
+from dynamokv.records import record as records
+from dynamokv.records.keys import split_name
+from dynamokv.util.logs import get_logger
+from dynamokv.wire.messages.atomic import Action
+
+FIRST_ATOMIC_KEYS: Final = 16
+"""These go ahead of their batch, to show how large the values are that the ring has."""
+
+CATCH_UP_SECONDS: Final = 120.0
+"""How long a restore waits in all for clocks that are behind the versions of its backup. Beyond
+that it only warns: a wrong clock must not prevent a restore."""
+
+CATCH_UP_MARGIN_SECONDS: Final = 0.1
+"""Added to each wait, so that a single wait also covers the versions of the following keys."""
+
+SAME_EXPIRY_MS: Final = 1000
+"""Expiries that differ by less are equal. A write names a time to live, so its delay adds to it."""
+
+PART: Final = PARTS + b"part:"
+
+_log = get_logger("dynamokv.backup")
+
+
+class _AtomicBatch:
+    """Atomic keys that are written together, with what all attempts have found out.
+
+    Attributes:
+        rows: the saved records. One without a value deletes its key.
+        replaced: the keys that are written even if the ring has them.
+        violations: for each key that a unique index has refused, the error.
+        largest: the size of the largest value that the ring has for any of them.
+    """
+
+    def __init__(self, rows: dict[bytes, bytes], replaced: Collection[bytes]) -> None:
+        self.rows = rows
+        self.replaced = replaced
+        self.effects: Effects = {}
+        self.violations: dict[bytes, UniqueViolation] = {}
+        self.largest = 1
+
+
+class AtomicWrites:
+    """The atomic keys of one restore or import. With ``dry_run``, they are only compared."""
+
+    def __init__(
+        self, store: Internals, pace: Pacer, indexes: RingIndexes, *, dry_run: bool
+    ) -> None:
+        self._store = store
+        self._pace = pace
+        self._indexes = indexes
+        self._dry_run = dry_run
+        self._blocked: WrittenNames | None = None
+        self._catch_up_seconds = CATCH_UP_SECONDS  # what is left of them
+        self._has_warned = False
+
+    def write(self, rows: dict[bytes, bytes], replaced: set[bytes]) -> Effects:
+        """Write these records; those of ``replaced`` even if the ring has their keys. A part of a
+        large entry replaces nothing, because it never changes, and could only lose lifetime."""
+        batch = _AtomicBatch(rows, {it for it in rows.keys() & replaced if not it.startswith(PART)})
+        self._write_batch(batch)
+        self._indexes.note_items(rows)
+        if self._blocked is not None:
+            self._blocked.discard(rows)  # an import may repeat a key
+        for name, violation in batch.violations.items():
+            if name in replaced:
+                self._blocked = self._blocked or WrittenNames()
+                self._blocked.update([name], [rows[name]])
+            else:
+                del batch.effects[name]
+                self._pace.run(partial(self._indexes.refuse, name, violation))
+        return batch.effects
+
+    def finish(self) -> None:
+        """Write the blocked items, after all others. This is a depth-first search of who waits for
+        whom. An item whose holder stays as it is, is left out."""
+        if (blocked := self._blocked) is None:
+            return
+        path: dict[bytes, None] = {}  # in their order, each waits for the next
+        while name := next(reversed(path), None) or blocked.first():
+            path[name] = None
+            record = blocked.record_of(name) or b""
+            self._write_batch(batch := _AtomicBatch({name: record}, replaced={name}))
+            if violation := batch.violations.get(name):
+                holder = self._holder_in(violation)
+                release = partial(self._indexes.release, violation.index, holder, name, record)
+                if holder in path and self._pace.run(release):
+                    continue
+                if holder not in path and blocked.record_of(holder):
+                    path[holder] = None
+                    continue
+                self._pace.run(partial(self._indexes.refuse, name, violation))
+            del path[name]
+            blocked.discard([name])
+
+    def _holder_in(self, violation: UniqueViolation) -> bytes:
+        scope = self._store.scope.atomic(violation.bucket, None, None)
+        if violation.partition_key is not None:
+            scope = scope.ordered(violation.partition_key)
+        return scope.name(violation.key)
+
+    def _write_batch(self, batch: _AtomicBatch) -> None:
+        """Write the keys, and again while their versions are behind the saved ones."""
+        lag = self._pace.run(partial(self._write_keys, batch))
+        while 0 < lag <= self._catch_up_seconds:
+            self._catch_up_seconds -= lag + CATCH_UP_MARGIN_SECONDS
+            self._pace.wait(lag + CATCH_UP_MARGIN_SECONDS)
+            written = batch.rows.keys() - batch.violations
+            again = _AtomicBatch(
+                {name: it for name, it in batch.rows.items() if name in written}, ()
+            )
+            lag = self._pace.run(partial(self._write_keys, again))
+        if lag and not self._has_warned:
+            self._has_warned = True
+            _log.warning(
+                "atomic keys get lower versions than they had in the backup, because the clocks of "
+                "this ring are %.0f s behind: correct the clocks, and repeat the restore",
+                lag,
+            )
+
+    def _write_keys(self, batch: _AtomicBatch) -> Call[float]:
+        """Returns by how many seconds the versions are still behind those of the backup."""
+        batch.violations.clear()
+        lags = [0.0]
+        writes = (self._write_key(batch, name) for name in batch.rows)
+        at_once = FIRST_ATOMIC_KEYS
+        while part := [*islice(writes, at_once)]:
+            lags += yield from together(part)
+            at_once = max(1, limits.CALLS_AT_ONCE_BYTES // batch.largest)
+        return max(lags)
+
+    def _write_key(self, batch: _AtomicBatch, name: bytes) -> Call[float]:
+        """``_write_keys`` for one key. ``saved.dot.time`` is its version in the backup. For a read,
+        ``applied`` says that the key has a value."""
+        scope = self._store.scope
+        saved = records.decode(batch.rows[name]).versions[0]
+        found = yield from ask_atomic(scope, name, Action.READ)
+        batch.largest = max(batch.largest, len(found.content))
+        has_content = found.content == saved.value
+        replaces = False
+        if name in batch.replaced or not found.applied:
+            is_same = has_content and abs(found.expires_ms - saved.expires_ms) < SAME_EXPIRY_MS
+            effect = effect_of(is_held=found.applied, is_saved=bool(saved.value), is_same=is_same)
+            batch.effects.setdefault(name, effect)  # an earlier attempt may have written it
+            replaces = effect is not Effect.UNCHANGED
+        # The ring has the saved value under a lower version. Writing it again raises the version.
+        is_behind = found.applied and has_content and found.version < saved.dot.time
+        if self._dry_run or not (replaces or is_behind):
+            return 0.0
+        expires_ms = saved.expires_ms if replaces else found.expires_ms
+        ttl_ms = max(1, expires_ms - scope.clock.wall_ms()) if expires_ms else 0
+        write = ask_atomic(scope, name, Action.WRITE, saved.value, found.version, ttl_ms)
+        try:
+            done = yield from write
+        except (UsageError, UniqueViolation) as error:
+            # Unless it replaces one, the ring has the value, and only its version stays behind.
+            if replaces and isinstance(error, UniqueViolation):
+                batch.violations[name] = error
+            elif replaces:
+                del batch.effects[name]
+                yield from self._indexes.refuse(name, error)
+            return 0.0
+        if not done.applied:
+            batch.effects.pop(name, None)
+            return 0.0
+        if head_in(found.content) and not has_content:
+            yield from self._sweep(name)
+        if done.version >= saved.dot.time or not saved.value:
+            return 0.0
+        return (wall_ms_of(saved.dot.time - done.version) + 1) / 1000
+
+    def _sweep(self, name: bytes) -> Call[None]:
+        """Delete the parts of the large entry that this key had."""
+        bucket, key = split_name(name)
+        return Internals(self._store.adapter_bucket(bucket)).large_entries().sweep(key)

@@ -1,0 +1,72 @@
+"""What a restore or an import does to each key, and the counts of that."""
+
+from __future__ import annotations
+
+from collections import Counter
+from enum import StrEnum
+from typing import Final, TypeAlias
+
+from dynamokv.api.serializers.key_names import whole_key
+from dynamokv.records.keys import atomic_name
+from dynamokv.records.part_names import PARTS_BUCKET
+from dynamokv.util.classes import NamedTuple
+
+EXAMPLES_MAX: Final = 5
+"""Keys that are shown for each kind of change."""
+
+PARTS: Final = atomic_name(PARTS_BUCKET.encode(), b"")
+"""What the storage names of the parts and labels of large entries begin with."""
+
+
+class Effect(StrEnum):
+    """How a key's saved state differs from the ring's, which it replaces."""
+
+    ADDED = "added"
+    CHANGED = "changed"
+    DELETED = "deleted"
+    UNCHANGED = "unchanged"
+
+
+Effects: TypeAlias = dict[bytes, Effect]
+"""By storage name, the keys that get their saved state. Those that keep the ring's are absent."""
+
+
+class ChangedKey(NamedTuple):
+    """A key that a restore adds, changes or deletes.
+
+    Attributes:
+        effect: ``"added"``, ``"changed"`` or ``"deleted"``.
+        key, bucket: the key, and the bucket to which it is restored.
+        partition_key: what to pass to ``ordered`` for it; None for a plain key.
+    """
+
+    effect: str
+    key: str | bytes
+    bucket: str | bytes
+    partition_key: str | bytes | None
+
+
+def effect_of(*, is_held: bool, is_saved: bool, is_same: bool) -> Effect:
+    """What a replacement does, by whether the ring and the source have a value, and the same."""
+    if not is_saved:
+        return Effect.DELETED if is_held else Effect.UNCHANGED
+    if not is_held:
+        return Effect.ADDED
+    return Effect.UNCHANGED if is_same else Effect.CHANGED
+
+
+class Tally:
+    """The number of keys with each effect, and the first few. A large entry is one key."""
+
+    def __init__(self) -> None:
+        self.counts = Counter[Effect]()
+        self.examples: list[ChangedKey] = []
+
+    def note(self, effects: Effects) -> None:
+        """Count these keys."""
+        counts = self.counts
+        for name, effect in effects.items():
+            if not name.startswith(PARTS):
+                counts[effect] += 1
+                if counts[effect] <= EXAMPLES_MAX and effect is not Effect.UNCHANGED:
+                    self.examples.append(ChangedKey(effect.value, *whole_key(name)))
