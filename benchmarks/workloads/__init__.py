@@ -21,6 +21,7 @@ SUMMARIES: Final = {
     "ring.transactions": "atomic items, transactions and indexes, against an atomic put and etcd",
     "ring.indexes": "the build of an index under load, against batch_put",
     "ring.backups": "a backup under transfers, its restore, and its death in the pause",
+    "ring.restores": "one key and one bucket from a backup, against its full restore",
     "micro": "the parts of a request, each alone",
     "micro.startup": "time to import, connect and restart",
     "micro.stdlib": "our named tuples and event loop, against those of the standard library",

@@ -119,6 +119,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("transactions", ()),
         ("indexes", (".failed", ".wrong", ".stale")),
         ("backups", (".failed", ".wrong")),
+        ("restores", ()),
         ("idle", (".written", ".files", ".cpu")),
         ("limited", ()),
         ("switching", ()),
