@@ -181,7 +181,7 @@ def test_a_sample_counts_all_atomic_items(kv, run):
         events.ordered(name).batch_put(dict.fromkeys(name, 1)).raise_for_errors()
     found = Internals(kv).run(census(kv, 1, 5, lambda *_: None))
     exact = {it["kind"]: it["keys"] for it in found["buckets"] if not it["estimate"]}
-    assert exact == {"atomic ordered": 11, "indexes": 11}
+    assert exact == {"atomic ordered": 11, "indexes": 50 + 11}
     assert re.search(f"(?m)^ *2 .*{EVENTS} *$", run("buckets").out)
 
 
