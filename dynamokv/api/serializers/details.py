@@ -53,7 +53,7 @@ def tagged(
     these details."""
     details = dict(enumerate(distances, _FIRST_TAG))
     places = [(at, tag) for tag, detail in details.items() for at in accumulate(distances[detail])]
-    pieces = []
+    pieces: list[bytes] = []
     start = 0
     for place, tag in sorted(places):
         pieces += item[start:place], _TAG_HEAD, tag.to_bytes(4)
