@@ -15,6 +15,7 @@ _EXPIRY = "promises/test_expiry.py::test_"
 _FULL = "promises/test_eviction.py::test_"
 _FAILURES = "promises/test_failures.py::test_"
 _CLOCKS = "promises/test_clocks.py::test_"
+_VALUES = "promises/test_values.py::test_"
 
 PROMISES = (
     Mutant(
@@ -156,5 +157,20 @@ PROMISES = (
         "a lock allows for 2 % of drift",
         Edit("dynamokv.api.locks.lease:Lease._end", "MARGIN", "0.02"),
         _CLOCKS + "a_lock_has_one_holder_while_rates_differ_by_3_percent",
+    ),
+    Mutant(
+        "a value is stored without its details",
+        Edit("dynamokv.api.serializers.values:_check_atom", "found.has_details = True", "pass"),
+        _VALUES + "a_value_comes_back_or_is_refused",
+    ),
+    Mutant(
+        "a typed value may lose its time zone",
+        Edit("dynamokv.api.typed.differences:_keeps_zone", "given.tzinfo is None", "True"),
+        _VALUES + "a_typed_value_comes_back_or_is_refused",
+    ),
+    Mutant(
+        "an export has only the offset of a time",
+        Edit("dynamokv.bulk.plain_values:_datetime_text", " + _detail(moment)", ""),
+        _VALUES + "an_export_and_its_import_change_no_value",
     ),
 )
