@@ -11,7 +11,7 @@ import pytest
 import dynamokv
 from dynamokv import Index, IndexNotReady
 from tests.api.indexes.test_index_build_races import count_entries
-from tests.documents import ROOT
+from tests.documents import ROOT, python_blocks
 from tests.waiting import SECONDS, until
 
 pytestmark = pytest.mark.slow
@@ -166,7 +166,7 @@ def test_livez_answers_while_the_creation_at_the_start_waits_for_the_ring(monkey
         "DATA_DIR": tmp_path / "b",
     }.items():
         monkeypatch.setenv(f"DYNAMOKV_{name}", str(it))
-    [code] = re.findall(r"<!-- at each start -->\n```python\n(.*?)```", PAGE, re.S)
+    [code] = [it.code for it in python_blocks(PAGE) if "lifespan" in it.code]
     exec(code, names := {})  # noqa: S102
     with testclient.TestClient(names["app"]) as client:
         assert client.get("/ring/livez").status_code == 200

@@ -6,9 +6,14 @@ from dynamokv.errors import CorruptionError
 from dynamokv.ports import Bound
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing import progress
-from dynamokv.protocol.overload.memory import any_grows, atomic_grows, memory_full
+from dynamokv.protocol.overload.memory import (
+    CATALOG_SLACK_BYTES,
+    any_grows,
+    atomic_grows,
+    memory_full,
+)
 from dynamokv.records.intents import INTENT, Release
-from dynamokv.records.keys import LEASE_BUCKET, RECEIPT_BUCKET, atomic_name, row_key
+from dynamokv.records.keys import CATALOG_BUCKET, LEASE_BUCKET, RECEIPT_BUCKET, atomic_name, row_key
 from dynamokv.records.registers import Register
 from dynamokv.records.set_values import SET_HEADER
 from dynamokv.wire import messages as m
@@ -178,6 +183,14 @@ def test_of_atomic_calls_deletes_and_locks_pass(name, content, is_refused):
     member = full(1, n=1)
     member.step(e.Request(1, atomic(name, content)))
     assert member.state.counters["overloaded_memory"] == is_refused
+
+
+@pytest.mark.parametrize("beyond", [0, 1])
+def test_a_catalog_of_indexes_may_grow_a_little(beyond):
+    """The drop of an index, which frees room, was refused for marking it there."""
+    member, name = full(1, n=1), atomic_name(CATALOG_BUCKET, b"users")
+    member.step(e.Request(1, atomic(name, bytes(CATALOG_SLACK_BYTES + beyond))))
+    assert member.state.counters["overloaded_memory"] == beyond
 
 
 @pytest.mark.parametrize("content", [b"", b"value"])
