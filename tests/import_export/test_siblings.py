@@ -93,3 +93,25 @@ def test_a_value_that_is_newer_than_the_only_set_is_imported(kv):
     value = {"bucket": "b", "sibling": [2, 2], "value": "newer"}
     assert load(kv, lines(a_set, value).encode()).written == 1
     assert (kv.bucket("b").get("k"), len(exported(kv).splitlines())) == ("newer", 2)
+
+
+@pytest.mark.parametrize(
+    ("count", "size", "is_set"),
+    [
+        (150, 1, False),
+        pytest.param(18, 1_000_000, False, marks=pytest.mark.slow),
+        pytest.param(36, 500_000, True, marks=pytest.mark.slow),
+    ],
+)
+def test_a_key_beyond_the_limits_of_a_put_comes_back_whole(kv, count, size, is_set):
+    """The sides of a network partition may together have written more than one put allows."""
+    values = [f"{number:0{size}}" for number in range(count)]
+    changes = [
+        {"bucket": "b", "sibling": [number, count], "value": [it] if is_set else it, "set": is_set}
+        for number, it in enumerate(values, 1)
+    ]
+    load(kv, lines(*changes))
+    with Ring(1, partitions=4) as other:
+        assert load(other[0], exported(kv)).written == 1
+        found = other[0].sets("b").get("k") if is_set else other[0].bucket("b").read("k").values
+    assert sorted(found) == sorted(values)
