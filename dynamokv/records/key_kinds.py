@@ -70,6 +70,6 @@ def own_key(name: bytes) -> bytes:
 def hashed_part(name: bytes) -> bytes:
     """The part of a storage name that decides its partition. Hot paths call this only if
     ``ITEM_BYTE in name``."""
-    key = split_name(name)[1]
-    end = key.find(SEPARATOR) if key[:1] == ITEMS else -1
-    return name if end < 0 else name[: len(name) - len(key) + end]
+    start = 1 + name[0] % 128  # as in ``split_name``: the key follows the bucket
+    end = name.find(SEPARATOR, start) if name.startswith(ITEMS, start) else -1
+    return name if end < 0 else name[:end]

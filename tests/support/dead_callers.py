@@ -23,7 +23,7 @@ def abandon_transfer(kv, bank, *, committed):
     send = HeldKeys.send
 
     def send_or_die(keys, name, action, *options, **more):
-        if action is (Action.RELEASE if committed else Action.COMMIT):
+        if action is Action.COMMIT and not committed:
             raise CallerDied
         return send(keys, name, action, *options, **more)
 
@@ -33,6 +33,7 @@ def abandon_transfer(kv, bank, *, committed):
 
     with (
         patch.object(HeldKeys, "send", send_or_die),
+        patch.object(HeldKeys, "finish", side_effect=CallerDied),
         patch.object(commit, "PATIENCE_MS", 1),
         pytest.raises(CallerDied),
     ):

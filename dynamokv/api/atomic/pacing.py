@@ -20,7 +20,7 @@ from dynamokv.api.plumbing.replies import error_of
 from dynamokv.errors import HandleError, IndexNotReady, Overloaded, QuorumError, RateLimited
 from dynamokv.util.backoff import Backoff
 from dynamokv.util.logs import get_logger
-from dynamokv.wire.messages import Failed
+from dynamokv.wire.messages import AtomicBatchDone, Failed
 
 T = TypeVar("T")
 
@@ -52,14 +52,23 @@ def paced(scope: Scope, start: Callable[[], Call[T]], until: float = inf) -> Cal
 
 
 def within_rate(call: Call[T], wait: Callable[[float, str], Iterable[float]]) -> Call[T]:
-    """Run a call, and send each request again that a rate limit refuses. If the whole call began
-    again, as a compare-and-set does with its read, its first requests would take the whole
-    allowance. ``wait`` gets the seconds and the reason, and yields the pause."""
+    """Run a call, and send each request, or call of a batch, again that a rate limit refuses. If
+    the whole call began again, as a compare-and-set does with its read, its first requests would
+    take the whole allowance. ``wait`` gets the seconds and the reason, and yields the pause."""
 
     def answered(request: Any, reply: Any) -> Call[Any]:
-        while type(reply) is Failed and type(error := error_of(reply)) is RateLimited:
+        while error := _rate_limit_in(reply):
             yield from wait(error.retry_after, str(error))
             reply = yield request
+        outcomes = reply.outcomes if type(reply) is AtomicBatchDone else []
+        while refused := {at: it for at, it in enumerate(map(_rate_limit_in, outcomes)) if it}:
+            error = next(iter(refused.values()))
+            yield from wait(error.retry_after, str(error))
+            names = [request.names[at] for at in refused]
+            calls = [request.calls[at] for at in refused]
+            again = yield request._replace(names=names, calls=calls)
+            for at, outcome in zip(refused, again.outcomes, strict=True):
+                outcomes[at] = outcome
         return reply
 
     with closing(call):
@@ -74,6 +83,11 @@ def within_rate(call: Call[T], wait: Callable[[float, str], Iterable[float]]) ->
             if type(step) is list:
                 for at, request in enumerate(step):
                     reply[at] = yield from answered(request, reply[at])
+
+
+def _rate_limit_in(reply: object) -> RateLimited | None:
+    error = error_of(reply) if type(reply) is Failed else None
+    return error if type(error) is RateLimited else None
 
 
 def each_of(

@@ -21,13 +21,14 @@ Most arguments of ``ask`` are fields of the request, except:
     ``request``     the application's id for a write, or a ``RetryToken``; its hash is the token
     ``again``       an earlier attempt may have been applied. A read then skips local memory
     ``waits``       if a transaction holds the key, wait for it, and do not fail
+    ``resumed``     the request has failed within a batch: with what, and its link to other writes
 
 Every atomic write passes ``ask``, so it makes few calls: it builds its message by position.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from xxhash import xxh3_128_digest
 
@@ -39,17 +40,12 @@ from dynamokv.util import gil
 from dynamokv.util.durations import Duration
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.messages.atomic import ANY_VERSION, NO_TOKEN, Action
-
-_CHANGES: Final = (Action.WRITE, Action.INCREMENT, Action.TOUCH)
+from dynamokv.wire.messages.atomic import ANY_VERSION, CHANGES, HARMLESS, NO_TOKEN, Action
 
 _REPEAT: Final = m.FailedCode.REPEAT
 
 TO_PREFIX_BYTES: Final = 127
 """The first byte of an atomic name, less this, is the length of its bucket's prefix."""
-
-_HARMLESS: Final = (Action.READ, Action.TOUCH, Action.RELEASE)
-"""Requests that may be applied twice, and need no token."""
 
 _UNCERTAIN: Final = (m.FailedCode.REPEAT, m.FailedCode.INDETERMINATE)
 """The failures after which a write may have been applied. A read gets them if it has shared a batch
@@ -83,17 +79,19 @@ def ask(
     request: Key | None = None,
     again: bool = False,
     waits: bool = True,
+    resumed: tuple[m.Failed, PendingWrite | None] | None = None,
 ) -> Call[m.AtomicDone]:
     """Send one request, and return its outcome."""
     names = [name := scope.name(key)]
     now = scope.clock.monotonic
     budget_ms = scope.budget_of(timeout)
     until = now() + budget_ms / 1000
-    token = token or (NO_TOKEN if action in _HARMLESS else _token_of(scope, request))
-    pending = indexed = None
+    token = token or (NO_TOKEN if action in HARMLESS else _token_of(scope, request))
+    indexed = None
+    failed, pending = resumed or (None, None)
     was_refused = False
     try:
-        if action in _CHANGES and scope.intercept is None:
+        if action in CHANGES and scope.intercept is None and not resumed:
             latest, pending = scope.pending.latest, PendingWrite()  # links the writes of each key
             earlier = pending.earlier = latest[name] if name in latest else None  # noqa: SIM401
             latest[name] = pending
@@ -105,7 +103,7 @@ def ask(
             fields = 0, 0, budget_ms, names, action, content, expected, ttl_ms, keeps_expiry
             message = tuple.__new__(m.AtomicRequest, fields + (token, again))  # noqa: RUF005
             if scope.intercept is not None:
-                return (yield from scope.intercept(message))
+                return (yield from scope.intercept(message))  # type: ignore[no-any-return]
             if indexed and (was_refused or not indexed.has_run):
                 done: m.AtomicDone | None = yield from indexed.run(message, was_refused)
                 if done is not None:
@@ -113,7 +111,8 @@ def ask(
                 until = indexed.until
                 was_refused = False
                 message = message._replace(budget_ms=max(1, round((until - now()) * 1000)))
-            reply = yield message
+            reply: Any = failed or (yield message)
+            failed = None
             if type(reply) is m.AtomicDone:
                 return reply
             if m.Cause.INDEXED in reply.cause:
@@ -133,12 +132,7 @@ def ask(
                 raise _error_of(reply, action, again)
     finally:
         if pending is not None:
-            pending.earlier = None
-            pending.is_over = True
-            if name in latest and latest[name] is pending:
-                del latest[name]
-            if pending.turn is not None:
-                pending.leave_queue()
+            pending.end(scope.pending.latest, name)
 
 
 def _wait_for_holder(

@@ -163,7 +163,8 @@ class Scope(NamedTuple):
         copy_limits: the most copies of one handle, and their most bytes.
         lookups: shared by all handles of the process, because adapters open handles of their own.
         cluster: the name of the ring in the settings, which is known before the handle is open.
-        intercept: within a transaction, returns the call that answers an atomic request.
+        intercept: within a transaction, returns the call that answers an atomic request, or a
+            batch of reads.
         indexes: the ``DeclaredIndexes`` of the bucket object, if it has any.
         catalogs: what the handle knows of stored indexes.
         pending: the handle's atomic writes that are under way.
@@ -185,7 +186,7 @@ class Scope(NamedTuple):
     copy_limits: tuple[int, int] = (limits.LOCAL_COPIES_MAX, limits.LOCAL_COPIES_BYTES_MAX)
     lookups: Lookups = PROCESS_LOOKUPS
     cluster: str = ""
-    intercept: Callable[[m.AtomicRequest], Call[m.AtomicDone]] | None = None
+    intercept: Callable[[Any], Call[Any]] | None = None
     indexes: Any = ()
     catalogs: Catalogs = _DEFAULT_CATALOGS
     pending: PendingWrites = PendingWrites()

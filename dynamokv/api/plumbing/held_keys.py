@@ -26,6 +26,7 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from dynamokv import errors, limits
+from dynamokv.api.plumbing.atomic_batch import Answer, Options, all_done, answer_of, ask_all
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.ports import Clock
@@ -86,10 +87,8 @@ class HeldKeys:
         """One request. ``options`` are the arguments of ``ask`` after the action. With ``waits``,
         it waits for a transaction that holds the key, and otherwise it fails at once."""
         while (left := self.until - self.now()) > 0:
-            # Only requests with equal timeouts share a message.
-            seconds = max(round(left, 0 if left > 4 else 1), REQUEST_SECONDS_MIN)
             request = self._ask(
-                self.scope, name, seconds, action, *options, token=token, waits=waits
+                self.scope, name, _rounded(left), action, *options, token=token, waits=waits
             )
             try:
                 done = yield from request
@@ -105,13 +104,33 @@ class HeldKeys:
             "the timeout has passed, and nothing was written: pass a longer timeout"
         )
 
+    def send_all(self, calls: dict[bytes, Options], action: Action) -> Call[list[Answer]]:
+        """``send`` for several keys. Returns the outcome or the error of each."""
+        answers: dict[bytes, Answer] = {}
+        if len(calls) > 1 and (left := self.until - self.now()) > 0:
+            found = yield from ask_all(
+                self._ask, self.scope, calls, action, _rounded(left), waits=False
+            )
+            answers = dict(zip(calls, found, strict=True))
+            self._is_admitted |= AtomicDone in map(type, found)
+        # ``send`` waits for a rate limit, and knows what to say at the deadline.
+        rest = [it for it in calls if it not in answers or type(answers[it]) is errors.RateLimited]
+        each = [answer_of(self.send(name, action, *calls[name])) for name in rest]
+        answers.update(zip(rest, (yield from together(each)), strict=True))
+        return [*answers.values()]
+
+    def release_all(self, names: list[bytes], id: bytes, how: Release) -> Call[None]:
+        """``release`` for several keys. Raises the first error."""
+        calls = dict.fromkeys(names, (id, how.value, 0))
+        all_done((yield from self.send_all(calls, Action.RELEASE)))
+
     def release(self, name: bytes, id: bytes, how: Release) -> Call[AtomicDone]:
         """End the intent with this id, if the key still has it."""
         return self.send(name, Action.RELEASE, id, how.value)
 
     def finish(self, primary: WriteIntent) -> Call[None]:
         """Apply all intents of a committed transaction."""
-        yield from together([self.release(it, primary.id, Release.APPLY) for it in primary.others])
+        yield from self.release_all(primary.others, primary.id, Release.APPLY)
         yield from self.release(primary.primary, primary.id, Release.APPLY)
 
     def reserve(self, name: bytes, id: bytes, patience_ms: int) -> Call[AtomicDone]:
@@ -170,6 +189,11 @@ class HeldKeys:
             yield from self.release(name, intent.id, Release.APPLY)
         elif (self.now() - since) * 1000 > primary.patience_ms:
             yield from self.release(intent.primary, intent.id, Release.UNDO)
+
+
+def _rounded(seconds: float) -> float:
+    """The timeout of a request. Only requests with equal ones share a message."""
+    return max(round(seconds, 0 if seconds > 4 else 1), REQUEST_SECONDS_MIN)
 
 
 def _first_seen(clock: Clock, id: bytes) -> float:

@@ -4,7 +4,7 @@ Plain writes keep their order by being sent in it, and writes with indexes by ta
 bucket gets its first index, or loses its last, a key may have writes of both kinds under way. These
 links let ``indexes/indexed_writes.py`` put them all into one queue.
 
-Every atomic write passes here, so ``atomic_request.ask`` keeps the links without a function call.
+Every atomic write passes here, so ``atomic_request.ask`` makes its link without a function call.
 Calls of different threads have no order, and so no lock is needed.
 """
 
@@ -27,6 +27,15 @@ class PendingWrite:
     earlier: PendingWrite | None = None
     is_indexed = is_over = False
     turn: Any = None
+
+    def end(self, latest: dict[bytes, PendingWrite], name: bytes) -> None:
+        """The call has ended. ``latest`` is that of its ``PendingWrites``."""
+        self.earlier = None
+        self.is_over = True
+        if name in latest and latest[name] is self:
+            del latest[name]
+        if self.turn is not None:
+            self.leave_queue()
 
     def leave_queue(self, *, is_served: bool = False) -> None:
         """Give up the turn, and let later writes be sent at once. ``is_served`` says that the ring

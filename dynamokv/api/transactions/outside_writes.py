@@ -21,7 +21,7 @@ from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.key_errors import describe_key
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.transactions.workspace import Workspace
-from dynamokv.wire.messages.atomic import NO_TOKEN, AtomicRequest, date_of
+from dynamokv.wire.messages.atomic import NO_TOKEN, AtomicBatch, AtomicRequest, calls_of, date_of
 
 T = TypeVar("T")
 
@@ -49,13 +49,11 @@ class OutsideWrites:
             step = next(call)
             while True:
                 try:
-                    for request in step if type(step) is list else (step,):
-                        # Any action but ``READ``, which is 0.
-                        if type(request) is AtomicRequest and request.action:
-                            # The first request of a write with an id has the token of that id.
-                            has_id = has_id or _is_named(request.token)
-                            if not has_id:
-                                self._check(session, request)
+                    for request in _writes_in(step):
+                        # The first request of a write with an id has the token of that id.
+                        has_id = has_id or _is_named(request.token)
+                        if not has_id:
+                            self._check(session, request)
                     reply: Any = yield step
                 except errors.UsageError as refusal:
                     step = call.throw(refusal)
@@ -88,6 +86,13 @@ class OutsideWrites:
             "transaction would lose to that write, so it was not made: use tx[bucket], and pass tx "
             "to the function's helpers"
         )
+
+
+def _writes_in(step: Any) -> list[AtomicRequest]:
+    """The atomic writes that a call has yielded. Their action is not ``READ``, which is 0."""
+    requests = step if type(step) is list else [step]
+    sent = [it for it in requests if type(it) in (AtomicRequest, AtomicBatch)]
+    return [call for request in sent for call in calls_of(request) if call.action]
 
 
 def _is_named(token: bytes) -> bool:

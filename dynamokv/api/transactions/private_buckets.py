@@ -21,15 +21,24 @@ from dynamokv.api.atomic.blocking import AtomicBucket, OrderedAtomicBucket
 from dynamokv.api.generics import V
 from dynamokv.api.indexes.index_upkeep import REFUSALS, IndexUpkeep
 from dynamokv.api.plumbing import drivers
+from dynamokv.api.plumbing.atomic_batch import Answer, answer_of
 from dynamokv.api.plumbing.atomic_request import TO_PREFIX_BYTES
 from dynamokv.api.plumbing.calls import ITEM, Call, Key, Scope
+from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.api.plumbing.handles import BaseStore
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.plumbing.sessions.turnstile import Turnstile
 from dynamokv.api.plumbing.sessions.view import for_tasks, for_threads
 from dynamokv.api.transactions.workspace import KeyCopy, Workspace
 from dynamokv.api.typed.revisions import may_lack_fields, revised
-from dynamokv.wire.messages.atomic import ANY_VERSION, Action, AtomicDone, AtomicRequest
+from dynamokv.wire.messages.atomic import (
+    ANY_VERSION,
+    Action,
+    AtomicBatch,
+    AtomicDone,
+    AtomicRequest,
+    calls_of,
+)
 
 _RESERVED: Final = "dynamokv."
 
@@ -91,13 +100,23 @@ class PrivateSession(Access):
             "nothing was written: await each call of tx[bucket], and wait for tasks and threads"
         )
 
-    def _answer(self, scope: Scope, request: AtomicRequest) -> Call[AtomicDone]:
+    def _answer(self, scope: Scope, request: AtomicRequest | AtomicBatch) -> Call[Any]:
         """The call that answers a request of this bucket from the workspace."""
+        if isinstance(request, AtomicBatch):
+            return self._answer_reads(scope, request)
         # Any action but ``READ``, which is 0, may have to change index entries, if the bucket
         # object declares ``indexes``, or the handle has cached any bucket's catalog of stored ones.
         if request.action and (scope.indexes or scope.catalogs):
             return self._answer_with_indexes(scope, request)
         return self._space.run(partial(self._step, scope, request, None))
+
+    def _answer_reads(self, scope: Scope, batch: AtomicBatch) -> Call[list[Answer]]:
+        """Answer a batch of reads, whose unread keys come from the ring together."""
+        answers: dict[bytes, Answer] = {**(yield from self._space.read_all(batch.names))}
+        reads = {it.names[0]: it for it in calls_of(batch) if it.names[0] not in answers}
+        each = [answer_of(self._answer(scope, read)) for read in reads.values()]
+        answers.update(zip(reads, (yield from together(each)), strict=True))
+        return [answers[name] for name in batch.names]
 
     def _answer_with_indexes(self, scope: Scope, request: AtomicRequest) -> Call[AtomicDone]:
         """Answer a write, and change its index entries too. If an index refuses the write, the

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from dynamokv import errors, limits
+from dynamokv.api.plumbing.atomic_batch import PLAIN
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.held_keys import HeldKeys, is_held
 from dynamokv.protocol.extensions.paxos.decision import decide
@@ -104,6 +105,23 @@ class Workspace:
                 except _Unread as miss:
                     [name] = miss.args
             found = yield from self._read(name)
+
+    def read_all(self, names: list[bytes]) -> Call[dict[bytes, errors.DynamoKVError]]:
+        """Read those of these keys together that have no copy yet. Returns the errors. A key that
+        another transaction holds is left to ``run``, and so are keys beyond the limit."""
+        with self._lock:
+            unread = [it for it in names if it not in self.reads and it not in self.writes]
+        wanted = unread[: limits.TRANSACTION_KEYS_MAX] if self._is_open else []
+        answers = yield from self._keys.send_all(dict.fromkeys(wanted, PLAIN), Action.READ)
+        failed = {}
+        with self._lock:
+            for name, answer in zip(wanted, answers, strict=True):
+                if not isinstance(answer, AtomicDone):
+                    if not is_held(answer):
+                        failed[name] = answer
+                elif self._is_open:
+                    self.reads.setdefault(name, KeyCopy.found_by(answer))
+        return failed
 
     def close(self) -> None:
         """End the attempt's function. No further step runs."""

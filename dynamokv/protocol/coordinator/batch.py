@@ -64,10 +64,10 @@ def group(
     else:
         for position, name in enumerate(names):
             by_owners[common_owners(state, name, put_level)].append(position)
-    return sorted([part for positions in by_owners.values() for part in _cut(positions, sizes)])
+    return sorted([part for positions in by_owners.values() for part in cut(positions, sizes)])
 
 
-def _cut(positions: list[int], sizes: Sequence[int]) -> Iterator[list[int]]:
+def cut(positions: list[int], sizes: Sequence[int]) -> Iterator[list[int]]:
     """The longest runs of these positions that fit into a message. Each has one at least."""
     # ``totals`` are the running sums of the sizes, in which each run's end is found by bisection.
     totals = [*accumulate(map(sizes.__getitem__, positions))]

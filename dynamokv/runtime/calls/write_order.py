@@ -14,6 +14,7 @@ Rules:
       come back behind the later writes. If it may have been applied, it is marked ``again``. The
       owners recognise it by its unique token, and do not apply it twice.
     - A cancelled write that was sent may still be applied, so the next one waits for its answer.
+    - A batch of many keys (``atomic_batches.py``) *claims* them, and so is their request in flight.
     - Locks and elections take no part. Their writes name the version that they replace, and a
       renewal must not wait for an attempt to acquire.
 """
@@ -22,7 +23,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import chain, repeat
 from typing import Any, Final
@@ -83,6 +84,7 @@ class WriteOrder:
         self._is_unsent = is_unsent
         self._forget = forget
         self._lines: dict[bytes, _KeyLine] = {}
+        self._claimed: set[bytes] = set()  # the keys that batches write
         self._writes: dict[int, WaitingWrite] = {}
         self._waiting = WriteWaits(loop, state, self._answer)
 
@@ -93,13 +95,30 @@ class WriteOrder:
         write = WaitingWrite(ticket, request, waiter, now, len(request.content))
         write.is_alone = request.again  # a batch has only first attempts
         self._writes[ticket] = write
-        if name not in self._lines:
+        if name not in self._lines and name not in self._claimed:
             self._lines[name] = line = _KeyLine()
             line.in_flight = 1
             sent = SentWrites([write], now, self._on_end)
             sent.ticket = self._submit(request, sent)
         elif self._waiting.admit(write, now):
-            self._lines[name].append(write)
+            self._lines.setdefault(name, _KeyLine()).append(write)
+
+    def claim(self, names: list[bytes]) -> list[bool]:
+        """Let later writes of these keys wait for a batch. Returns for each key whether the batch
+        has got it. It gets none that has a write under way."""
+        claimed = self._claimed
+        results = []
+        for name in names:
+            if is_free := name not in claimed and name not in self._lines:
+                claimed.add(name)
+            results.append(is_free)
+        return results
+
+    def unclaim(self, names: list[bytes]) -> None:
+        """Let the writes go that have waited for a batch."""
+        self._claimed.difference_update(names)
+        for name in filter(self._lines.__contains__, names):
+            self._loop.call_soon(partial(self._advance, name))
 
     def forget(self, ticket: int) -> bool:
         """Drop a cancelled call. Returns False if it is none of these."""
@@ -127,7 +146,7 @@ class WriteOrder:
     def _advance(self, name: bytes) -> None:
         """Send the next writes of a key, unless it has some in flight."""
         line = self._lines.get(name)
-        if line is None or line.in_flight:
+        if line is None or line.in_flight or name in self._claimed:
             return
         requests = [self._take(line, WRITES_MAX)]
         if not requests[0]:
@@ -217,9 +236,11 @@ class WriteOrder:
         now = self._now()
         if type(reply) is m.AtomicBatchDone:
             # An empty or missing outcome says that this write has to be sent again, alone.
-            outcomes = chain(reply.outcomes, repeat(atomic.ALONE))
+            outcomes: Iterable[Any] = chain(reply.outcomes, repeat(atomic.ALONE))
             for write, outcome in zip(writes, outcomes, strict=False):
-                if outcome:
+                if type(outcome) is m.Failed:  # from the member that has taken this one's place
+                    self._answer(write, outcome)
+                elif outcome:
                     self._answer(write, atomic.decode_outcome(write.ticket, outcome))
                 else:
                     write.is_alone = True
@@ -243,11 +264,17 @@ class WriteOrder:
     def _answer(self, write: WaitingWrite, reply: Any) -> None:
         if self._writes.pop(write.ticket, None) is None:
             return
-        if write.request.again and type(reply) is m.Failed and m.Cause.INDEXED not in reply.cause:
-            # An earlier attempt may have been applied, so the failure has to say so. Only a refusal
-            # because of the bucket's indexes rules out the earlier attempts too.
-            reply = reply._replace(code=m.FailedCode(reply.code).if_uncertain)
+        if write.request.again and type(reply) is m.Failed:
+            reply = after_lost_attempt(reply)
         write.answer(reply)
+
+
+def after_lost_attempt(failed: m.Failed) -> m.Failed:
+    """The failure of a write whose earlier attempt may have been applied, which has to say so. Only
+    a refusal because of the bucket's indexes rules out the earlier attempts too."""
+    if m.Cause.INDEXED in failed.cause:
+        return failed
+    return failed._replace(code=m.FailedCode(failed.code).if_uncertain)
 
 
 def _may_share(first: WaitingWrite, later: WaitingWrite) -> bool:

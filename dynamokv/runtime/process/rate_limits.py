@@ -47,7 +47,7 @@ from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.types import RateLimit
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
-from dynamokv.wire.messages.atomic import COMMIT, decode_call
+from dynamokv.wire.messages.atomic import COMMIT, decode_call, is_retry
 from dynamokv.wire.messages.clears import ClearRequest
 from dynamokv.wire.messages.inspection import InspectTopic
 from dynamokv.wire.messages.snapshots import SnapshotStep
@@ -246,12 +246,12 @@ def _limited_part(message: Any) -> Any:
     if type(message) is m.SnapshotRequest:
         return message if message.step in (SnapshotStep.HEADS, SnapshotStep.RECORDS) else None
     if type(message) is m.AtomicRequest:
-        # A repeated request was allowed before, and may have been applied.
-        return None if message.again or _is_exempt(message) else message
+        return None if _is_exempt(message) else message
     if type(message) is not m.AtomicBatch:
         return message
     # The first byte of an encoded call is its action, so the greatest call has the highest one.
-    if max(message.calls)[0] < COMMIT and not any(map(is_lease_name, message.names)):
+    highest = max(message.calls)
+    if highest[0] < COMMIT and not (is_retry(highest) or any(map(is_lease_name, message.names))):
         return message
     calls = zip(message.names, message.calls, strict=True)
     limited = [call for call in calls if not _is_exempt(decode_call(*call))]
@@ -262,9 +262,9 @@ def _limited_part(message: Any) -> Any:
 
 
 def _is_exempt(call: m.AtomicRequest) -> bool:
-    """Whether it ends a transaction (the actions from ``COMMIT`` on), or renews or releases a
-    lock."""
-    return call.action >= COMMIT or is_of_lease_holder(call)
+    """Whether it ends a transaction (the actions from ``COMMIT`` on), renews or releases a
+    lock, or is a retry, which was allowed before and may have been applied."""
+    return call.action >= COMMIT or call.again or is_of_lease_holder(call)
 
 
 def _names_of(message: Any) -> Sequence[bytes]:

@@ -22,11 +22,13 @@ from dynamokv import limits
 from dynamokv.util import gil
 from dynamokv.util.system import resource
 from dynamokv.wire import frame as frames
+from dynamokv.wire.messages.atomic import AtomicBatch
 from dynamokv.wire.previous_release import OLD_WRITERS
 from dynamokv.wire.schema import Trait, having
 
-REQUESTS: Final = having(Trait.MEASURED)
-"""The requests that may go directly: reads and writes of keys."""
+REQUESTS: Final = having(Trait.MEASURED) - {AtomicBatch}
+"""The requests that may go directly: reads and writes of keys. An atomic batch has to be split by
+the worker's loop."""
 
 FIRST_READ_BYTES: Final = 8 * limits.KiB
 """Most messages fit. The buffer of a read is cleared first, so a larger one would cost more."""

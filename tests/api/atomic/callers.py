@@ -4,7 +4,13 @@ from contextvars import Context
 
 from dynamokv.api.plumbing import drivers
 from dynamokv.api.transactions.transactions import transact
-from dynamokv.wire.messages.atomic import AtomicRequest
+from dynamokv.wire.messages.atomic import (
+    AtomicBatch,
+    AtomicBatchDone,
+    AtomicRequest,
+    calls_of,
+    encode_outcome,
+)
 from tests.support.handles import session_of
 
 
@@ -29,9 +35,10 @@ class SteppedCaller:
 
     @property
     def requests(self):
-        """The atomic requests of the next step."""
+        """The atomic calls of the next step."""
         steps = self.step if type(self.step) is list else [self.step]
-        return [it for it in steps if type(it) is AtomicRequest]
+        sent = [it for it in steps if type(it) in (AtomicRequest, AtomicBatch)]
+        return [call for request in sent for call in calls_of(request)]
 
     def perform(self, step):
         """The outcome of a step. The transaction does not learn it."""
@@ -48,6 +55,12 @@ class SteppedCaller:
         except StopIteration as done:
             self.step, self.result = None, done.value
         return self
+
+    def resume_with(self, replies):
+        """``resume`` with the replies to ``requests``, which were performed one by one."""
+        if type(self.step) is AtomicBatch:
+            return self.resume(AtomicBatchDone(0, [encode_outcome(*it[1:]) for it in replies]))
+        return self.resume(replies if type(self.step) is list else replies[0])
 
     def advance(self):
         assert self.step is not None, "the transaction has ended"

@@ -7,9 +7,12 @@ import pytest
 import dynamokv
 from dynamokv import limits
 from dynamokv.api.atomic import batches as atomic_batches
+from dynamokv.api.plumbing.atomic_batch import ask_all
 from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.runtime.calls.pending import Calls
 from dynamokv.testing import Ring
 from tests.api.simulated_stores import FACES, Face, face_of
+from tests.support.dead_callers import BEFORE, abandon_transfer
 
 MANY = 2 * limits.CALLS_AT_ONCE + 1
 
@@ -68,15 +71,60 @@ def test_large_values_are_sent_in_parts(node, key, monkeypatch):
     """A hundred of them at once ended in ``Indeterminate``: no answer in time."""
     parts = []
 
-    def noted(calls):
+    def noted(ask, scope, calls, *options):
         parts.append(len(calls))
-        return together(calls)
+        return ask_all(ask, scope, calls, *options)
 
-    monkeypatch.setattr(atomic_batches, "together", noted)
+    monkeypatch.setattr(atomic_batches, "ask_all", noted)
     items = {f"{n}": [bytes([n]) * 1_000_000] for n in range(9)}
     node.atomic(key).batch_put(items).raise_for_errors()
     assert parts == [5, 4]
     assert node.atomic(key).batch_get(items) == items
+
+
+@pytest.mark.slow
+def test_a_read_of_large_values_takes_several_answers(monkeypatch):
+    monkeypatch.setattr(limits, "ANSWER_BYTES_MAX", 3000)
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 10_000)
+    items = {f"{n}": bytes([n]) * 1000 for n in range(60)}
+    with Ring(3, partitions=4, read_lease=0) as ring:
+        ring[0].atomic().batch_put(items)
+        for reader in (ring[1], ring.client()):
+            assert [*reader.atomic().batch_get(items).items()] == [*items.items()]
+
+
+@pytest.mark.slow
+def test_a_batch_takes_a_request_for_each_group_of_keys(monkeypatch):
+    """1,000 keys took about 70 rounds of Paxos."""
+    items, sizes, submit = {f"{n}": n for n in range(1000)}, [], Calls.submit
+
+    def noted(calls, request, waiter, *, has_turn=False):
+        sizes.extend([len(request.names)] * has_turn)
+        return submit(calls, request, waiter, has_turn=has_turn)
+
+    with Ring(3, partitions=8) as ring:
+        bucket = ring.client().atomic()
+        monkeypatch.setattr(Calls, "submit", noted)
+        bucket.batch_put(items)
+        assert len(sizes) < 50  # with the Prepare of each partition
+        for call in (bucket.batch_put, bucket.batch_get, bucket.batch_delete):
+            sizes.clear()
+            call(items)
+            assert (len(sizes), sum(sizes)) == (3, 1000)
+
+
+@pytest.mark.slow
+def test_a_batch_waits_for_the_keys_that_a_transaction_holds():
+    with Ring(3) as ring:
+        bank = ring[0].atomic("bank")
+        bank.batch_put(BEFORE)
+        abandon_transfer(ring[0], bank, committed=True)
+        assert bank.batch_delete(["ada", "bob", "eve", "x"]) == {
+            "ada": True,
+            "bob": False,
+            "eve": True,
+            "x": False,
+        }
 
 
 def test_a_wrong_key_or_value_fails_alone(bucket):

@@ -14,7 +14,6 @@ import pytest
 
 import dynamokv
 from dynamokv import limits
-from dynamokv.api.atomic import batches as atomic_batches
 from dynamokv.api.batches import batches
 from dynamokv.api.plumbing import calls
 from dynamokv.api.plumbing.calls import Call, Scope
@@ -107,9 +106,8 @@ def test_each_part_has_the_default_timeout(kind: str, monkeypatch: pytest.Monkey
     assert result.ok
 
 
-@pytest.mark.parametrize("atomic", [False, True])
 @pytest.mark.parametrize("busy_seconds", [1, 100])
-def test_a_large_read_repeats_what_its_own_load_had_refused(atomic, busy_seconds):
+def test_a_large_read_repeats_what_its_own_load_had_refused(busy_seconds):
     """Up to half of the keys of 150 MB failed with ``Overloaded``."""
     clock, asked = Clock(), []
     scope, until = Scope(clock=clock), clock.seconds + busy_seconds
@@ -118,14 +116,9 @@ def test_a_large_read_repeats_what_its_own_load_had_refused(atomic, busy_seconds
         asked.append(request)
         if len(asked) > 1 and clock.seconds < until:
             return m.Failed.because(0, m.FailedCode.OVERLOADED, "busy")
-        if atomic:
-            return m.AtomicDone(0, True, 1, bytes(limits.MiB), 0)
         return m.GetDone(0, 1, 2, [], [b""], [])
 
-    if atomic:
-        call = atomic_batches.batch_get(Session(), scope, KEYS, None, None, lambda *_: None)
-    else:
-        call = batches.batch_get(Session(), scope, KEYS, None, None, None)
+    call = batches.batch_get(Session(), scope, KEYS, None, None, None)
     try:
         step = call.send([*map(reply_to, next(call))])
         while True:

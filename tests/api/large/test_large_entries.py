@@ -17,7 +17,7 @@ from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.api.large.calls import LargeEntries
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.testing import Ring
-from dynamokv.wire.messages.atomic import Action
+from dynamokv.wire.messages.atomic import Action, calls_of
 from tests.documents import ROOT
 from tests.support.handles import scope_of, session_of
 from tests.support.interruptions import skip_time
@@ -249,7 +249,7 @@ def test_the_parts_of_a_write_that_an_outage_has_failed_go_when_it_ends(ring):
 def test_the_parts_of_a_cancelled_write_go_at_once_and_late_ones_too(ring):
     bucket = bucket_at(ring[0])
     write = bucket._large.write("key", A, None, None, heads.NONE)
-    *early, late = next(write)
+    *early, late = (it._replace(budget_ms=1000) for it in calls_of(next(write)))
     session_of(bucket).call_all(early)
     write.close()
     ring.advance(0.2)

@@ -159,8 +159,8 @@ def test_a_missing_key_cannot_come_and_go_unnoticed(kv, bank):
     replies = []
     for request in caller.requests:
         dodge(request.names[0][-1:].decode())
-        replies.append(caller.perform(request))
-    assert caller.resume(replies if type(caller.step) is list else replies[0]).finish()
+        replies.append(caller.perform(request._replace(budget_ms=1000)))
+    assert caller.resume_with(replies).finish()
 
 
 def test_an_exception_about_a_state_that_never_existed_is_not_raised(kv, bank, transfer):

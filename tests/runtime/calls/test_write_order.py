@@ -21,8 +21,8 @@ DONE = m.AtomicDone(0, True, 1, b"", 0)
 class Sender:
     """The calls of a process, with their loop and executor. ``sent`` has the open requests."""
 
-    def __init__(self):
-        self.lone, self.sent, self.timers = SingleNode(), {}, []
+    def __init__(self, **settings):
+        self.lone, self.sent, self.timers = SingleNode(**settings), {}, []
         self.time, self.request = self.lone.state.clock.monotonic, self.sent.__setitem__
         self.calls = Calls(self, self.lone.state, self, self.flush, self.flush)
 
@@ -32,7 +32,7 @@ class Sender:
     def step(self, forget):
         self.sent.pop(forget.ticket, None)
 
-    def call_at(self, at, action):
+    def call_at(self, at, action, context=None):
         self.timers.append((at, timer := SimulatedTimer(action)))
         return timer
 

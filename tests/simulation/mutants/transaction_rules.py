@@ -81,8 +81,8 @@ TRANSACTION_RULES = (
         "the primary is held last",
         Edit(
             _COMMIT + "Commit._prepare",
-            "(yield from first)\n            and all((yield from together(others)))",
-            "all((yield from together(others))) and (yield from first)",
+            "[primary.primary], primary))\n            and (yield from self._hold(others",
+            "others, primary)) and (yield from self._hold([primary.primary]",
         ),
         _RULE + "a_reader_between_the_holds_undoes_nothing",
     ),
@@ -103,7 +103,7 @@ TRANSACTION_RULES = (
     ),
     Mutant(
         "the primary is released with the other keys",
-        Edit(_HELD + "finish", "in primary.others", "in [*primary.others, primary.primary]"),
+        Edit(_HELD + "finish", "primary.others", "[*primary.others, primary.primary]"),
         _RULE + "the_primary_stays_until_all_other_keys_are_released",
     ),
     Mutant(
@@ -166,7 +166,7 @@ TRANSACTION_RULES = (
     ),
     Mutant(
         "a loser keeps its holds",
-        Edit(_COMMIT + "Commit._undo", "in self._maybe_held", "in ()"),
+        Edit(_COMMIT + "Commit._undo", "self._maybe_held", "[]"),
         _RULE + "a_loser_holds_nothing_while_it_waits",
     ),
     Mutant(

@@ -27,10 +27,10 @@ def abandon_transfer(kv, bucket, *, committed):
     bank = kv.atomic(bucket)
     kv.transact(lambda tx: [tx[bank].put(*it) for it in BEFORE.items()], timeout=SECONDS)
     held_keys = _module("held_keys", "HeldKeys").HeldKeys
-    send, fatal = held_keys.send, "RELEASE" if committed else "COMMIT"
+    send = held_keys.send
 
     def send_or_die(keys, name, action, *options, **more):
-        if action.name == fatal:
+        if action.name == "COMMIT" and not committed:
             raise CallerDied
         return send(keys, name, action, *options, **more)
 
@@ -40,6 +40,7 @@ def abandon_transfer(kv, bucket, *, committed):
 
     with (
         patch.object(held_keys, "send", send_or_die),
+        patch.object(held_keys, "finish", side_effect=CallerDied),
         patch.object(_module("commit", "PATIENCE_MS"), "PATIENCE_MS", 1),
         suppress(CallerDied),
     ):

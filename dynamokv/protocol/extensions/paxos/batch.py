@@ -8,11 +8,12 @@ A batch handles only the case without conflict. Its Prepare wins no new promise:
 that it has promised these ballots already and holds the proposer's records, or refuses them all.
 The Prepare is skipped if all calls write keys whose latest values this member is known to have.
 
-After any failure, the sender retries each call as a single request. The outcome ``ALONE`` asks the
-same for one call. A call's unique token, stored with its key, keeps it from being applied twice.
+After any failure, the sender retries the calls, alone or in smaller batches. The outcome ``ALONE``
+asks for a single request. A call's token, stored with its key, keeps it from being applied twice.
 
 A key's stored *record* holds its *register*: the value, the ballot that wrote it, and the recent
-tokens. A batch whose records outgrow the memory for large records is split.
+tokens. A batch whose records outgrow the memory for large records is split. One that only reads is
+answered up to ``ANSWER_BYTES_MAX``, and its sender asks for the rest.
 
 This class says what is sent in each phase. Its base class sends that, and counts the answers. It
 calls ``_on_promised`` or ``_on_accepted`` once a majority that includes this member has agreed, and
@@ -23,6 +24,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect, answer
 from dynamokv.protocol.coordinator.quorum import WON, why_not_here
@@ -96,9 +98,13 @@ class AtomicBatchOp(PaxosRound):
         # batch with locks is decided only once, after its Prepare.
         has_locks = any(map(is_lock_row, self.keys))
         may_skip = not has_locks and all(call.action != READ for call in self.calls)
+        is_read = not is_write(self.request)
         for key in dict.fromkeys(self.keys):
+            if is_read and self._cut_before(state, key):
+                del self.calls[len(self.keys) :]
+                break
             if self.stored_bytes > state.load.large_records.bytes_max:
-                return self._split()
+                return self._end(FailedCode.REGROUP, "the values are too large for one batch")
             if awaits_repair(state, key):
                 return self._fail(UNREADABLE)
             self.ballots[key] = ballot = state.proposer.ballot(partition_of(key))
@@ -110,9 +116,12 @@ class AtomicBatchOp(PaxosRound):
             )
         return self._decide(state, has_promises=False) if may_skip else self._prepare(state)
 
-    def _split(self) -> list[Effect]:
-        """Have the sender repeat each call alone, as a first attempt."""
-        return self._end(FailedCode.REGROUP, "the values are too large for one batch")
+    def _cut_before(self, state: ExtendedState, key: bytes) -> bool:
+        """Leave out the reads from this key on, if those before it fill an answer."""
+        room = min(limits.ANSWER_BYTES_MAX, state.load.large_records.bytes_max)
+        if is_full := self.stored_bytes > room:
+            self.keys = self.keys[: self.keys.index(key)]
+        return is_full
 
     # --- phase 1 ----------------------------------------------------------------------------------
 
@@ -230,7 +239,7 @@ class AtomicBatchOp(PaxosRound):
         return self._ask_remaining_owners()
 
     def _fail(self, reason: str = "no majority of the owners accepted the batch") -> list[Effect]:
-        """Have the sender retry each call alone. ``REPEAT`` says that the calls may have been
+        """Have the sender retry the calls. ``REPEAT`` says that they may have been
         applied, and ``REGROUP`` that they were not."""
         self.done = True
         code = FailedCode.REPEAT if self.proposed else FailedCode.REGROUP

@@ -66,8 +66,8 @@ class AtomicReadsOp(AtomicBatchOp):
     def _read_own(self, state: ExtendedState) -> list[Effect]:
         """Read this member's copies, and ask the other owners to confirm them."""
         for key in dict.fromkeys(self.keys):
-            if self.stored_bytes > state.load.large_records.bytes_max:
-                return self._split()  # the caller then sends each read by itself
+            if self._cut_before(state, key):
+                break
             if found := may_be_decided(state, key):
                 self.ballots[key], self.records[key], self.registers[key] = found
                 self.stored_bytes += len(self.records[key])

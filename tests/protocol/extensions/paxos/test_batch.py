@@ -82,6 +82,33 @@ def test_reads_of_one_round_are_one_prepare() -> None:
     assert sent(AcceptAll, one.last) == {}
 
 
+@pytest.mark.parametrize("request_", [read(), write()])
+def test_large_records_cut_the_answer_to_reads_and_split_writes(request_: AtomicRequest) -> None:
+    one = Together()
+    one.state.load.large_records.bytes_max = 1
+    batch = AtomicBatch(
+        7, one.state.ring.version, 1_000, [one.name_, atomic_name(b"", b"other")], []
+    )
+    effects = one.receive(one.peers[0], batch._replace(calls=[encode_call(request_)] * 2))
+    if request_.action == atomic.READ:
+        effects = one.agree(only(PrepareAll, effects).id)
+        [outcome] = only(AtomicBatchDone, effects).outcomes
+        assert decode_outcome(0, outcome).content == b"\0value"
+    else:
+        assert only(m.Failed, effects).code == FailedCode.REGROUP
+
+
+def test_a_retry_in_a_batch_is_not_applied_twice() -> None:
+    one = Together()
+    one.put(write(atomic.integer(5)))
+    one.put(first := increment(1))
+    calls = [atomic.as_retry(encode_call(it)) for it in (first, increment(10))]
+    effects = one.step(e.Request(1, AtomicBatch(0, 0, 1_000, [one.name_] * 2, calls)))
+    proposal = sent(AcceptAll, one.agree(only(PrepareAll, effects).id))[one.peers[0]]
+    one.accept(proposal.id)
+    assert [atomic.integer_in(it.content) for it in outcomes(one.durable())] == [6, 16]
+
+
 def test_what_does_nothing_is_confirmed_first() -> None:
     """The coordinator may be one no more."""
     one = Together()

@@ -79,6 +79,16 @@ def test_another_owner_confirms_what_this_one_holds() -> None:
     assert [it and it.content for it in told(one.agree(prepare.id))] == [b"\0value"] * 2
 
 
+def test_the_answer_ends_once_it_is_full() -> None:
+    one = Reader()
+    one.state.load.large_records.bytes_max = 1
+    names = [one.name_, atomic_name(b"", b"other")]
+    effects = one.step(e.Request(1, AtomicBatch(0, 0, 1_000, names, [encode_call(read())] * 2)))
+    assert [it and it.content for it in told(one.agree(only(PrepareAll, effects).id))] == [
+        b"\0value"
+    ]
+
+
 def test_a_read_alone() -> None:
     one = Reader()
     done = reply(one.agree(only(PrepareAll, one.read_alone()).id))

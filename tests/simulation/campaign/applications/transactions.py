@@ -19,7 +19,7 @@ from dynamokv.records.intents import Release
 from dynamokv.runtime.process.rate_limits import limit_core
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import RateLimit
-from dynamokv.wire.messages.atomic import Action, AtomicDone, AtomicRequest
+from dynamokv.wire.messages.atomic import Action, AtomicBatch, AtomicDone, AtomicRequest, calls_of
 from tests.simulation.campaign.application import Application, Host
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.tasks import TaskSession, pause
@@ -87,13 +87,13 @@ class Caller(TaskSession):
 
     async def requests(self, messages):
         world, random = self._world, self._random
-        steps = {it.action for it in messages if type(it) is AtomicRequest and it.content}
+        steps = {it.action for it in _calls_in(messages) if it.content}
         is_committing, is_due = not steps.isdisjoint(COMMIT_STEPS), self.dies_at in steps
         if world.chaos and is_committing and (is_due or random.random() < MISHAP_SHARE):
             if is_due or random.random() < 0.5:
                 self.dies_at = None
                 world.happened["callers that died"] += 1
-                await super().requests([it for it in messages if random.random() < 0.5])
+                await super().requests([it for it in _calls_in(messages) if random.random() < 0.5])
                 raise CallerDied
             world.happened["callers that froze"] += 1
             await pause(random.choice(FREEZE_SECONDS))
@@ -127,6 +127,12 @@ class Caller(TaskSession):
             "after a removal": world.happened["removed by the ring"],
         }
         return ["commits", *(f"commits {it}" for it, holds in circumstances.items() if holds)]
+
+
+def _calls_in(messages) -> list[AtomicRequest]:
+    """The atomic calls among these requests, each as a request of its own."""
+    sent = [it for it in messages if type(it) in (AtomicRequest, AtomicBatch)]
+    return [call._replace(budget_ms=it.budget_ms) for it in sent for call in calls_of(it)]
 
 
 class TransactionUsers(Application):

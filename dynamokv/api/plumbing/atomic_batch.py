@@ -1,0 +1,159 @@
+"""One request for many atomic keys: ``ask_all`` is to a batch what ``ask`` is to a key.
+
+The calls travel as one ``AtomicBatch``, which the runtime splits by owners and retries
+(``runtime/calls/atomic_batches.py``). A call that has failed there goes on in ``ask``, with the
+same token. That waits for a transaction which holds the key, finds the bucket's indexes, or raises.
+
+Writes within a transaction, and writes that keep indexes, have no batch to send. Each of them
+passes ``ask`` from its start. The reads of a transaction go to ``scope.intercept`` as one batch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import repeat
+from typing import Any, TypeAlias
+
+from dynamokv import errors, limits
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.api.plumbing.pending_writes import PendingWrite
+from dynamokv.records.keys import atomic_name, split_name
+from dynamokv.util import gil
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.messages.atomic import (
+    ANY_VERSION,
+    CHANGES,
+    HARMLESS,
+    NO_TOKEN,
+    UNIQUE_BYTES,
+    Action,
+)
+
+Answer: TypeAlias = m.AtomicDone | errors.DynamoKVError
+
+Options: TypeAlias = tuple[bytes, int, int]
+"""The content, the expected version and the ``ttl_ms`` of a call."""
+
+PLAIN: Options = b"", ANY_VERSION, 0
+"""Those of a read, or of a delete without a condition."""
+
+
+def ask_all(
+    ask: Callable[..., Call[m.AtomicDone]],
+    scope: Scope,
+    calls: dict[bytes, Options],
+    action: Action,
+    seconds: float | None,
+    *,
+    waits: bool = True,
+) -> Call[list[Answer]]:
+    """Make one call for each storage name. Returns their outcomes or errors, in the same order.
+
+    Without ``seconds``, it has the default timeout once for each ``CALLS_AT_ONCE`` keys, so that it
+    succeeds wherever so many single calls do. ``waits`` is as for ``ask``, which is passed
+    in because its module uses this one.
+    """
+
+    def alone(name: bytes, seconds: float | None, *options: Any, **more: Any) -> Call[Answer]:
+        key = name[len(scope.prefix) :]
+        return answer_of(
+            ask(scope, key, seconds, action, *calls[name], *options, waits=waits, **more)
+        )
+
+    names = [*calls]
+    if scope.intercept is not None and action is Action.READ and len(names) > 1:
+        answers: list[Answer] = yield from scope.intercept(_reads(names, 0))
+        return answers
+    writes = action in CHANGES and scope.intercept is None
+    are_transactions = scope.intercept is not None or (writes and has_indexes(scope, names))
+    timeout = seconds
+    if seconds is None and not are_transactions:
+        timeout = scope.budget_ms / 1000 * (1 + (len(names) - 1) // limits.CALLS_AT_ONCE)
+    if len(names) < 2 or are_transactions or (writes and _follows_indexed_write(scope, names)):
+        return (yield from together([alone(name, timeout) for name in names]))
+    assert timeout is not None
+    now = scope.clock.monotonic
+    until = now() + timeout
+    tokens = _tokens(scope, action, len(names))
+    encoded = atomic.encode_calls(action, *zip(*calls.values(), strict=True), tokens)  # type: ignore[call-arg]
+    latest = scope.pending.latest
+    links = _link(latest, names) if writes else {}
+    try:
+        request = m.AtomicBatch(0, 0, scope.budget_of(timeout), names, encoded)
+        outcomes: list[Any] = (yield request).outcomes
+        # A read of large values is answered in several steps.
+        while rest := [at for at, outcome in enumerate(outcomes) if not outcome]:
+            until = now() + timeout if seconds is None else until
+            budget_ms = max(1, round((until - now()) * 1000))
+            reply = yield _reads([names[at] for at in rest], budget_ms)
+            for at, outcome in zip(rest, reply.outcomes, strict=True):
+                outcomes[at] = outcome
+        failed = {}
+        for at, (name, outcome) in enumerate(zip(names, outcomes, strict=True)):
+            if type(outcome) is bytes:
+                outcomes[at] = atomic.decode_outcome(0, outcome)
+                if writes:
+                    links.pop(name).end(latest, name)
+            else:
+                left = max(0.001, until - now())
+                failed[at] = alone(
+                    name, left, False, tokens[at], resumed=(outcome, links.get(name))
+                )
+        for at, answer in zip(failed, (yield from together([*failed.values()])), strict=True):
+            outcomes[at] = answer
+        return outcomes
+    finally:
+        for name, link in links.items():
+            link.end(latest, name)
+
+
+def answer_of(call: Call[m.AtomicDone]) -> Call[Answer]:
+    """The outcome of a single call, or its error."""
+    try:
+        return (yield from call)
+    except errors.DynamoKVError as error:
+        return error
+
+
+def all_done(answers: list[Answer]) -> list[m.AtomicDone]:
+    """The outcomes. Raises the first error."""
+    for answer in answers:
+        if type(answer) is not m.AtomicDone:
+            raise answer  # type: ignore[misc]
+    return answers  # type: ignore[return-value]
+
+
+def has_indexes(scope: Scope, names: Sequence[bytes]) -> bool:
+    """Whether the bucket object declares indexes, or the handle knows of stored ones."""
+    if scope.indexes or not scope.catalogs:
+        return bool(scope.indexes)
+    return any(atomic_name(split_name(it)[0], b"") in scope.catalogs for it in names)
+
+
+def _follows_indexed_write(scope: Scope, names: list[bytes]) -> bool:
+    """Whether one of these keys has a write under way that takes turns."""
+    return any(it.is_indexed for it in filter(None, map(scope.pending.latest.get, names)))
+
+
+def _reads(names: list[bytes], budget_ms: int) -> m.AtomicBatch:
+    calls = atomic.encode_calls(Action.READ, [b""], [ANY_VERSION], [0], [NO_TOKEN]) * len(names)
+    return m.AtomicBatch(0, 0, budget_ms, names, calls)
+
+
+def _tokens(scope: Scope, action: Action, count: int) -> list[bytes]:
+    if action in HARMLESS:
+        return [*repeat(NO_TOKEN, count)]
+    date = atomic.dated_token(scope.clock.wall_ms(), b"")
+    unique = gil.urandom(UNIQUE_BYTES * count)
+    return [date + unique[at : at + UNIQUE_BYTES] for at in range(0, len(unique), UNIQUE_BYTES)]
+
+
+def _link(latest: dict[bytes, PendingWrite], names: list[bytes]) -> dict[bytes, PendingWrite]:
+    """Make these writes the latest ones of their keys, as ``ask`` does."""
+    links = {name: PendingWrite() for name in names}
+    for name in latest.keys() & links:
+        links[name].earlier = latest[name]
+    latest.update(links)
+    return links
