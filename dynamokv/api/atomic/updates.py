@@ -132,7 +132,7 @@ class Attempts:
         """Read, apply ``change``, and write, until no other write comes in between. Returns the
         result of the last ``change``."""
         # Created here, because a generator that never starts does not run its ``finally``.
-        turn = Turn(*self._queue)
+        turn = Turn(*self._queue, self._now)
         try:
             seen = None
             # ``enter`` joins the queue, and returns whether it was empty.
@@ -185,20 +185,18 @@ class Attempts:
 
     def _wait_for_turn(self, turn: Turn) -> Call[Seen | None]:
         """Returns what this caller may start from; None if it has to read."""
-        answers = turn.answers
+        is_renewed = self._timeout is None
 
         def follow_queue() -> None:
-            """Begin the default timeout again if a caller ahead has been served."""
-            nonlocal answers
-            if self._timeout is None and answers != turn.answers:
-                answers = turn.answers
-                self._deadline = self._now() + self._seconds
+            """The default timeout begins again whenever a caller ahead is served."""
+            if is_renewed:
+                self._deadline = max(self._deadline, turn.answered_at + self._seconds)
 
         def capped(seconds: float) -> float:
             follow_queue()
             return self._capped(seconds)
 
-        yield from turn.wait(TURN_SECONDS, capped)
+        yield from turn.wait(TURN_SECONDS, capped, is_renewed=is_renewed)
         follow_queue()
         seen = turn.seen
         if seen is not None and seen.streak >= STREAK_MAX:

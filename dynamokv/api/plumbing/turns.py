@@ -12,6 +12,9 @@ Rules:
       after its own call began. Otherwise the value could be stale.
     - A caller that keeps the others waiting for ``TURN_SECONDS`` loses its turn, and continues
       concurrently. Its function may be waiting for another caller, or its loop may have stopped.
+    - Only the next in line wakes that often, or thousands of callers would fill the event loop. A
+      caller further back sleeps until it is next, until its deadline, or until all callers ahead
+      should have lost their turns. The last covers a next in line whose loop has stopped too.
     - A forked child has no queues, because it does not inherit the waiting threads.
     - In a simulated ring, a pause advances virtual time, but the wait for a turn does not.
       Otherwise the waiting callers would use up the timeout of the caller ahead.
@@ -23,7 +26,8 @@ import asyncio
 import threading
 from collections.abc import Callable
 from functools import partial
-from itertools import count
+from itertools import count, takewhile
+from math import inf
 from threading import get_ident
 from typing import Final
 
@@ -58,11 +62,18 @@ class Seen(NamedTuple):
     streak: int
 
 
+class Place(NamedTuple):
+    """Where a caller waits: whose turn it is, and whether this caller's comes next."""
+
+    ahead: Turn
+    is_next: bool
+
+
 class _Queue(list["Turn"]):
     """The callers of one key. It is the turn of the first."""
 
     seen: Seen | None = None
-    answers = 0
+    answered_at = -inf
 
 
 _queues: dict[tuple[object, bytes], _Queue] = {}
@@ -75,14 +86,18 @@ class Turn:
     Args:
         session: of the handle. All its bucket objects share their queues.
         name: the storage name of the key.
+        now: the clock of ``answered_at``.
 
     Attributes:
         wake: set by a caller that waits; any thread calls it when the turn may have come.
     """
 
-    __slots__ = ("_is_queued", "_key", "_number", "_queue", "thread", "wake")
+    __slots__ = ("_is_queued", "_key", "_now", "_number", "_queue", "thread", "wake")
 
-    def __init__(self, session: object, name: bytes) -> None:
+    def __init__(
+        self, session: object, name: bytes, now: Callable[[], float] = real_time.monotonic
+    ) -> None:
+        self._now = now
         self.wake: Callable[[], object] | None = None
         self.thread = get_ident()
         self._is_queued = False  # a search of a long queue by each caller would stall them all
@@ -102,17 +117,38 @@ class Turn:
         first = self._queue[:1]
         return first[0] if first and first[0] is not self and self._is_queued else None
 
-    def wait(self, patience: float, capped: Callable[[float], float]) -> Call[None]:
-        """Wait for the turn. A caller ahead loses its own after ``patience`` seconds. ``capped``
-        shortens the seconds of each wait to a deadline, and raises when that has passed."""
-        while (ahead := self.ahead) is not None:
-            left = patience
-            while self.ahead is ahead and left > 0:
+    @property
+    def place(self) -> Place | None:
+        """None if this caller need not wait."""
+        ahead = self.ahead
+        return None if ahead is None else Place(ahead, self in self._queue[:2])
+
+    def wait(
+        self, patience: float, capped: Callable[[float], float], *, is_renewed: bool = False
+    ) -> Call[None]:
+        """Wait for the turn.
+
+        Args:
+            patience: the seconds after which a caller ahead loses its turn.
+            capped: shortens the seconds of each wait to a deadline, and raises if that has passed.
+            is_renewed: that deadline moves on with ``answered_at``.
+        """
+        began = self._now()
+        callers_ahead = len(self._queue) - 1  # or fewer, later on
+        while (place := self.place) is not None:
+            turns = 1 if place.is_next else max(1, callers_ahead)
+            left = turns * patience
+            while self.place == place and left > 0:
                 seconds = capped(left)
-                yield ForTurn(self, seconds)
+                if is_renewed and not place.is_next:
+                    # Callers that give up wake those behind them. So one that has outlasted its
+                    # first deadline doubles its sleep, instead of waking at each further one.
+                    seconds = max(seconds, min(left, self.answered_at - began))
+                yield ForTurn(self, place, seconds)
                 left -= seconds
-            if self.ahead is ahead:
-                ahead.leave()
+            if self.place == place:
+                for stuck in [*takewhile(lambda it: it is not self, self._queue[:turns])]:
+                    stuck.leave()
 
     @property
     def seen(self) -> Seen | None:
@@ -121,9 +157,9 @@ class Turn:
         return seen if seen is not None and seen.number > self._number else None
 
     @property
-    def answers(self) -> int:
-        """Grows while the ring serves the callers ahead."""
-        return self._queue.answers
+    def answered_at(self) -> float:
+        """When the ring last served a caller of this queue. A default timeout counts from then."""
+        return self._queue.answered_at
 
     def pass_on(
         self, number: int, version: int, content: bytes, seconds: float, streak: int
@@ -131,39 +167,48 @@ class Turn:
         """Leave a ``Seen`` for the callers that wait, if there are any."""
         if len(self._queue) > 1:
             self._queue.seen = Seen(number, version, content, seconds, streak)
-            self._queue.answers += 1
+            self._queue.answered_at = self._now()
 
     def note_answer(self) -> None:
         """Let the callers that wait know that the ring has served this one."""
-        self._queue.answers += 1
+        self._queue.answered_at = self._now()
 
     def forget(self) -> None:
         """A write is about to outdate what was seen."""
         self._queue.seen = None
 
     def leave(self) -> None:
-        """Leave the queue, and wake the next caller. It may be called again, by any thread."""
+        """Leave the queue, and wake the callers that become first and next in line. It may be
+        called again, by any thread."""
         queue = self._queue
         self._is_queued = False
+        moving_up = 2 if self in queue[:2] else 1
         try:
             queue.remove(self)
         except ValueError as error:
             # It has left already. Only an exception of a signal handler is raised again.
             raise_interrupt(error)
-        first = queue[:1]
-        if not first:
-            if _queues.get(self._key) is queue:
-                _queues.pop(self._key, None)
-        elif (wake := first[0].wake) is not None:
+        front = queue[:moving_up]
+        if not front and _queues.get(self._key) is queue:
+            _queues.pop(self._key, None)
+        for turn in front:
+            if (wake := turn.wake) is not None:
+                wake()
+
+    def dismiss(self) -> None:
+        """End the wait of this caller, because another has done its work."""
+        self.leave()
+        if (wake := self.wake) is not None:
             wake()
 
 
 class ForTurn(Wait):
-    """A wait until the turn may have come, for at most ``seconds`` of real time from now. The
-    driver of the call runs it: ``wait`` on a thread, ``wait_async`` in a task."""
+    """A wait until the caller has moved up from this place, for at most ``seconds`` of real time
+    from now. The driver of the call runs it: ``wait`` on a thread, ``wait_async`` in a task."""
 
-    def __init__(self, turn: Turn, seconds: float) -> None:
+    def __init__(self, turn: Turn, place: Place, seconds: float) -> None:
         self._turn = turn
+        self._place = place
         self._until = real_time.monotonic() + seconds
 
     def wait(self) -> None:
@@ -177,10 +222,9 @@ class ForTurn(Wait):
                 woken.release()
 
         turn.wake = wake
-        ahead = turn.ahead
-        if ahead is None:
+        if turn.place != self._place:
             return
-        if ahead.thread == turn.thread:
+        if self._place.ahead.thread == turn.thread:
             # This call comes from that caller's function, or from a signal handler within it.
             turn.leave()
         else:
@@ -200,7 +244,7 @@ class ForTurn(Wait):
                     loop.call_soon_threadsafe(end)
 
         turn.wake = wake
-        if turn.ahead is not None:
+        if turn.place == self._place:
             timer = real_time.call_at(loop, loop.time() + self._until - real_time.monotonic(), end)
             try:
                 await woken

@@ -51,7 +51,7 @@ from dynamokv.api.plumbing.calls import Call, Key, Level, Scope
 from dynamokv.api.plumbing.record_reads import read_records
 from dynamokv.api.plumbing.replies import error_of, receipt_in
 from dynamokv.api.plumbing.sessions.access import Access
-from dynamokv.api.plumbing.turns import TURN_SECONDS, ForTurn, Turn
+from dynamokv.api.plumbing.turns import TURN_SECONDS, Turn
 from dynamokv.api.receipts import Entry
 from dynamokv.api.serializers.value_size import check_repeats
 from dynamokv.api.serializers.values import PLAIN, decode_value, decode_values, encode_value
@@ -263,6 +263,12 @@ class _Turn(Turn):
         """The other changes in the queue."""
         return [it.change for it in self._queue[:] if isinstance(it, _Turn) and it is not self]
 
+    def dismiss_written(self) -> None:
+        """End the waits of the changes that a write has included."""
+        for it in self._queue[:]:
+            if isinstance(it, _Turn) and it.change.is_written:
+                it.dismiss()
+
 
 class Change:
     """One ``add``, ``discard`` or ``delete``, with checked arguments. Run it inside ``with``.
@@ -318,9 +324,12 @@ class Change:
         of their write."""
         turn = _Turn(session.connection, self._name, self)
         try:
-            turn.enter()
-            yield from self._wait_for(turn)
-            yield from self.run(turn.others)
+            if not turn.enter():
+                yield from turn.wait(TURN_SECONDS, lambda it: min(it, self._seconds_left() / 2))
+            if not self.is_written:
+                yield from self.run(turn.others)
+                if self._was_shared:
+                    turn.dismiss_written()
         finally:
             turn.leave()
 
@@ -329,7 +338,7 @@ class Change:
         ``waiting`` returns other changes of the key, which the write may include."""
         if not self._added and self._removed is not None and not self._removed:
             return
-        while not self._is_written:
+        while not self.is_written:
             put = self._put
             if put is None or put.is_refused:
                 # Before the read, which has to see all that was acknowledged before they began.
@@ -427,24 +436,14 @@ class Change:
             put.is_done = True
 
     @property
-    def _is_written(self) -> bool:
+    def is_written(self) -> bool:
+        """Whether a write that includes this change was acknowledged."""
         return self._put is not None and self._put.is_done
 
     @property
     def _needs_write(self) -> bool:
         put = self._put
         return not self._has_ended and (put is None or (put.is_refused and not put.is_done))
-
-    def _wait_for(self, turn: Turn) -> Call[None]:
-        """A caller that keeps the others waiting loses its turn, as for atomic keys."""
-        while (ahead := turn.ahead) is not None and not self._is_written:
-            waited = 0.0
-            while turn.ahead is ahead and waited < TURN_SECONDS:
-                seconds = min(TURN_SECONDS, self._seconds_left() / 2)
-                yield ForTurn(turn, seconds)
-                waited += seconds
-            if turn.ahead is ahead:
-                ahead.leave()
 
     def _prepare(self, read: _SetRead, others: list[Change]) -> None:
         """Make the write of this change, with as many of the others as possible."""

@@ -34,6 +34,7 @@ class TransactionTurn:
 
     def __init__(self, scope: Scope, timeout: Duration | None = None) -> None:
         self._handle = scope.pending  # serves only as an identity, of which each handle has one
+        self._now = scope.clock.monotonic
         self.timeout = timeout
         self._turn: Turn | None = None
 
@@ -42,7 +43,7 @@ class TransactionTurn:
         Returns whether it has joined behind other callers."""
         if self._turn is not None or name is None:
             return False
-        self._turn = Turn(self._handle, name)
+        self._turn = Turn(self._handle, name, self._now)
         return not self._turn.enter()
 
     @property
@@ -54,14 +55,13 @@ class TransactionTurn:
         """Wait for the turn, and return the new deadline. Raises ``Overloaded``."""
         assert self._turn is not None
         turn = self._turn
-        answers = turn.answers  # grows while the callers ahead are served
+        is_renewed = self.timeout is None
         now = scope.clock.monotonic
 
         def left() -> float:
-            nonlocal answers, until
-            if self.timeout is None and answers != turn.answers:
-                answers = turn.answers
-                until = now() + scope.budget_ms / 1000
+            nonlocal until
+            if is_renewed:
+                until = max(until, turn.answered_at + scope.budget_ms / 1000)
             if (seconds := until - now()) <= 0:
                 raise errors.Overloaded(
                     "the timeout passed behind this process's other writes of the same key: "
@@ -69,9 +69,8 @@ class TransactionTurn:
                 )
             return seconds
 
-        # The first argument is the time after which a caller ahead loses its turn. The second cuts
-        # each pause to the time that is left, or raises.
-        yield from turn.wait(min(TURN_SECONDS_MAX, left() / 2), lambda it: min(it, left()))
+        patience = min(TURN_SECONDS_MAX, left() / 2)
+        yield from turn.wait(patience, lambda it: min(it, left()), is_renewed=is_renewed)
         return now() + left()
 
     def leave(self, *, is_served: bool = False) -> None:

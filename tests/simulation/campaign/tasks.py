@@ -41,12 +41,12 @@ class PausingScheduler(SimulatedScheduler):
 class VirtualForTurn(Wait):
     """Replaces ``ForTurn``, the wait behind a process's other writes of a key, and polls."""
 
-    def __init__(self, turn, seconds):
-        self._turn, self._seconds = turn, seconds
+    def __init__(self, turn, place, seconds):
+        self._turn, self._place, self._seconds = turn, place, seconds
 
     async def wait_async(self):
-        ahead, left = self._turn.ahead, self._seconds
-        while self._turn.ahead is ahead and left > 0:
+        left = self._seconds
+        while self._turn.place == self._place and left > 0:
             await pause(min(left, POLL_SECONDS))
             left -= POLL_SECONDS
 
