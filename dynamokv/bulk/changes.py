@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from enum import StrEnum
+from itertools import islice
 from typing import Final, TypeAlias
 
 from dynamokv.api.serializers.key_names import whole_key
@@ -64,9 +65,11 @@ class Tally:
 
     def note(self, effects: Effects) -> None:
         """Count these keys."""
-        counts = self.counts
-        for name, effect in effects.items():
-            if not name.startswith(PARTS):
-                counts[effect] += 1
-                if counts[effect] <= EXAMPLES_MAX and effect is not Effect.UNCHANGED:
-                    self.examples.append(ChangedKey(effect.value, *whole_key(name)))
+        if max(effects, default=b"") > PARTS:  # spares batches of ordinary keys the loop
+            effects = {name: it for name, it in effects.items() if not name.startswith(PARTS)}
+        for effect, count in Counter(effects.values()).items():
+            if effect is not Effect.UNCHANGED:
+                names = (name for name, it in effects.items() if it is effect)
+                first = islice(names, max(0, EXAMPLES_MAX - self.counts[effect]))
+                self.examples += [ChangedKey(effect.value, *whole_key(it)) for it in first]
+            self.counts[effect] += count

@@ -45,6 +45,11 @@ def siblings_of(items: list[bytes], seen: Context) -> list[bytes]:
     return [_value_of(part, seen) for part in parts_of(items)]
 
 
+def emptied(seen: Context) -> bytes:
+    """The value of a set without the adds that the vector clock ``seen`` covers."""
+    return stored.encode(SetState({}, seen, []))
+
+
 def parts_of(items: list[bytes]) -> list[list[bytes]]:
     """These items, in parts that each fit into a value."""
     parts: list[list[bytes]] = []

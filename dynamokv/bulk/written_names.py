@@ -7,7 +7,7 @@ from __future__ import annotations
 import weakref
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from itertools import repeat
+from itertools import zip_longest
 
 from dynamokv.errors import BackupError
 
@@ -25,9 +25,9 @@ class WrittenNames:
             "CREATE TABLE names (name BLOB PRIMARY KEY, record BLOB) WITHOUT ROWID"
         )
 
-    def update(self, names: Iterable[bytes], records: Iterable[bytes] | None = None) -> None:
+    def update(self, names: Iterable[bytes], records: Iterable[bytes] = ()) -> None:
         """Add these names, or replace their records."""
-        rows = zip(names, records or repeat(None), strict=False)
+        rows = zip_longest(names, records)
         with self._explained():
             self._database.executemany("INSERT OR REPLACE INTO names VALUES (?, ?)", rows)
 

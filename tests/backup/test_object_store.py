@@ -178,6 +178,11 @@ def test_a_ring_is_backed_up_and_restored(kv: Any, small_files: None) -> None:
     with Ring(1) as other:
         assert backup.restore(other[0], place)[1:] == (300, 0, 0)
         assert dict(other[0]) == dict(kv)
+        other[0].batch_put({"key-7": "wrong", "key-8": "right"})
+        assert backup.restore(other[0], place, key="key-7", exact=True).changed == 1
+        assert (other[0]["key-7"], other[0]["key-8"]) == ("new", "right")
+    with backup.read(place) as saved:
+        assert saved["key-7"] == "new"
     with pytest.raises(BackupError, match="there is no backup in this location"):
         backup.verify("s3://backups/rings")
 

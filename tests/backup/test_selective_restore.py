@@ -12,6 +12,7 @@ import pytest
 from dynamokv import REPLACE_NOTHING, Index, UsageError, backup
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.bulk import atomic_writes, ring_writes
+from dynamokv.bulk.snapshot import RingSnapshot, SnapshotLost
 from dynamokv.records.part_names import PARTS_BUCKET
 from dynamokv.testing import Ring
 
@@ -97,6 +98,23 @@ def test_an_option_that_cannot_apply_is_refused(kv, place, options, named):
     with pytest.raises(UsageError, match=named):
         backup.restore(kv, place, **options)
     assert contents(kv) == (LIVE, LIVE)
+
+
+def test_a_latest_backup_without_a_snapshot_must_be_named(kv, place, monkeypatch):
+    def refuse(*_):
+        lost = SnapshotLost("a member does not answer")
+        lost.is_final = True
+        raise lost
+
+    monkeypatch.setattr(RingSnapshot, "take", refuse)
+    backup.create(kv, place, share=1, accept_no_snapshot=True)
+    good, torn = (it.name for it in backup.find(place))
+    with pytest.raises(UsageError, match=f"--name {good} .* --name {torn}"):
+        backup.restore(kv, place, exact=True)
+    assert backup.restore(kv, place, bucket="notes", exact=True).unchanged == len(LIVE)
+    assert backup.restore(kv, place, name=torn, exact=True).unchanged == 2 * len(LIVE)
+    backup.restore(kv, place, name=good, exact=True)
+    assert contents(kv) == (SAVED, SAVED)
 
 
 def fill(users, emails):

@@ -6,6 +6,9 @@ import pytest
 
 import dynamokv
 from dynamokv import backup
+from dynamokv.backup.reader import open_backup
+from dynamokv.bulk.selection import Selection
+from dynamokv.records.keys import split_name
 from tests.upgrade.cases import releases
 from tests.upgrade.programs import adapters, contents
 from tests.upgrade.programs.adapters import ADAPTERS
@@ -22,6 +25,13 @@ def empty_ring():
     """With another number of partitions than the ring that was saved."""
     with dynamokv.join("127.0.0.1:0", partitions=4, request_timeout=SECONDS) as kv:
         yield kv
+
+
+def buckets_in(place):
+    """Those of the application, in the latest backup."""
+    with open_backup(place) as reader:
+        buckets = {split_name(it)[0] for it in reader.names(Selection())}
+    return [it for it in buckets if it == b"dynamokv.cached" or not it.startswith(b"dynamokv.")]
 
 
 def filled_member(release, folder, kinds, **settings):
@@ -41,6 +51,10 @@ def test_a_backup_is_restored_and_an_export_imported(old, tmp_path):
         backup.restore(kv, tmp_path / "backups")
         contents.check(kv, kinds)
         contents.use(kv, kinds)
+    with empty_ring() as kv:
+        for bucket in buckets_in(tmp_path / "backups"):
+            backup.restore(kv, tmp_path / "backups", bucket=bucket)
+        contents.check(kv, kinds)
     if old.name not in since("0.5.0"):  # they exported one value of each key
         kinds = [it for it in kinds if type(it) is not Siblings]
     with empty_ring() as kv, (tmp_path / "export.jsonl").open("rb") as file:
