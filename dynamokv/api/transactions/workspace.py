@@ -50,7 +50,7 @@ class KeyCopy(NamedTuple):
         return cls(read.version, read.content, read.expires_ms)
 
 
-class _Unread(Exception):
+class Unread(Exception):
     """The key with this name has no copy yet."""
 
 
@@ -59,6 +59,7 @@ class Workspace:
 
     Attributes:
         named: the keys that its function has asked for. Indexes use further ones.
+        replaced: in a shared commit, the states that later writes of their key have replaced.
         versions: after the commit, the real version of each new value.
         catalog_versions: by the name of a bucket, the version of the stored indexes that its writes
             keep. Their holds name it, and fail with ``Cause.INDEXED`` unless the fence allows it.
@@ -75,6 +76,7 @@ class Workspace:
         self.named: set[bytes] = set()
         self.reads: dict[bytes, KeyCopy] = {}
         self.writes: dict[bytes, KeyCopy] = {}
+        self.replaced: dict[bytes, list[KeyCopy]] = {}
         self.versions: dict[bytes, int] = {}
         self.catalog_versions: dict[bytes, int] = {}
         self.primary = self.commit_token = self.reservation = b""
@@ -83,8 +85,17 @@ class Workspace:
     def __getitem__(self, name: bytes) -> KeyCopy:
         """What this attempt sees of a key. Only a step of ``run`` may ask."""
         if (copy := self.writes.get(name) or self.reads.get(name)) is None:
-            raise _Unread(name)
+            raise Unread(name)
         return copy
+
+    def states_of(self, name: bytes) -> list[KeyCopy]:
+        """The states of a key that was read and written, from the first to the last."""
+        return [self.reads[name], *self.replaced.get(name, ()), self.writes[name]]
+
+    def version_of(self, name: bytes, provisional: int) -> int:
+        """The real version of a new value, once its key is held. The hold gives the version of the
+        last value, and replaced ones get the numbers just below that."""
+        return self.versions[name] - (self.writes[name].version - provisional)
 
     def run(self, step: Callable[[], T]) -> Call[T]:
         """Repeat a step until all keys that it asks for are read. It must write last, and is then
@@ -102,7 +113,7 @@ class Workspace:
                     self.reads.setdefault(name, KeyCopy.found_by(found))
                 try:
                     return step()
-                except _Unread as miss:
+                except Unread as miss:
                     [name] = miss.args
             found = yield from self._read(name)
 
