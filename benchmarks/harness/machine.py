@@ -84,6 +84,16 @@ def family_cpu_seconds(pid: int) -> float:
     return ticks / os.sysconf("SC_CLK_TCK")
 
 
+def cpu_clocks(*pids: int) -> dict[int, float]:
+    """The CPU seconds of each of these processes and their descendants, to the nanosecond, also of
+    the threads that have exited. A process counts until it is reaped. It needs Linux."""
+    clocks = {}
+    for pid in {each for parent in pids for each in family(parent)}:
+        with contextlib.suppress(OSError):  # The process was reaped.
+            clocks[pid] = time.clock_gettime(~pid << 3 | 2)  # the id from clock_getcpuclockid(3)
+    return clocks
+
+
 def _stat_of(pid: int) -> list[bytes]:
     """The fields that follow the name of the program, which may contain blanks."""
     return (PROC / str(pid) / "stat").read_bytes().rpartition(b")")[2].split()

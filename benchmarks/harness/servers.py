@@ -70,10 +70,7 @@ def durable_redis(folder: Path, ports: Sequence[int], primary: int) -> Iterator[
     ``primary``. All three log each write with fsync."""
     commands = []
     for port in ports:
-        own = tempfile.mkdtemp("", "redis-", folder)
-        command = ["redis-server", "--port", str(port), "--bind", HOST, "--dir", own, "--save", ""]
-        command += ["--appendonly", "yes", "--appendfsync", "always"]
-        command += ["--repl-diskless-sync", "no"]
+        command = durable_redis_command(Path(tempfile.mkdtemp("", "redis-", folder)), port)
         commands.append(command + ["--replicaof", HOST, str(primary)] * (port != ports[0]))
     with (
         running(lambda: listens(ports[0]), commands[0]),
@@ -81,6 +78,12 @@ def durable_redis(folder: Path, ports: Sequence[int], primary: int) -> Iterator[
         running(lambda: client.wait(REPLICAS, 100) == REPLICAS, *commands[1:]),
     ):
         yield
+
+
+def durable_redis_command(folder: Path, port: int) -> list[str]:
+    command = ["redis-server", "--port", str(port), "--bind", HOST, "--dir", str(folder)]
+    command += ["--save", "", "--appendonly", "yes", "--appendfsync", "always"]
+    return [*command, "--repl-diskless-sync", "no"]
 
 
 def replicated(client: Any, *command: Any, **options: Any) -> Any:

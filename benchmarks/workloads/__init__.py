@@ -8,6 +8,7 @@ from typing import Final
 SUMMARIES: Final = {
     "ycsb": "YCSB's workloads, against Redis, etcd and MongoDB with three synced copies",
     "ycsb.sizes": "CPU time and messages of a call in rings of 3 to 12 members",
+    "features": "CPU time of every feature through every interface, against a replicated Redis",
     "overload": "the latency of new calls during and after a spike of load",
     "overload.limited": "a client at its rate limit, and the effect on another client",
     "overload.web": "a spike of HTTP requests at one of three instances, against Redis",
@@ -59,6 +60,7 @@ NEEDS: Final = {
         "test",
         ("pytest", "pytest_asyncio", "pytest_benchmark", "pytest_timeout", "hypothesis"),
     ),
+    "features": ("test", ("django", "limits", "pydantic")),
     "clearing": ("django", ("django",)),
     "eviction": ("django", ("django",)),
     "busy": ("rocksdb", ("rocksdict",)),

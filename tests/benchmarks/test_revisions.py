@@ -12,7 +12,7 @@ import pytest
 
 from benchmarks import workloads
 from benchmarks.__main__ import main
-from benchmarks.harness import revisions
+from benchmarks.harness import revisions, servers
 from benchmarks.harness.machine import HAS_PROC
 from benchmarks.workloads import pages, services, writes
 from dynamokv.bench.child import Processes
@@ -89,6 +89,14 @@ def test_overload_compares_the_quick_calls_of_both_revisions(against):
     found = against("overload --times 2")
     assert found["spike.2.quick.against"] > 0
     assert found["spike.2.peak.against"] > 0
+
+
+def test_features_compares_a_case_with_the_release_or_says_that_it_lacks_it(against, capsys):
+    if how := servers.missing("redis") or ("" if HAS_PROC else "needs Linux"):
+        pytest.skip(how)
+    found = against("features --cases set-contains rewrite --interfaces member-aio")
+    assert found["features.played.against"] > 0
+    assert "the other revision lacks rewrite-3" in capsys.readouterr().out
 
 
 def test_another_workload_runs_once_in_each_revision(against):
