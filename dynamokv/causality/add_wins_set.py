@@ -23,8 +23,8 @@ Sources: Bieniusa et al., "An optimized conflict-free replicated set" (arXiv 121
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Sequence
-from itertools import chain, zip_longest
+from collections.abc import Iterable, Sequence, Set
+from itertools import chain, filterfalse, zip_longest
 from typing import Final
 
 from dynamokv.causality.vector_clock import FLOOR, Context, Dot, covers, join_contexts
@@ -58,15 +58,21 @@ class SetState(NamedTuple):
     @property
     def items(self) -> list[bytes]:
         """All items, oldest first. One that was added concurrently may appear several times."""
-        return [item for add in self.adds.values() for item in add.items]
+        items: list[bytes] = []
+        for add in self.adds.values():
+            items += add.items
+        return items
 
-    def without(self, removed: Container[bytes]) -> SetState:
+    def without(self, removed: Set[bytes]) -> SetState:
         """The state after the removal of these items."""
-        adds = {
-            id: add if len(left) == len(add.items) else Add(add.dot, left)
-            for id, add in self.adds.items()
-            if (left := [item for item in add.items if item not in removed])
-        }
+        adds = dict(self.adds)
+        for id, (dot, items) in self.adds.items():
+            if removed.isdisjoint(items):
+                continue
+            if left := [*filterfalse(removed.__contains__, items)]:
+                adds[id] = Add(dot, left)
+            else:
+                del adds[id]
         return self._replace(adds=adds)
 
     def adding(self, id: bytes, items: list[bytes]) -> SetState:

@@ -32,6 +32,24 @@ class SetBucketMethods(BaseStore):
         """
         return self._run(calls.get(self._scope, key, consistency, timeout))
 
+    def contains(
+        self,
+        key: Key,
+        item: Hashable,
+        *,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> bool:
+        """Return whether the set ``key`` has ``item``; False for a missing key. It reads like
+        ``get``, but is several times quicker for a large set of strings, bytes, integers or UUIDs.
+
+        Raises:
+            ReadFailed, Unavailable: too few owners answered.
+            SerializationError: the key holds an ordinary value, or no set can have this item.
+            UsageError: the item is not hashable.
+        """
+        return self._run(calls.contains(self._scope, key, item, consistency, timeout))
+
     def read(
         self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None
     ) -> Entry[set[Any]]:

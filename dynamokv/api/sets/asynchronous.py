@@ -21,7 +21,7 @@ from dynamokv.api.sets.blocking import SetBucket
 from dynamokv.util.durations import Duration
 
 
-@traced(reads="get read", others="add discard delete clear", listings="keys items")
+@traced(reads="get contains read", others="add discard delete clear", listings="keys items")
 class AsyncSetBucket(BaseStore):
     """A namespace whose values are sets, as returned by ``kv.sets(name)``. Concurrent changes of a
     set merge, and an add wins over a concurrent discard. ``ttl`` and ``timeout`` are in seconds;
@@ -49,6 +49,24 @@ class AsyncSetBucket(BaseStore):
             SerializationError: the key holds an ordinary value.
         """
         return await self._run(calls.get(self._scope, key, consistency, timeout))
+
+    async def contains(
+        self,
+        key: Key,
+        item: Hashable,
+        *,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> bool:
+        """Return whether the set ``key`` has ``item``; False for a missing key. It reads like
+        ``get``, but is several times quicker for a large set of strings, bytes, integers or UUIDs.
+
+        Raises:
+            ReadFailed, Unavailable: too few owners answered.
+            SerializationError: the key holds an ordinary value, or no set can have this item.
+            UsageError: the item is not hashable.
+        """
+        return await self._run(calls.contains(self._scope, key, item, consistency, timeout))
 
     async def read(
         self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None

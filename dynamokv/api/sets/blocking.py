@@ -18,7 +18,9 @@ if TYPE_CHECKING:
     from dynamokv.api.sets.asynchronous import AsyncSetBucket
 
 
-@traced(reads="get read __contains__", others="add discard delete clear", listings="keys items")
+@traced(
+    reads="get contains read __contains__", others="add discard delete clear", listings="keys items"
+)
 class SetBucket(SetBucketMethods):
     """A namespace whose values are sets, as returned by ``kv.sets(name)``. Concurrent changes of a
     set merge, and an add wins over a concurrent discard. ``ttl`` and ``timeout`` are in seconds;

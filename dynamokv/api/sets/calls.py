@@ -8,8 +8,7 @@ also lists the ids of its ``recent`` adds. A change (``add``, ``discard`` or ``d
 The caller whose turn it is also includes the waiting changes in its put, which they then share.
 
 Rules:
-    - Items are equal as in a Python set, whatever their encoding: 1, 1.0 and True are one item, and
-      an encrypting serializer never returns the same bytes twice.
+    - Items are equal as in a Python set, whatever their encoding (``matching.py``).
     - A change is written even if the read shows its result already. That result may come from a
       write that only one replica has, and an add has to win over a concurrent discard.
     - An empty set is written as a value that has expired, not as a tombstone. A tombstone cannot
@@ -56,6 +55,7 @@ from dynamokv.api.receipts import Entry
 from dynamokv.api.serializers.value_size import check_repeats
 from dynamokv.api.serializers.values import PLAIN, decode_value, decode_values, encode_value
 from dynamokv.api.sets import stored
+from dynamokv.api.sets.matching import forms_of
 from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX, SetState
 from dynamokv.ports import Serializer
 from dynamokv.records.context import NOTHING_SEEN, token_of
@@ -119,6 +119,21 @@ def get(
     scope: Scope, key: Key, consistency: Level | None, timeout: Duration | None
 ) -> Call[set[Any]]:
     """The items of a key."""
+    return items_of((yield from _state(scope, key, consistency, timeout)), scope.serializer)
+
+
+def contains(
+    scope: Scope, key: Key, item: Any, consistency: Level | None, timeout: Duration | None
+) -> Call[bool]:
+    """Whether the set of a key has an item."""
+    wanted = encode_items([item], scope.serializer)
+    items = (yield from _state(scope, key, consistency, timeout)).items
+    return wanted[item] in items or bool(forms_of(wanted, items, scope.serializer))
+
+
+def _state(
+    scope: Scope, key: Key, consistency: Level | None, timeout: Duration | None
+) -> Call[SetState]:
     level = scope.level_of(consistency)
     budget_ms = scope.budget_of(timeout)
     reply = yield m.GetRequest(
@@ -126,7 +141,7 @@ def get(
     )
     if type(reply) is not m.GetDone:
         raise error_of(reply)
-    return items_of(_set_of(scope, reply.records[0]).state, scope.serializer)
+    return _set_of(scope, reply.records[0]).state
 
 
 def read(
@@ -500,18 +515,13 @@ class Change:
         if any(change._removed is None for change in changes):
             state = state._replace(adds={})
         added = {item: data for it in reversed(changes) for item, data in it._added.items()}
-        removed = {item for change in changes for item in change._removed or ()}
-        replaced = set()
-        newest_first = state.items[::-1]
-        items = decode_values(newest_first, self._scope.serializer)
-        for data, item in zip(newest_first, items, strict=True):
+        removed = {item: data for it in changes for item, data in (it._removed or {}).items()}
+        replaced = forms_of(removed | added, state.items, self._scope.serializer)
+        for data, item in reversed(replaced.items()):
             if item in added:
                 added[item] = data  # as in a Python set, True does not take the place of 1
-                replaced.add(data)
-            elif item in removed:
-                replaced.add(data)
         if replaced:
-            state = state.without(replaced)
+            state = state.without({*replaced})
         return state.adding(os.urandom(stored.ID_BYTES), [*added.values()])
 
     def _check_size(self, size: int, *, grows: bool) -> None:

@@ -9,6 +9,8 @@ Rules:
 
 from __future__ import annotations
 
+from functools import reduce
+from operator import iadd
 from typing import Any, Final
 
 import cbor2
@@ -24,6 +26,14 @@ from dynamokv.util.interrupts import raise_interrupt
 
 ID_BYTES: Final = 8
 """Of the random id of an add. It has to be unique only among the adds of one set."""
+
+REMEMBERED_MAX: Final = 8
+LARGE_BYTES: Final = 8 << 10
+"""The last large sets that were read or written are kept in decoded form, at up to 4 MB each. A
+smaller set is decoded in about the time of its request."""
+
+_remembered: dict[bytes, tuple[SetState, list[bytes]]] = {}
+"""By stored value, oldest first: its state, and the ids of the adds that have no dot in it."""
 
 
 class StoredSet(NamedTuple):
@@ -84,29 +94,48 @@ def encode(state: SetState) -> bytes:
     # A new add has no dot yet. It is stored with the time 0, which ``decode`` replaces.
     adds = [[id, *(dot or (b"", 0)), items] for id, (dot, items) in state.adds.items()]
     seen = dict(state.seen)
-    return SET_HEADER + cbor2.dumps([seen, state.recent, adds]) + SET_TRAILER
+    value = b"".join((SET_HEADER, cbor2.dumps([seen, state.recent, adds]), SET_TRAILER))
+    _remember(value, state._replace(seen=seen))
+    return value
 
 
 def decode(version: Version) -> SetState:
-    """The state that a version stores. The add that it has made gets its dot.
+    """The state that a version stores, which callers share and must not change. The add that the
+    version has made gets its dot.
 
     Raises:
         SerializationError: these bytes are not from ``encode``.
     """
+    value = version.value
+    state, new_ids = _remembered.get(value) or _remember(value, _parsed(value))
+    new = {id: Add(version.dot, state.adds[id].items) for id in new_ids}
+    return SetState(state.adds | new, state.seen, state.recent)
+
+
+def _parsed(value: bytes) -> SetState:
     try:
-        seen, recent, adds = _checked(version.value)
+        seen, recent, adds = _checked(value)
     except (cbor2.CBORError, TypeError, ValueError) as error:
         raise_interrupt(error)  # raises only if the error came from a signal, such as Ctrl-C
         raise SerializationError(
-            f"a stored set of {len(version.value):,} bytes is malformed: {error}; delete it "
+            f"a stored set of {len(value):,} bytes is malformed: {error}; delete it "
             "with kv.sets(name).delete(key)"
         ) from error
     by_id = {
         # Without their constructors, which would cost two calls for each addition to a set.
-        id: tuple.__new__(Add, (tuple.__new__(Dot, (actor, time)) if time else version.dot, items))
+        id: tuple.__new__(Add, (tuple.__new__(Dot, (actor, time)) if time else None, items))
         for id, actor, time, items in adds
     }
     return SetState(by_id, seen, recent)
+
+
+def _remember(value: bytes, state: SetState) -> tuple[SetState, list[bytes]]:
+    found = state, [id for id, add in state.adds.items() if add.dot is None]
+    if len(value) >= LARGE_BYTES:
+        _remembered[value] = found
+        for old in [*_remembered][:-REMEMBERED_MAX]:
+            _remembered.pop(old, None)  # another thread may have removed it
+    return found
 
 
 def _checked(value: bytes) -> tuple[Any, Any, Any]:
@@ -119,11 +148,8 @@ def _checked(value: bytes) -> tuple[Any, Any, Any]:
     if (type(seen), type(recent), type(adds)) != (dict, list, list):
         raise ValueError("it has other parts than a set has")
     ids, actors, times, lists = zip(*adds, strict=True) if adds else ((), (), (), ())
-    items = [item for some in lists for item in some]
-    if (
-        {*map(type, (*seen, *recent, *ids, *actors, *items))} - {bytes}
-        or {*map(type, (*seen.values(), *times))} - {int}
-        or {*map(type, lists)} - {list}
-    ):
+    if {*map(type, (*seen.values(), *times))} - {int} or {*map(type, lists)} - {list}:
         raise ValueError("one of its fields has the wrong type")
+    # The quickest check that all of these are bytes: it raises ``TypeError`` otherwise.
+    b"".join(reduce(iadd, lists, [*seen, *recent, *ids, *actors]))
     return seen, recent, adds
