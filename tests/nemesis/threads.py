@@ -47,5 +47,5 @@ async def _iterated(method, **options):
 
 @asynccontextmanager
 async def _opened(method, *arguments):
-    with await in_thread(method, *arguments) as feed:
-        yield InThreads(feed)
+    with await in_thread(method, *arguments) as receiver:
+        yield InThreads(receiver)

@@ -6,7 +6,7 @@ import pytest
 
 from dynamokv.protocol.extensions.eviction.backpressure import WaitingWrites
 from dynamokv.protocol.extensions.eviction.evictor import Evictor
-from dynamokv.protocol.extensions.feeds.watch.replicas import WatchedReplicas
+from dynamokv.protocol.extensions.polls.watch.replicas import WatchedReplicas
 from dynamokv.runtime.calls.put_order import PutOrder
 from dynamokv.runtime.waiting import needs
 from dynamokv.storage.lsm.options import Compression, LSMOptions

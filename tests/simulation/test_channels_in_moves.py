@@ -6,7 +6,7 @@ import pytest
 
 from dynamokv.api.plumbing import calls
 from dynamokv.api.plumbing.sessions.scheduler import Task
-from dynamokv.protocol.extensions.feeds.channels.publisher import owners_in_order
+from dynamokv.protocol.extensions.polls.channels.publisher import owners_in_order
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.schedule import MILLISECOND

@@ -358,21 +358,21 @@ def a_short_acquire_without_a_majority():
 
 
 def beyond_the_timeout(subscribe, error):
-    with Ring(3) as ring, subscribe(ring[0]) as feed:
-        feed.get(timeout=0.1)
+    with Ring(3) as ring, subscribe(ring[0]) as receiver:
+        receiver.get(timeout=0.1)
         ring.partition([0])
         began = ring.seconds
         with pytest.raises(error):
-            feed.get(timeout=60)
+            receiver.get(timeout=60)
         return ring.seconds - began - DEFAULTS.request_timeout
 
 
-@within("feed-timeout", slow=True)
+@within("poll-timeout", slow=True)
 def a_watch_without_a_majority():
     return beyond_the_timeout(lambda node: node.watch("key"), ReadFailed)
 
 
-@within("feed-timeout", slow=True)
+@within("poll-timeout", slow=True)
 def a_subscription_without_a_ring():
     return beyond_the_timeout(lambda node: node.subscribe("news"), Unavailable)
 

@@ -59,9 +59,9 @@ class Load:
         with self.running(self.clients if number == 0 else self.handles):
             self._ring.start(release, number, **settings)
             self._ring.settle()
-        self.check_feeds()
+        self.check_receivers()
 
-    def check_feeds(self):
+    def check_receivers(self):
         """The watches and subscriptions from the beginning still deliver. A message may be lost
         while a subscription moves to another member, so it is repeated."""
 

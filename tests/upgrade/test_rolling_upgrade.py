@@ -148,5 +148,5 @@ def test_clients_and_workers_of_the_previous_release_use_a_new_ring(old, new, tm
     with load.running():
         ring.start(new, 3)
         ring.settle()
-    load.check_feeds()
+    load.check_receivers()
     load.check()

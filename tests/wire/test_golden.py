@@ -196,7 +196,7 @@ TAGS = [
     (69, "AcceptAll", "id version budget_ms ballots keys records"),
     (70, "SlowDown", ""),
     (71, "Features", "level"),
-    (72, "Poll", "id version budget_ms feed session number hold_ms handles names dropped"),
+    (72, "Poll", "id version budget_ms kind session number hold_ms handles names dropped"),
     (73, "News", "id held_ms age_ms handles records seals behind"),
     (74, "Publish", "id version budget_ms names value publisher number previous"),
     (75, "Published", "id"),
@@ -356,7 +356,7 @@ def test_every_message_has_one_tag() -> None:
             },
         ),
         (pages.Content, {"FINGERPRINTS": 1, "HEADS": 2, "RECORDS": 3, "UNANIMOUS": 4}),
-        (polls.Feed, {"KEYS": 1, "REPLICAS": 2, "CHANNELS": 3, "OWNED_CHANNELS": 4}),
+        (polls.PollKind, {"KEYS": 1, "REPLICAS": 2, "CHANNELS": 3, "OWNED_CHANNELS": 4}),
         (
             m.Management,
             {

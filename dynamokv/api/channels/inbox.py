@@ -24,7 +24,7 @@ from dynamokv import limits
 from dynamokv.api.channels.subscribed import Channels
 from dynamokv.api.plumbing.calls import Key, Scope
 from dynamokv.api.plumbing.drivers import Future, settle
-from dynamokv.api.plumbing.feeds.subscriptions import FeedSubscription
+from dynamokv.api.plumbing.polls.subscriptions import PollSubscription
 from dynamokv.api.plumbing.sessions.scheduler import Action, Scheduler, Timer
 from dynamokv.errors import ClosedError, DynamoKVError, Unavailable
 from dynamokv.wire.messages.channels import GAP, SUBSCRIBED
@@ -63,9 +63,9 @@ class InboxChannel:
         self.error: DynamoKVError | None = None
         self.adders: dict[Future, None] = {}
         self._inbox = inbox
-        self._subscription: FeedSubscription | None = None
+        self._subscription: PollSubscription | None = None
 
-    def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
+    def on_state(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
         """The subscription reports a record: a message, ``GAP`` if messages may have been lost, or
         ``SUBSCRIBED``, the ring's confirmation."""
         self._subscription = subscription

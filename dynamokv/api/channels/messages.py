@@ -11,8 +11,8 @@ from dynamokv.api.channels.inbox import Inbox
 from dynamokv.api.generics import V
 from dynamokv.api.plumbing.calls import Call, Key, nothing
 from dynamokv.api.plumbing.drivers import run, run_async, seconds_to_wait
-from dynamokv.api.plumbing.feeds.base import AsyncFeed, BaseFeed, BlockingFeed
 from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.polls.base import AsyncReceiver, BaseReceiver, BlockingReceiver
 from dynamokv.api.serializers.values import decode_value
 from dynamokv.errors import DynamoKVError
 from dynamokv.util.durations import Duration
@@ -37,16 +37,16 @@ class Message(Generic[V]):
     missed: bool = False
 
 
-class BaseSubscription(BaseFeed, Generic[V]):
+class BaseSubscription(BaseReceiver, Generic[V]):
     """What both kinds of subscription share.
 
     Its ``Inbox`` receives and queues the messages in the background, on the store's *scheduler*.
-    The base class keeps it as ``_follower``, which ``_follow`` sets, and closes it at the end.
+    The base class keeps it as ``_intake``, and closes it at the end.
     ``_wait`` begins some work of the inbox, and waits for its result.
     """
 
     _NOUN = "subscription"
-    _follower: Inbox | None
+    _intake: Inbox | None
 
     def __init__(self, store: BaseStore, channels: Iterable[Key]) -> None:
         self._store = store
@@ -56,7 +56,7 @@ class BaseSubscription(BaseFeed, Generic[V]):
     @property
     def channels(self) -> list[Key]:
         """The channels that this object is subscribed to."""
-        inbox = self._follower
+        inbox = self._intake
         return list((self._unstarted | (inbox.channels if inbox else {})).values())
 
     def remove(self, *channels: Key) -> None:
@@ -64,9 +64,9 @@ class BaseSubscription(BaseFeed, Generic[V]):
         does not wait, so it needs no ``await``. Unknown channels are ignored."""
         names = self._named(channels)
         self._unstarted = {it: key for it, key in self._unstarted.items() if it not in names}
-        if self._follower is not None and not self._closed:
+        if self._intake is not None and not self._closed:
             # An inherited scheduler is the copy in a forked child, and does not run.
-            inbox = self._running() if self._follower.scheduler.is_inherited else self._follower
+            inbox = self._running() if self._intake.scheduler.is_inherited else self._intake
             inbox.remove(names)
 
     def _describe(self) -> str:
@@ -80,10 +80,10 @@ class BaseSubscription(BaseFeed, Generic[V]):
         parent's inbox."""
         self._check_open()
         scheduler = self._store._session.scheduler()
-        inbox = self._follower
+        inbox = self._intake
         if inbox is None or inbox.scheduler is not scheduler:
             inherited = inbox.channels if inbox else {}
-            self._follow(inbox := Inbox(scheduler, self._store._scope, inherited))
+            self._set_intake(inbox := Inbox(scheduler, self._store._scope, inherited))
         return inbox
 
     def _deadline(self, timeout: Duration | None) -> Callable[[], float | None]:
@@ -116,7 +116,7 @@ class BaseSubscription(BaseFeed, Generic[V]):
             raise
 
 
-class Subscription(BaseSubscription[V], BlockingFeed[Message[V]]):
+class Subscription(BaseSubscription[V], BlockingReceiver[Message[V]]):
     """The messages of some channels, as returned by ``kv.subscribe(channel)``. Iterate over it, or
     call ``get``. After an error, the subscription continues with the next call."""
 
@@ -157,7 +157,7 @@ class Subscription(BaseSubscription[V], BlockingFeed[Message[V]]):
         return run(self._store._session, self._next(inbox, left))
 
 
-class AsyncSubscription(BaseSubscription[V], AsyncFeed[Message[V]]):
+class AsyncSubscription(BaseSubscription[V], AsyncReceiver[Message[V]]):
     """The messages of some channels, as returned by ``kv.subscribe(channel)`` in the asyncio API.
     It stands once ``async with`` has been entered, or ``add`` has returned. Otherwise it is like
     ``Subscription``. A call that is cancelled loses no message."""

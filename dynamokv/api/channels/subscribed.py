@@ -19,10 +19,10 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from dynamokv.api.plumbing.feeds.keys import SharedName, SharedNames
-from dynamokv.api.plumbing.feeds.subscriptions import FeedSubscription, Subscriptions
+from dynamokv.api.plumbing.polls.keys import SharedName, SharedNames
+from dynamokv.api.plumbing.polls.subscriptions import PollSubscription, Subscriptions
 from dynamokv.wire.messages import channels as wire
-from dynamokv.wire.messages.polls import Feed
+from dynamokv.wire.messages.polls import PollKind
 
 PUBLISHERS_MAX: Final = 10_000
 """Publishers of a channel whose last numbers are remembered. A message is repeated only within the
@@ -44,13 +44,13 @@ class _Channel(SharedName):
         self._last: OrderedDict[int, int] = OrderedDict()  # the last number, by publisher
         self._began = subscriptions.now()
 
-    def on_record(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
+    def on_record(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
         """Pass on a message in its order, or a ``SUBSCRIBED`` or ``GAP`` as it is. Only watched
         keys use a ``seal``."""
         for item in self._in_order(record) if wire.is_message(record) else [record]:
             super().on_record(subscription, item, seal)
 
-    def on_restart(self, subscription: FeedSubscription) -> None:
+    def on_restart(self, subscription: PollSubscription) -> None:
         """A new session of polls begins, so messages since the last record may be lost."""
         if subscription is self._present:
             self.on_record(subscription, wire.GAP, b"")
@@ -87,5 +87,5 @@ class Channels(SharedNames):
     """The subscribed channels of one process. A listener's ``on_state`` gets each record of
     ``messages.channels``: ``SUBSCRIBED`` when the subscription stands, and then each message."""
 
-    _FEED = Feed.CHANNELS
+    _POLL_KIND = PollKind.CHANNELS
     _KIND = _Channel

@@ -14,9 +14,9 @@ from typing import Self
 
 from dynamokv.api.locks.waiters import pause_after
 from dynamokv.api.plumbing.calls import Key
-from dynamokv.api.plumbing.feeds.keys import WatchedKeys
-from dynamokv.api.plumbing.feeds.subscriptions import FeedSubscription
 from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.polls.keys import WatchedKeys
+from dynamokv.api.plumbing.polls.subscriptions import PollSubscription
 from dynamokv.errors import DynamoKVError
 from dynamokv.records.registers import latest
 
@@ -44,7 +44,7 @@ class Releases:
         """Sleep this long, unless the key has lost its value since the last sleep, or does now."""
         self._signal.acquire(timeout=seconds)
 
-    def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
+    def on_state(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
         """The watch reports the key's record."""
         is_new = record != self._record
         self._record = record

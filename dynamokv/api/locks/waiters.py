@@ -21,8 +21,8 @@ from typing import Final, Protocol
 
 from xxhash import xxh3_64_intdigest
 
-from dynamokv.api.plumbing.feeds.keys import WatchedKeys
-from dynamokv.api.plumbing.feeds.subscriptions import FeedSubscription
+from dynamokv.api.plumbing.polls.keys import WatchedKeys
+from dynamokv.api.plumbing.polls.subscriptions import PollSubscription
 from dynamokv.api.plumbing.sessions.scheduler import Scheduler
 from dynamokv.errors import DynamoKVError
 from dynamokv.ports import Clock, Rng
@@ -167,7 +167,7 @@ class Waiters:
             self._free_at += pause
         self.wake()
 
-    def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
+    def on_state(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
         """The watch reports the key's record."""
         register = latest(record)
         # A lock is free if its key has no content.

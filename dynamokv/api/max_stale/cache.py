@@ -27,8 +27,8 @@ from weakref import ref
 from dynamokv.api.max_stale.copy import Copy, CopyState
 from dynamokv.api.plumbing import calls
 from dynamokv.api.plumbing.calls import Call, Key, Scope
-from dynamokv.api.plumbing.feeds.keys import WatchedKeys
-from dynamokv.api.plumbing.feeds.subscriptions import HOLD_SECONDS, FeedSubscription
+from dynamokv.api.plumbing.polls.keys import WatchedKeys
+from dynamokv.api.plumbing.polls.subscriptions import HOLD_SECONDS, PollSubscription
 from dynamokv.api.plumbing.replies import error_of
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.plumbing.sessions.scheduler import Scheduler
@@ -286,7 +286,7 @@ class LocalCopies:
         elif copy.hold == inf:
             self._remove(copy)
 
-    def _on_state(self, copy: Copy, subscription: FeedSubscription, state: CopyState) -> None:
+    def _on_state(self, copy: Copy, subscription: PollSubscription, state: CopyState) -> None:
         if len(state.record) > self._bytes_max:
             self._remove(copy)
             return
@@ -357,7 +357,7 @@ class _Listener:
         self._copies = copies
         self._copy = copy
 
-    def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
+    def on_state(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
         self._copies._on_state(self._copy, subscription, CopyState(record, seal))
 
     def on_silence(self, seconds: float, why: str) -> None:

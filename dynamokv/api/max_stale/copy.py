@@ -23,10 +23,10 @@ from typing import Any, Final
 
 from dynamokv.api.plumbing import calls
 from dynamokv.api.plumbing.calls import Key, Scope
-from dynamokv.api.plumbing.feeds.subscriptions import FeedSubscription
+from dynamokv.api.plumbing.polls.subscriptions import PollSubscription
 from dynamokv.api.serializers.values import CBOR, decode_value
 from dynamokv.api.siblings.resolvers import latest
-from dynamokv.protocol.extensions.feeds.watch.agreement import includes
+from dynamokv.protocol.extensions.polls.watch.agreement import includes
 from dynamokv.records import record as records
 
 _UNKNOWN: Final = object()
@@ -92,7 +92,7 @@ class Copy:
     def __init__(self, name: bytes, now: float) -> None:
         self.name = name
         self.state: CopyState | None = None
-        self.subscription: FeedSubscription | None = None
+        self.subscription: PollSubscription | None = None
         # A new copy waits for its first quorum read, as after a write.
         self.doubts: dict[object, bytes | None] = {object(): None}
         self.hold = inf

@@ -18,7 +18,7 @@ def with_own_metrics(metrics: dict[str, Any], session: Access, scope: Scope) -> 
     copies = parts.get(Copies)
     keys = ()
     if parts:  # otherwise this module need not be loaded
-        from dynamokv.api.plumbing.feeds.keys import WatchedKeys
+        from dynamokv.api.plumbing.polls.keys import WatchedKeys
 
         keys = parts.get(WatchedKeys, ())
     return {

@@ -40,7 +40,7 @@ class Handle:
 
 
 class BaseStore(Handle):
-    """A member, client or bucket of either API, as its locks, feeds and cached functions see it.
+    """A member, client or bucket of either API, as its locks, watches and cached functions see it.
 
     Subclasses set ``_scope``, the bucket's prefix and defaults, ``_session``, the way to the ring,
     and ``_run``, which drives a call's generator to its result.

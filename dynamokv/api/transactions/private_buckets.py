@@ -49,7 +49,7 @@ _WRITES: Final = (
 
 
 class PrivateSession(Access):
-    """The session of one attempt's buckets. It has no local reads, listings or feeds.
+    """The session of one attempt's buckets. It has no local reads, listings or polls.
 
     Attributes:
         writes: the coroutines of its awaited writes, and a None for each blocking one under way.

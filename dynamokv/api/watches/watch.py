@@ -7,9 +7,9 @@ from typing import Any, Generic, TypeVar, overload
 
 from dynamokv.api.plumbing.calls import Call, Key, nothing
 from dynamokv.api.plumbing.drivers import run, run_async, seconds_to_wait
-from dynamokv.api.plumbing.feeds.base import AsyncFeed, BaseFeed, BlockingFeed
 from dynamokv.api.plumbing.handles import BaseStore
 from dynamokv.api.plumbing.markers import unshared
+from dynamokv.api.plumbing.polls.base import AsyncReceiver, BaseReceiver, BlockingReceiver
 from dynamokv.api.watches.watcher import StateMark, WatchedState, Watcher
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
@@ -17,15 +17,15 @@ from dynamokv.util.interrupts import raise_interrupt
 E = TypeVar("E")
 
 
-class BaseWatch(BaseFeed, Generic[E]):
+class BaseWatch(BaseReceiver, Generic[E]):
     """What both kinds of watch share: the key, and the last state that the caller has got.
 
     A ``Watcher`` of the class ``kind`` follows the key on the scheduler. The base class keeps it as
-    ``_follower``, and closes it with the watch. ``_seen`` identifies the caller's last state.
+    ``_intake``, and closes it with the watch. ``_seen`` identifies the caller's last state.
     """
 
     _NOUN = "watch"
-    _follower: Watcher | None
+    _intake: Watcher | None
 
     def __init__(
         self, store: BaseStore, kind: type[Watcher], key: Key, default: Any, seen: E | None = None
@@ -44,10 +44,10 @@ class BaseWatch(BaseFeed, Generic[E]):
         """The watcher, which is started at first use, and again for a new scheduler, as after a
         fork."""
         scheduler = self._store._session.scheduler()
-        if self._follower is None or self._follower.scheduler is not scheduler:
-            self._follow(self._kind(scheduler, self._store._scope, self._key))
-        assert self._follower is not None
-        return self._follower
+        if self._intake is None or self._intake.scheduler is not scheduler:
+            self._set_intake(self._kind(scheduler, self._store._scope, self._key))
+        assert self._intake is not None
+        return self._intake
 
     def _next(self, seconds: float | None) -> Call[E | None]:
         """The entry of the next state after ``_seen``; None if none comes within these seconds."""
@@ -67,7 +67,7 @@ class BaseWatch(BaseFeed, Generic[E]):
         return entry
 
 
-class Watch(BaseWatch[E], BlockingFeed[E]):
+class Watch(BaseWatch[E], BlockingReceiver[E]):
     """The states of a key, as returned by ``kv.watch(key)``. Iterate over it to get the present
     entry, and then an entry for each later state. States may be skipped if the key changes faster
     than they are taken. After an error, the watch continues with the next call."""
@@ -95,7 +95,7 @@ class Watch(BaseWatch[E], BlockingFeed[E]):
         return run(self._store._session, self._next(seconds_to_wait(timeout)))
 
 
-class AsyncWatch(BaseWatch[E], AsyncFeed[E]):
+class AsyncWatch(BaseWatch[E], AsyncReceiver[E]):
     """The states of a key, as returned by ``kv.watch(key)`` in the asyncio API. Use ``async for``
     to get the present entry, and then an entry for each later state. Otherwise it is like
     ``Watch``. A call that is cancelled loses no state."""

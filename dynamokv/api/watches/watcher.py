@@ -22,11 +22,11 @@ from typing import Any, Final
 from dynamokv.api.plumbing import calls
 from dynamokv.api.plumbing.calls import Call, Key, Scope
 from dynamokv.api.plumbing.drivers import Future, settle
-from dynamokv.api.plumbing.feeds.keys import WatchedKeys
-from dynamokv.api.plumbing.feeds.subscriptions import (
+from dynamokv.api.plumbing.polls.keys import WatchedKeys
+from dynamokv.api.plumbing.polls.subscriptions import (
     CHECK_SECONDS,
     SILENT_SECONDS,
-    FeedSubscription,
+    PollSubscription,
 )
 from dynamokv.api.plumbing.replies import error_of
 from dynamokv.api.plumbing.sessions.scheduler import Scheduler, Task
@@ -96,7 +96,7 @@ class Watcher(abc.ABC):
         self._silence_max = SILENT_SECONDS + scope.budget_ms / 1000
         self._keys: WatchedKeys | None = None
         self._latest: tuple[bytes, bytes] | None = None
-        self._subscription: FeedSubscription | None = None
+        self._subscription: PollSubscription | None = None
         self._callers: list[_WaitingCaller] = []
 
     @staticmethod
@@ -122,7 +122,7 @@ class Watcher(abc.ABC):
         """Stop following the key. Callers that wait get a ``ClosedError``."""
         self.scheduler.post_if_open(lambda: self.on_error(ClosedError("this watch was closed")))
 
-    def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
+    def on_state(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
         """The watch reports the key's record."""
         self._latest = (record, seal)
         self._subscription = subscription

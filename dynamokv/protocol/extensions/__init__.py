@@ -3,7 +3,7 @@
 - ``paxos`` makes atomic keys linearizable. Locks and counters are such keys.
 - ``leases`` lets a member answer quorum reads from its own copy.
 - ``eviction`` and ``clearing`` remove the entries of caches.
-- ``feeds`` tells subscribers of changed keys and of published messages.
+- ``polls`` tells subscribers of changed keys and of published messages.
 
 ``state`` adds their parts to the state of a member, and overrides the extension points of
 ``NodeState``. The Dynamo imports nothing from here.

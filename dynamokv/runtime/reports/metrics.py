@@ -115,7 +115,7 @@ def metrics_of(
         "hints_full": int(bool(state.hints.full_for())),
         "snapshots_open": snapshots(state)["open"],
         "snapshot_image_bytes": state.reader.image_bytes,
-        "subscriptions": core.feeds.channels.subscriptions,
+        "subscriptions": core.polls.channels.subscriptions,
         "counters": counters | read_counters(core),
         "local_reads": local_reads(core),
         "read_leases": read_leases(core),

@@ -1,6 +1,6 @@
 """Messages of long polling, by which watches and subscriptions learn of changes.
 
-A *feed* is a kind of thing to subscribe to. A subscriber opens a *session* of a feed at a member,
+A poll has a *kind*: what it subscribes to. A subscriber opens a *session* of a kind at a member,
 and keeps one ``Poll`` waiting there. The member answers with ``News`` as soon as it has some, or
 when the poll has waited for ``hold_ms``. So an idle session costs the same for any number of keys.
 """
@@ -14,7 +14,7 @@ from dynamokv.wire.declaration import Parallel, ParallelOrEmpty, Trait, message
 from dynamokv.wire.fields import AnyName, Bulk, Duration, Label
 
 
-class Feed(IntEnum):
+class PollKind(IntEnum):
     """What the names of a session stand for. Append only."""
 
     KEYS = 1
@@ -39,7 +39,7 @@ class Poll(NamedTuple):
     poll that arrives while another waits causes that one to be answered.
 
     Attributes:
-        feed: a ``Feed``.
+        kind: a ``PollKind``.
         session: the id of the session.
         number: counts the polls of the session, from 1.
         hold_ms: how long the member may keep the poll waiting without news.
@@ -51,7 +51,7 @@ class Poll(NamedTuple):
     id: int
     version: int
     budget_ms: Duration
-    feed: int
+    kind: int
     session: int
     number: int
     hold_ms: Duration

@@ -10,8 +10,8 @@ import pytest
 import dynamokv
 from dynamokv import Message
 from dynamokv.api.channels import inbox
-from dynamokv.protocol.extensions.feeds.channels import owner
-from dynamokv.protocol.extensions.feeds.channels.publisher import owners_in_order
+from dynamokv.protocol.extensions.polls.channels import owner
+from dynamokv.protocol.extensions.polls.channels.publisher import owners_in_order
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.wire import codec

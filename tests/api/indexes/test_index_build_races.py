@@ -12,7 +12,7 @@ from dynamokv.api.indexes.index_entries import MARGIN_MS
 from dynamokv.api.indexes.index_lifecycle import create_index, drop_index
 from dynamokv.api.listings.listing import Pages
 from dynamokv.api.plumbing import drivers
-from dynamokv.protocol.extensions.feeds import page_forward
+from dynamokv.protocol.extensions.polls import page_forward
 from dynamokv.records.keys import INDEX_BUCKET, split_name
 from dynamokv.testing import Ring
 from dynamokv.wire.messages import ReadPage, scan_of

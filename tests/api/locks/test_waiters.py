@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from dynamokv import Unavailable
-from dynamokv.api.plumbing.feeds.keys import WatchedKeys
+from dynamokv.api.plumbing.polls.keys import WatchedKeys
 from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
@@ -104,7 +104,7 @@ def test_a_waiter_keeps_one_session_at_its_member_for_many_waits(ring):
             ring.advance(0.02)
         ring.advance(0.05)
         assert waiting.done()
-    assert len(ring[1].session.process.core.feeds.keys.sessions) == 1
+    assert len(ring[1].session.process.core.polls.keys.sessions) == 1
 
 
 def test_the_lock_of_a_crashed_holder_is_taken_when_it_expires(ring):

@@ -311,7 +311,7 @@ def test_a_get_goes_back_only_behind_a_write_without_a_majority(is_acknowledged,
         for node in ring:
             core = session_of(node).process.core
             monkeypatch.setattr(core.anti_entropy.responder, "on_question", lambda *_: [])
-        for module in ("coordinator.get", "extensions.feeds.watch.keys"):
+        for module in ("coordinator.get", "extensions.polls.watch.keys"):
             monkeypatch.setattr(f"dynamokv.protocol.{module}.repair", lambda *_: [])
         for node in [reader] if is_acknowledged else [reader, third]:
             core = session_of(node).process.core

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 import dynamokv
-from dynamokv.api.plumbing.feeds import subscriptions
+from dynamokv.api.plumbing.polls import subscriptions
 from dynamokv.protocol.base.effects import Changed, Written
 from dynamokv.testing import Ring
 from tests.api.channels.test_channels import owners_of
@@ -147,7 +147,7 @@ def test_a_watch_with_a_short_timeout_is_not_failed_by_a_check_that_was_due(ring
 def test_a_listener_can_listen_again_while_it_is_told_of_an_error(ring):
     watch = ring[0].watch("k")
     next(watch)
-    keys, name = watch._follower._keys, watch._follower._name
+    keys, name = watch._intake._keys, watch._intake._name
     again = Mock()
     listener = Mock(on_error=lambda _: (keys.unlisten(name, listener), keys.listen(name, again)))
     keys.listen(name, listener)

@@ -47,7 +47,7 @@ def test_a_message_that_it_has_lost_as_a_member_is_marked_on_its_next_one(join, 
     goes = join(seeds=[stays.address])
     with stays.subscribe("news") as news, monkeypatch.context() as patch:
         for member in (stays, goes):
-            publisher = runtime_of(member).core.feeds.publisher
+            publisher = runtime_of(member).core.polls.publisher
             patch.setattr(publisher, "_fan_out", lambda _: Published(0))
         goes.publish("news", "lost")
         patch.undo()

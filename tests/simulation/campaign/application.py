@@ -1,6 +1,6 @@
 """Applications: simulated users that run the production code of the API, such as watches.
 
-A process has one ``Host``, so its applications share one scheduler and one session of each feed, as
+A process has one ``Host``, so its applications share one scheduler and one session of each kind, as
 they do in production. To add a kind of application, subclass ``Application``, and list it in
 ``applications/__init__.py``.
 

@@ -191,9 +191,9 @@ def remembered(process: Process) -> int:
 
 
 def subscribed(process: Process) -> bool:
-    """Whether a member has sessions of any feed, or watched rows."""
+    """Whether a member has sessions of any poll, or watched rows."""
     core = process.core
-    return isinstance(core, MemberNode) and (core.feeds.active or bool(core.state.store.watched))
+    return isinstance(core, MemberNode) and (core.polls.active or bool(core.state.store.watched))
 
 
 def local_copy(process: Process, name: bytes) -> bytes | None:

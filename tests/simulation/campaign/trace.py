@@ -23,7 +23,7 @@ from dynamokv.types import Actor, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message, atomic
 from dynamokv.wire.messages import votes as v
-from dynamokv.wire.messages.polls import Feed
+from dynamokv.wire.messages.polls import PollKind
 from dynamokv.wire.messages.probes import PROBES
 from dynamokv.wire.messages.regions import Relay
 from dynamokv.wire.messages.submissions import Submit
@@ -325,7 +325,7 @@ class Trace:
                     known = _context_in_siblings(context).items()
                     yield f"knows {' '.join(self._dot(actor, time) for actor, time in known)}"
             case m.Poll():
-                yield f"{self.request(message.id)} {Feed(message.feed).name} {message.number}"
+                yield f"{self.request(message.id)} {PollKind(message.kind).name} {message.number}"
                 yield ", ".join(name[1:].decode(errors="replace") for name in message.names)
             case m.News():
                 yield f"{self.request(message.id)} with {len(message.records)} records"

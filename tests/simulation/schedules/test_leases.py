@@ -19,7 +19,7 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import FEATURE_LEVEL
 from dynamokv.wire.messages.marks import Mark, Marked
-from dynamokv.wire.messages.polls import Feed
+from dynamokv.wire.messages.polls import PollKind
 from dynamokv.wire.messages.read_leases import (
     DropCopies,
     LeaseGranted,
@@ -135,7 +135,7 @@ def test_a_watch_is_ahead_of_its_member() -> None:
     ring.hold(writer, holder, m.Replicate, DropCopies)
     ring.begin(writer, ring.put_request())
     ring.run(MOMENT)
-    news = ring.call(holder, m.Poll(0, 0, 5_000, Feed.KEYS, 1, 1, 1_000, [1], [ring.name], []))
+    news = ring.call(holder, m.Poll(0, 0, 5_000, PollKind.KEYS, 1, 1, 1_000, [1], [ring.name], []))
     ring.was_acknowledged(records.context_of(news.records[0]))
     ring.call(holder, ring.get_request())
 

@@ -12,7 +12,7 @@ import pytest
 from dynamokv.records import record as records
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.loans import LoanGranted, LoanRefused, LoanRequest, LoanReturned, Recall
-from dynamokv.wire.messages.polls import Feed
+from dynamokv.wire.messages.polls import PollKind
 from dynamokv.wire.messages.read_leases import DropCopies
 from tests.simulation.campaign.borrowers import borrower_of
 from tests.simulation.campaign.faults.leases import RATE_PPM
@@ -188,7 +188,9 @@ def test_a_watch_is_ahead_of_the_lender(in_a_client: bool) -> None:
     ring.withhold_records(lender)
     ring.hold(writer, lender, DropCopies)
     ring.begin_write(writer)
-    news = ring.call(borrower, m.Poll(0, 0, 5_000, Feed.KEYS, 1, 1, 1_000, [1], [ring.name], []))
+    news = ring.call(
+        borrower, m.Poll(0, 0, 5_000, PollKind.KEYS, 1, 1, 1_000, [1], [ring.name], [])
+    )
     ring.suspended.add(lender)  # only the process of the watch has to show it
     ring.was_acknowledged(records.context_of(news.records[0]))
     ring.run(TERM)

@@ -52,11 +52,11 @@ class Listener:
 
     def __init__(self, kv):
         self._latest = {}
-        for name, feed in ("watch", kv.watch("popular")), ("channel", kv.subscribe("news")):
-            threading.Thread(target=self._follow, args=(name, feed), daemon=True).start()
+        for name, receiver in ("watch", kv.watch("popular")), ("channel", kv.subscribe("news")):
+            threading.Thread(target=self._follow, args=(name, receiver), daemon=True).start()
 
-    def _follow(self, name, feed):
-        for event in feed:
+    def _follow(self, name, receiver):
+        for event in receiver:
             self._latest[name] = event.value
 
     def has_heard(self, turn):

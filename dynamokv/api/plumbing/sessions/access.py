@@ -119,8 +119,8 @@ class Access(abc.ABC):
         """Begin to ``connect`` in the background. Any thread may call, and none waits."""
         raise NotImplementedError("this session is open from its start")
 
-    def tie(self, feed: Stoppable) -> None:  # noqa: B027
-        """Stop a feed when this handle closes, even if its connection stays open. Raises
+    def tie(self, receiver: Stoppable) -> None:  # noqa: B027
+        """Stop a receiver when this handle closes, even if its connection stays open. Raises
         ``ClosedError`` if that has happened."""
 
     def call(self, message: Any) -> Any:

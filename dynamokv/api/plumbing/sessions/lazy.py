@@ -33,7 +33,7 @@ class LazySession(Access):
         self.policy = policy
         # The queue of the tasks that wait for the connection to open. No write may overtake them.
         self.turnstile = policy.turnstile
-        self._feeds: WeakValueDictionary[int, Stoppable] = WeakValueDictionary()
+        self._receivers: WeakValueDictionary[int, Stoppable] = WeakValueDictionary()
 
     def open_now(self) -> None:
         self.policy.open_now()
@@ -45,19 +45,21 @@ class LazySession(Access):
         await self.policy.connect()
 
     def end(self) -> None:
-        """Close the handle, and stop its *feeds*: its watches and subscriptions."""
+        """Close the handle, and stop its *receivers*: its watches and subscriptions."""
         stays_open = self.policy.release()  # for other handles
         if not stays_open:
             return  # they have ended with the connection
-        for reference in self._feeds.valuerefs():
-            if (feed := reference()) is not None:
-                feed._stop()
+        for reference in self._receivers.valuerefs():
+            if (receiver := reference()) is not None:
+                receiver._stop()
 
-    def tie(self, feed: Stoppable) -> None:
-        """Let ``end`` stop this feed."""
-        self._feeds[id(feed)] = feed  # first, so that either ``end`` or this check sees the other
+    def tie(self, receiver: Stoppable) -> None:
+        """Let ``end`` stop this receiver."""
+        self._receivers[id(receiver)] = (
+            receiver  # first, so that either ``end`` or this check sees the other
+        )
         if self.policy.is_closed:
-            feed._stop()
+            receiver._stop()
             raise ClosedError(CLOSED)
 
     def peek(self) -> tuple[Life, Runtime | None]:

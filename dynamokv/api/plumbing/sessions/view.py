@@ -92,9 +92,9 @@ class ViewSession(Access):
             return None  # the request that follows raises the reason, or connects
         return self.target.copy_for_view(name)
 
-    def tie(self, feed: Stoppable) -> None:
+    def tie(self, receiver: Stoppable) -> None:
         """Have a watch or a subscription stopped when the handle closes."""
-        self.target.tie(feed)
+        self.target.tie(receiver)
 
     def call_all(self, messages: list[Any]) -> list[Any]:
         if self._blocks:

@@ -163,20 +163,26 @@ async def test_a_simulated_ring_has_the_view():
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("api", ["blocking", "asyncio"])
-async def test_closing_a_handle_ends_its_feeds_though_the_connection_stays(node, lazy, key, api):
+async def test_closing_a_handle_ends_its_receivers_though_the_connection_stays(
+    node, lazy, key, api
+):
     others = lazy.watch(key)
     others.get()
     closing = dynamokv.from_url(f"dynamokv://{node.address}")
     store = closing.asyncio if api == "asyncio" else closing
 
-    def get(feed, *timeout):
-        return feed.get(*timeout) if api == "asyncio" else asyncio.to_thread(feed.get, *timeout)
+    def get(receiver, *timeout):
+        return (
+            receiver.get(*timeout)
+            if api == "asyncio"
+            else asyncio.to_thread(receiver.get, *timeout)
+        )
 
     watch, messages = store.watch(key), store.subscribe(key)
     await get(watch)
     await get(messages, 0)
     waiting = asyncio.gather(get(watch, SECONDS), get(messages, SECONDS), return_exceptions=True)
-    await until_async(lambda: watch._follower._callers and messages._follower._getters, "both wait")
+    await until_async(lambda: watch._intake._callers and messages._intake._getters, "both wait")
     closing.close()
     assert [type(it) for it in await waiting] == [dynamokv.ClosedError] * 2
     lazy.put(key, 1)

@@ -20,7 +20,7 @@ RING = (
     "runtime",
     "transport",
     "protocol",
-    "api/plumbing/feeds",
+    "api/plumbing/polls",
     "api/watches",
     "api/channels",
     "api/max_stale",

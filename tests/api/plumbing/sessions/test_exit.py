@@ -96,8 +96,8 @@ SCRIPTS: dict[str, str] = {
         client = dynamokv.connect([kv.address])
         watch = client.watch("a")
         next(watch)
-        for feed in (watch, client.subscribe("a")):
-            threading.Thread(target=list, args=(feed,), daemon=True).start()
+        for receiver in (watch, client.subscribe("a")):
+            threading.Thread(target=list, args=(receiver,), daemon=True).start()
     """,
     "a member joined and left many times": """
         for number in range(5):

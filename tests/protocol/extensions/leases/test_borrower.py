@@ -38,7 +38,7 @@ def test_a_member_renews_on_time_and_borrows_no_key_of_its_own(lone):
 
 
 def test_a_watch_that_may_be_ahead_of_the_lender_drops_the_copy_for_two_terms(lone):
-    keys = lone.node.feeds.keys
+    keys = lone.node.polls.keys
     watch = keys.subscribe(object(), 1, lone.foreign)
     watch.subscribers.clear()
     keys._show(watch, NEW, lone.state.clock.monotonic())

@@ -163,7 +163,7 @@ def test_a_member_without_copies_confirms_at_once():
 
 def test_a_watch_that_is_ahead_of_the_holder_drops_its_copy():
     lone = holding()
-    keys = lone.node.feeds.keys
+    keys = lone.node.polls.keys
     watch = keys.subscribe(object(), 1, NAME)
     watch.subscribers.clear()
     keys._show(watch, NEW, lone.state.clock.monotonic())

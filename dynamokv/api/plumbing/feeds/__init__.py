@@ -1,1 +1,0 @@
-"""Feeds: the long polls of a process, on which watches and channels are built."""

@@ -1,0 +1,1 @@
+"""The long polls of a process, on which watches and channels are built."""

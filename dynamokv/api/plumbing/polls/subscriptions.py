@@ -1,0 +1,313 @@
+"""Long polling: the subscriptions of one process to one *kind*, watched keys or channels.
+
+They share one session with a member, and one poll, which the member keeps waiting for up to the
+*hold* time. Each subscription has a number in the session, its ``handle``. An answer brings new
+records, and *confirms* a time: nothing that was acknowledged before then is missing. That time
+holds for all subscriptions except those that are *behind*: the new ones, and those that the answer
+names.
+
+Everything here runs on the scheduler of the process, except ``PollSubscription.confirmed``.
+
+Rules:
+    - After any failure a new session begins, with all subscriptions. Subscribers are told, and get
+      their present state again.
+    - If nothing confirms a subscription, its subscriber is told for how long (``on_silence``). That
+      time is counted in checks, so a process that was paused does not blame the ring.
+    - A refusal for a rate limit or for lack of room fails only the subscriptions that are new. The
+      others wait, and are sent again.
+    - Quiet subscriptions cost nothing: one timer serves all of them.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable
+from functools import partial
+from itertools import repeat
+from math import inf
+from typing import Any, Final, Protocol
+
+from dynamokv.api.plumbing.replies import error_of
+from dynamokv.api.plumbing.sessions.scheduler import Scheduler, Timer
+from dynamokv.errors import ClosedError, DynamoKVError, Overloaded, RateLimited, UsageError
+from dynamokv.protocol.extensions.polls.poller import Poller
+from dynamokv.runtime.threads.thread import CLOSED
+from dynamokv.util.backoff import Backoff
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.polls import PollKind
+
+SUBSCRIPTIONS_MAX: Final = 100_000
+"""Subscriptions of one process to one kind. All of them are sent again after a failure, which takes
+some seconds at this number."""
+
+HOLD_SECONDS: Final = 0.5
+"""For how long the member keeps a poll waiting, unless a subscription asks for less."""
+
+CHECK_SECONDS: Final = 0.25
+"""Time between two checks for subscriptions that are not confirmed."""
+
+SILENT_SECONDS: Final = 3 * HOLD_SECONDS
+"""In a healthy ring a confirmation is at most two hold times old: one at the owners, one at the
+member. An older one counts as silence."""
+
+BACKOFF_SECONDS: Final = (0.02, 0.5)
+"""The first and the longest pause before a new session."""
+
+
+class Subscriber(Protocol):
+    """What a subscription reports to. The methods run on the scheduler, and must not block."""
+
+    def on_record(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
+        """News has arrived: a key's record, or an event of a channel. ``seal`` is the keyed
+        checksum of the record's context; empty if the answer has none."""
+
+    def on_restart(self, subscription: PollSubscription) -> None:
+        """A new session begins. News since the last record may have been lost."""
+
+    def on_silence(self, subscription: PollSubscription) -> None:
+        """``subscription.silence`` has grown."""
+
+    def on_error(self, subscription: PollSubscription, error: DynamoKVError) -> None:
+        """The subscription has ended: it was refused, or the handle was closed."""
+
+
+class PollSubscription:
+    """One name that a subscriber follows.
+
+    Attributes:
+        started: whether it has had a record.
+        silence: for how many seconds it has been overdue for a confirmation; 0 if it is not.
+    """
+
+    def __init__(self, every: Subscriptions, handle: int, hold: float, to: Subscriber) -> None:
+        self.handle = handle
+        self.hold = hold
+        self.subscriber = to
+        self.started = False
+        self.silence = 0.0
+        self._subscriptions = every
+        # Its own time, while the time of the session does not hold for it.
+        self._confirmed: float | None = -inf
+
+    @property
+    def confirmed(self) -> float:
+        """The subscriber has been told all that was acknowledged before this time of the monotonic
+        clock. Any thread may read it, and should do so before it looks at what was told."""
+        shared = self._subscriptions.confirmed  # first: it advances only after ``fall_behind``
+        own = self._confirmed
+        return shared if own is None else own
+
+    def fall_behind(self) -> None:
+        """From now on, the time of the session does not hold for this subscription."""
+        self._confirmed = self.confirmed
+
+    def catch_up(self) -> None:
+        """The time of the session holds for this subscription."""
+        self._confirmed = None
+
+    def cancel(self) -> None:
+        """End the subscription, unless it has ended."""
+        self._subscriptions.drop(self)
+
+
+class Subscriptions:
+    """The session of one kind. It polls for as long as it has subscriptions.
+
+    Args:
+        now: the monotonic clock of the process.
+
+    Attributes:
+        confirmed: the time that the last answer has confirmed.
+        why_silent: the last failure of a poll, for error texts; empty after an answer.
+    """
+
+    def __init__(self, scheduler: Scheduler, kind: PollKind, now: Callable[[], float]) -> None:
+        self.confirmed = -inf
+        self.why_silent = ""
+        self._scheduler = scheduler
+        self.now = now
+        self._poller = Poller(kind, scheduler.rng)
+        self._last_handle = 0
+        self._all: dict[int, PollSubscription] = {}
+        self._holds: Counter[float] = Counter()  # how many subscriptions ask for each hold time
+        self._behind: dict[int, PollSubscription] = {}
+        # The handles that have had no record in this session.
+        self._unreported: set[int] = set()
+        # Those that the last answer has named as behind.
+        self._lagging: set[int] = set()
+        self._silent: list[PollSubscription] = []
+        self._answers: deque[tuple[m.Poll, m.News | m.Failed]] = deque()
+        self._backoff = Backoff(*BACKOFF_SECONDS)
+        self._next_poll: Timer | None = None
+        self._next_check: Timer | None = None
+        # ``on_close`` is an ordered set of the callbacks that run when the handle closes.
+        scheduler.on_close[lambda: self._end_all(ClosedError(CLOSED))] = None
+
+    def add(
+        self, name: bytes, subscriber: Subscriber, hold: float = HOLD_SECONDS
+    ) -> PollSubscription:
+        """Subscribe. In a healthy ring, it is confirmed up to twice ``hold`` seconds ago.
+
+        Raises:
+            ClosedError: the handle was closed.
+            Overloaded: this process has too many subscriptions.
+        """
+        if self._scheduler.closed:
+            raise ClosedError(CLOSED)
+        if len(self._all) >= SUBSCRIPTIONS_MAX:
+            raise Overloaded(
+                f"this process has reached its limit of {SUBSCRIPTIONS_MAX:,} watched keys or "
+                "subscribed channels: close those that are no longer needed"
+            )
+        self._last_handle = handle = self._last_handle + 1
+        subscription = PollSubscription(self, handle, min(hold, HOLD_SECONDS), subscriber)
+        self._all[handle] = self._behind[handle] = subscription
+        self._unreported.add(handle)
+        self._holds[subscription.hold] += 1
+        self._poller.add(handle, name)
+        self._poll_after(0.0)
+        if self._next_check is None:
+            self._next_check = self._scheduler.call_later(CHECK_SECONDS, self._check)
+        return subscription
+
+    def drop(self, subscription: PollSubscription) -> None:
+        """End a subscription, unless it has ended."""
+        handle = subscription.handle
+        if self._all.pop(handle, None) is not None:
+            subscription.fall_behind()
+            self._behind.pop(handle, None)
+            self._unreported.discard(handle)
+            self._holds[subscription.hold] -= 1
+            if not self._holds[subscription.hold]:
+                del self._holds[subscription.hold]
+            self._poller.drop(handle)
+
+    def renew(self, subscription: PollSubscription, successor: PollSubscription) -> None:
+        """Let a subscription continue in place of a later one for the same name, which has just had
+        its first record. So those who keep the earlier one need not be told."""
+        self.drop(subscription)
+        subscription.handle = handle = successor.handle
+        subscription.hold = successor.hold
+        subscription.silence = 0.0
+        self._all[handle] = self._behind[handle] = subscription
+
+    def _poll_after(self, seconds: float) -> None:
+        if self._next_poll is None:
+            self._next_poll = self._scheduler.call_later(seconds, self._poll)
+
+    def _poll(self) -> None:
+        self._next_poll = None
+        poll = self._poller.next_poll(self.now(), min(self._holds, default=HOLD_SECONDS))
+        if poll is not None:
+            self._scheduler.poll(poll, _Answer(partial(self._queue_answer, poll)))
+
+    def _queue_answer(self, poll: m.Poll, answer: m.News | m.Failed) -> None:
+        """Handle an answer later, because the core is in mid-step. Timers of one moment have no
+        order, and answers that changed theirs would end the session."""
+        self._answers.append((poll, answer))
+        self._scheduler.call_later(0.0, lambda: self._on_answer(*self._answers.popleft()))
+
+    def _on_answer(self, poll: m.Poll, answer: m.News | m.Failed) -> None:
+        if not self._poller.awaits(poll):
+            return
+        if isinstance(answer, m.Failed):
+            self._on_failure(poll, answer)
+        elif (confirmed := self._poller.answered(poll, answer)) is None:
+            self._restart("an answer of the member was lost")
+        else:
+            self._on_news(answer, confirmed)
+            # One round of the loop later, so that the callers who were woken go first.
+            self._scheduler.call_later(0.0, partial(self._poll_after, 0.0))
+
+    def _on_news(self, news: m.News, confirmed: float) -> None:
+        self.why_silent = ""
+        self._backoff.reset()
+        for handle, record, seal in zip(news.handles, news.records, news.seals or repeat(b"")):  # noqa: B905
+            if subscription := self._all.get(handle):
+                self._unreported.discard(handle)
+                subscription.started = True
+                subscription.subscriber.on_record(subscription, record, seal)
+        lagged = self._lagging
+        self._lagging = set(news.behind)
+        for handle in news.behind:
+            if subscription := self._all.get(handle):
+                subscription.fall_behind()
+                self._behind[handle] = subscription
+        self.confirmed = confirmed
+        # A subscription catches up if the member no longer names it as behind, and it has had its
+        # first record of this session.
+        for handle in lagged.union(news.handles) - self._lagging:
+            if handle in self._behind and handle not in self._unreported:
+                self._behind.pop(handle).catch_up()
+
+    def _on_failure(self, poll: m.Poll, failed: m.Failed) -> None:
+        # After a refusal for overload, ``_poller.refused`` takes the poll back, so that the session
+        # goes on. It returns False if a later poll is under way, which needs a new session.
+        error = error_of(failed)
+        if isinstance(error, UsageError):
+            self._poller.restart()
+            self._end_all(error)
+        elif isinstance(error, Overloaded) and self._poller.refused(poll):
+            self.why_silent = str(error)
+            for handle in poll.handles:
+                if (subscription := self._all.get(handle)) and not subscription.started:
+                    self._end(subscription, error)
+            if any(handle in self._all for handle in poll.handles):
+                is_limited = isinstance(error, RateLimited)
+                # The text of a rate limit's refusal is the seconds to wait.
+                self._poll_after(failed.retry_after_seconds if is_limited else BACKOFF_SECONDS[1])
+            else:
+                self._poll_after(0.0)
+        else:
+            self._restart(failed.detail)
+
+    def _restart(self, why: str) -> None:
+        self.why_silent = why
+        self._poller.restart()
+        self._behind = dict(self._all)
+        self._unreported = set(self._all)
+        for subscription in list(self._all.values()):
+            subscription.fall_behind()
+            subscription.subscriber.on_restart(subscription)
+        self._poll_after(self._backoff.take() * (0.5 + self._scheduler.rng.random()))
+
+    def _check(self) -> None:
+        """Tell the subscribers whose confirmations are overdue."""
+        oldest = self.now() - SILENT_SECONDS
+        suspects = self._all if self.confirmed < oldest else self._behind
+        silent = [it for it in suspects.values() if it.confirmed < oldest]
+        for subscription in set(self._silent).difference(silent):
+            subscription.silence = 0.0
+        self._silent = silent
+        for subscription in silent:
+            subscription.silence += CHECK_SECONDS
+            subscription.subscriber.on_silence(subscription)
+        self._next_check = None
+        if self._all:
+            self._next_check = self._scheduler.call_later(CHECK_SECONDS, self._check)
+
+    def _end(self, subscription: PollSubscription, error: DynamoKVError) -> None:
+        if subscription.handle in self._all:
+            self.drop(subscription)
+            subscription.subscriber.on_error(subscription, error)
+
+    def _end_all(self, error: DynamoKVError) -> None:
+        for subscription in list(self._all.values()):
+            self._end(subscription, error)
+
+
+class _Answer:
+    """Stands in for the future to which the runtime gives a poll's answer, and calls ``handle``
+    with it. It is never ``done``, because the runtime skips a future that is."""
+
+    def __init__(self, handle: Callable[[Any], None]) -> None:
+        self._handle = handle
+
+    def done(self) -> bool:
+        return False
+
+    def set_result(self, result: m.Message, /) -> None:
+        self._handle(result)
+
+    def set_exception(self, exception: Exception, /) -> None:
+        self.set_result(m.Failed.because(0, m.FailedCode.UNAVAILABLE, str(exception)))
