@@ -21,6 +21,8 @@ Workarounds for rocksdict:
 
 - Every call uses raw mode. In the default mode, rocksdict unpickles what it reads, so that damaged
   or foreign bytes could run code.
+- The options are passed for the column family too. Otherwise rocksdict reopens a store with those
+  that it has saved, but without their Bloom filters, and with a cache of 8 MiB.
 - Errors are classified by their text, because they have no distinct types.
 - Scans use ``iter()``, not ``items()``. At a damaged block, ``items()`` ends as if there were no
   more rows, while ``iter()`` has a status to check.
@@ -451,7 +453,7 @@ def _recover(path: Path, options: rocksdict.Options, mark: SyncedMark) -> rocksd
 
     def attempt(mode: rocksdict.DBRecoveryMode) -> rocksdict.Rdict:
         options.set_wal_recovery_mode(mode)
-        return rocksdict.Rdict(str(path), options)
+        return rocksdict.Rdict(str(path), options, column_families={"default": options})
 
     with _unless_corrupt():
         return attempt(modes.absolute_consistency())

@@ -196,3 +196,13 @@ def test_a_node_keeps_its_data_in_it(tmp_path: Path) -> None:
             assert node.get("key") == expected
             node.put("key", "value")
     assert (tmp_path / "CURRENT").exists()
+
+
+def test_a_reopened_store_has_its_bloom_filters_and_the_new_options(tmp_path: Path) -> None:
+    """It had no filters, a cache of 8 MiB, and the memtable size of its first start."""
+    RocksDBEngine(tmp_path).close()
+    RocksDBEngine(tmp_path, cache_bytes=100 << 20, memtable_bytes=5 << 20).close()
+    used = max(tmp_path.glob("OPTIONS-*")).read_text() + (tmp_path / "LOG").read_text()
+    assert "filter_policy=bloomfilter" in used
+    assert f"capacity : {100 << 20}" in used
+    assert f"write_buffer_size={5 << 20}" in used
