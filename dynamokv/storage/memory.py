@@ -9,12 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 from dynamokv.errors import StorageError
 from dynamokv.limits import ROW_SLACK_BYTES
 from dynamokv.ports import Bound, Row, Stat
 from dynamokv.storage.lasting import SAMPLE_ROWS, has_changed, lasting_share
+from dynamokv.storage.open_scans import OpenScans
 from dynamokv.storage.sorted_keys import SortedKeys
 
 ROW_BYTES: Final = 160
@@ -44,6 +45,7 @@ class MemoryEngine:
         self.rows: dict[bytes, bytes] = {} if rows is None else rows
         self.size_bytes = sum(len(key) + len(value) for key, value in self.rows.items())
         self._keys = SortedKeys(self.rows)
+        self._scans = OpenScans(self.rows)
 
     def get(self, key: bytes) -> bytes | None:
         """The value, or ``None``."""
@@ -51,6 +53,8 @@ class MemoryEngine:
 
     def apply(self, batch: Sequence[Row], *, sync: bool) -> None:
         """Make the rows visible in order: the last row of a key wins. ``sync`` changes nothing."""
+        if self._scans.open:
+            self._scans.save(batch)
         rows = self.rows
         for key, value in batch:
             old = rows.get(key)
@@ -69,10 +73,11 @@ class MemoryEngine:
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Rows with start <= key < end in key order, as of this call."""
         keys = chain.from_iterable(self._keys.slices(start, end))
-        return iter([(key, row) for key in keys if (row := self.rows.get(key)) is not None])
+        rows = chain.from_iterable(self._scans.begin(keys, start, end))
+        return cast("Iterator[tuple[bytes, bytes]]", rows)  # the dict has no deletion markers
 
     def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
-        """The same rows, lazily and from either end. Later writes may show."""
+        """The same rows, from either end. Later writes may show."""
         keys = chain.from_iterable(self._keys.slices(start, end, reverse=reverse))
         return ((key, self.rows.get(key)) for key in keys)
 

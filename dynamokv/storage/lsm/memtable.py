@@ -15,12 +15,13 @@ from __future__ import annotations
 import heapq
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
 
 from dynamokv.ports import Row
 from dynamokv.storage.lsm.compaction.jobs import LogPart
+from dynamokv.storage.open_scans import OpenScans
 from dynamokv.storage.sorted_keys import SortedKeys
 
 PREFIX_BYTES: Final = 2
@@ -49,6 +50,7 @@ class Memtable:
         "_groups",
         "_overflow",
         "_prefixes",
+        "_scans",
         "_sorted",
         "deletions",
         "logs",
@@ -67,9 +69,12 @@ class Memtable:
         self._sorted: dict[bytes, list[bytes]] = {}  # each group as a reader has last sorted it
         self._prefixes: list[bytes] = []  # sorted, as of the last reader
         self._overflow = SortedKeys(self.rows)  # the keys that are in no group
+        self._scans = OpenScans(self.rows)
 
     def apply(self, batch: Sequence[Row]) -> None:
         """Make the rows of a batch visible, one after the other."""
+        if self._scans.open:
+            self._scans.save(batch)
         rows = self.rows
         added = 0
         for key, value in batch:
@@ -90,20 +95,26 @@ class Memtable:
                 self.deletions += 1
         self.size_bytes += added
 
+    def scan(self, start: bytes, end: bytes) -> Iterable[list[Row]]:
+        """Rows with start <= key < end in key order, as of this call, a slice at a time. Includes
+        deletion markers. The result is false if there are no rows."""
+        return self._scans.begin(self._keys(start, end, reverse=False), start, end)
+
     def between(self, start: bytes, end: bytes) -> list[Row]:
-        """Rows with start <= key < end in key order, as of this call. Includes deletion markers."""
-        rows = self.rows
-        slices = self._slices(start, end, reverse=False)
-        keys = sorted(chain(*slices, *self._overflow.slices(start, end)))
-        return [(key, rows[key]) for key in keys if key in rows]
+        """All rows of a ``scan``."""
+        return [*chain.from_iterable(self.scan(start, end))]
 
     def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
-        """The same rows, lazily and from either end. Later writes may show."""
+        """The same rows, one by one and from either end. Later writes may show."""
+        rows = self.rows
+        return ((key, rows[key]) for key in self._keys(start, end, reverse=reverse) if key in rows)
+
+    def _keys(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[bytes]:
         grouped = chain.from_iterable(self._slices(start, end, reverse=reverse))
         overflow = chain.from_iterable(self._overflow.slices(start, end, reverse=reverse))
-        rows = self.rows
-        keys = heapq.merge(grouped, overflow, reverse=reverse)
-        return ((key, rows[key]) for key in keys if key in rows)
+        if (first := next(overflow, None)) is None:
+            return grouped
+        return iter(heapq.merge(grouped, chain([first], overflow), reverse=reverse))
 
     def _slices(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[list[bytes]]:
         """The grouped keys with start <= key < end, in order or in reverse, a group at a time."""

@@ -123,13 +123,13 @@ class Streams:
             raise StorageError("the key range of a stream has rows already")
         # Without live rows, all that the memtables and tables have in these ranges is deleted. So
         # flush the active memtable if it has any of that, and ``drop`` it from the tables.
-        if any(store.view.active.between(*keys) for keys in ranges):
+        if any(store.view.active.scan(*keys) for keys in ranges):
             self._write_stall.flush_early()
         view = store.view
         # Wait for a due compaction, well before level 0 would slow down the writes of requests.
         if view.level0_tables >= store.options.slow_tables // 2 and pick(view.tree, store.options):
             return False
-        if any(view.memory_rows(*keys) for keys in ranges):
+        if any(view.memory_runs(*keys) for keys in ranges):
             return False
         if marked := [keys for keys in ranges if _has_markers(view, *keys)]:
             store.drop(marked)
@@ -178,13 +178,13 @@ class Streams:
 def _export_of(view: View, start: bytes, end: bytes, size_bytes: int) -> Export:
     """The job for a block. A worker cannot read the memtables, so the job carries their rows; the
     block ends early if these alone would fill it."""
-    rows = view.memory_rows(start, end)
+    rows = []
     left = size_bytes
-    for at, (key, value) in enumerate(rows):
-        if at and left <= 0:
-            rows = rows[:at]
+    for key, value in view.memory_rows(start, end):
+        if rows and left <= 0:
             end = key
             break
+        rows.append((key, value))
         left -= len(key) + len(value or b"")
     live = {key: value for key, value in rows if value is not None}
     return Export(

@@ -146,14 +146,13 @@ class View:
                 runs.append(run)
         return runs
 
-    def memory_rows(self, start: bytes, end: bytes) -> list[Row]:
+    def memory_rows(self, start: bytes, end: bytes) -> Iterator[Row]:
         """Newest rows of the memtables in a range, in key order, with deletion markers."""
-        if not self.frozen:
-            return self.active.between(start, end)
-        merged: dict[bytes, bytes | None] = {}
-        for memtable in (*reversed(self.frozen), self.active):
-            merged.update(memtable.between(start, end))
-        return sorted(merged.items())
+        return chain.from_iterable(merge(self.memory_runs(start, end), SLICE_BYTES))
+
+    def memory_runs(self, start: bytes, end: bytes) -> list[Iterator[list[Row]]]:
+        """A scan of each memtable that has rows in a range, newest first."""
+        return [iter(run) for it in (self.active, *self.frozen) if (run := it.scan(start, end))]
 
     def memtables(self) -> Iterator[Memtable]:
         """All memtables, newest first."""
@@ -168,9 +167,6 @@ def _overlaps(table: Table, start: bytes, end: bytes) -> bool:
 SLICE_BYTES: Final = 128 * KiB
 """Memory for read-ahead. Smaller than for a compaction, because many scans end early."""
 
-MEMORY_ROWS: Final = 256
-"""Rows of the memtables in one slice of the merge."""
-
 
 def scan_view(
     view: View,
@@ -179,8 +175,7 @@ def scan_view(
     damaged: Callable[[TableDamaged], None],
     large: LargeValues = LargeValues.DEFERRED,
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Rows with start <= key < end. This call reads the memtables. The iterator reads the SSTables,
-    which never change, as it reaches them.
+    """Rows with start <= key < end, as of this call. The iterator reads them as it reaches them.
 
     Raises:
         TableDamaged: from the iterator, after ``damaged`` was called with it.
@@ -188,10 +183,7 @@ def scan_view(
     if start >= end:
         return iter(())
     tables = view.runs(start, end)
-    runs = [_run(run, start, end, large) for run in tables]
-    memory = view.memory_rows(start, end)
-    if memory:
-        runs.insert(0, (memory[at : at + MEMORY_ROWS] for at in range(0, len(memory), MEMORY_ROWS)))
+    runs = view.memory_runs(start, end) + [_run(run, start, end, large) for run in tables]
     slices = runs[0] if len(runs) == 1 else merge(runs, SLICE_BYTES)
     return _rows(map(loaded, slices) if _defers(tables, large) else slices, damaged)
 
