@@ -79,12 +79,13 @@ class Tree:
     20 KB.
     """
 
-    __slots__ = ("_branches", "_leaves", "seed")
+    __slots__ = ("_branches", "_leaves", "_root", "seed")
 
     def __init__(self, seed: int) -> None:
         self.seed = seed
         self._branches = [0] * FAN_OUT
         self._leaves: list[bytearray | None] = [None] * FAN_OUT
+        self._root = b""  # as last computed; empty after a change
 
     def replace(self, key: bytes, old: int, new: int) -> None:
         """Replace the digest ``old`` of a key's record by ``new``; 0 means no record.
@@ -94,6 +95,7 @@ class Tree:
         """
         if old == new:
             return
+        self._root = b""
         seed = self.seed
         change = xxh3_128_intdigest(new.to_bytes(8) + key, seed) if new else 0
         if old:
@@ -109,6 +111,7 @@ class Tree:
 
     def add(self, other: Tree) -> None:
         """Add the records of a tree with the same seed, none of whose keys this one has."""
+        self._root = b""
         for branch, theirs in enumerate(other._leaves):
             ours = self._leaves[branch]
             if theirs is None or ours is None:
@@ -118,7 +121,9 @@ class Tree:
             self._branches[branch] = (self._branches[branch] + other._branches[branch]) % _MODULUS
 
     def root(self) -> bytes:
-        return (sum(self._branches) % _MODULUS).to_bytes(SUM_BYTES)
+        if not self._root:
+            self._root = (sum(self._branches) % _MODULUS).to_bytes(SUM_BYTES)
+        return self._root
 
     def branches(self) -> bytes:
         return b"".join(map(int.to_bytes, self._branches, repeat(SUM_BYTES)))

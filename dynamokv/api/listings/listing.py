@@ -17,6 +17,7 @@ Rules:
 from __future__ import annotations
 
 import sys
+from bisect import bisect_left
 from functools import partial
 from itertools import compress, filterfalse
 from typing import Any, Final
@@ -24,7 +25,8 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.api.batches import batches
 from dynamokv.api.listings.paged import Paged, next_expiry_ms
-from dynamokv.api.listings.read_ahead import ReadAhead
+from dynamokv.api.listings.read_ahead import ReadAhead, Span
+from dynamokv.api.listings.tallies import tallied
 from dynamokv.api.plumbing.atomic_request import ask
 from dynamokv.api.plumbing.calls import ITEM, ORDINARY, Call, Key, Scope, is_shown, writing
 from dynamokv.api.plumbing.concurrent_calls import together
@@ -60,6 +62,7 @@ class Pages(Paged):
         after: a key; those up to it are left out.
         with_hidden: also list the keys whose values only their expiry or a clear mark hides.
         of_items: list the items whose partition keys have the prefix, by their stored keys.
+        spans: list only these partitions.
 
     Attributes:
         start: where the next page begins; empty for the first one.
@@ -79,12 +82,14 @@ class Pages(Paged):
         *,
         with_hidden: bool = False,
         of_items: bool = False,
+        spans: list[Span] | None = None,
     ) -> None:
         super().__init__(scope)
         self.start = b""
         self.partitions = self.rows = self.shown = 0
         self._is_shown = partial(is_shown, scope)
         self._with_hidden = with_hidden
+        self._spans = spans
         self._text = isinstance(prefix, str)
         everything = isinstance(prefix, (str, bytes)) and not prefix
         self._prefix = scope.prefix if everything else scope.name(prefix)
@@ -108,7 +113,7 @@ class Pages(Paged):
             if self._first is not None:
                 name, beyond = self._first
                 self.start = state.ring.locate(name)[0] + beyond
-            self._ahead = ReadAhead([(self.start, self.partitions)], self._request)
+            self._ahead = ReadAhead(self._spans or [(self.start, self.partitions)], self._request)
         if (page := self._taken) is None:
             _, page = yield from self._ahead.next_page()
             self.start = page.following
@@ -294,27 +299,29 @@ def _bucket_prefix(name: bytes) -> bytes:
 
 
 def estimated_count(session: Access, scope: Scope) -> Call[int]:
-    """The number of keys, and of the items of ordered buckets. Those are all counted, because one
-    partition may have any share of them."""
-    count = yield from _extrapolated_count(session, scope)
-    if scope.kind is ORDINARY:
-        items = Pages(scope, of_items=True)
-        while not items.over:
-            yield from items.names(session)
-        count += items.shown
-    return count
+    """The number of keys, and of the items of ordered buckets. Where the members' tallies do not
+    tell it, they are listed. Items are not sampled: one partition may have any share of them."""
+    count, spans = yield from tallied(session.running().state, scope)
+    if not spans:
+        return count
+    count += yield from _extrapolated_count(session, scope, spans)
+    items = Pages(scope, of_items=True, spans=spans)
+    while not items.over:
+        yield from items.names(session)
+    return count + items.shown
 
 
-def _extrapolated_count(session: Access, scope: Scope) -> Call[int]:
-    """The number of keys, estimated from those in the first partitions. Hashing spreads the keys
-    evenly over all partitions, so every part of them is a fair sample."""
-    pages = Pages(scope)
+def _extrapolated_count(session: Access, scope: Scope, spans: list[Span]) -> Call[int]:
+    """The number of keys in some spans, estimated from those in the first partitions. Hashing
+    spreads the keys evenly over all partitions, so every part of them is a fair sample."""
+    pages = Pages(scope, spans=spans)
+    partitions = [it for start, until in spans for it in range(row_keys.partition_of(start), until)]
     count = 0
     while not pages.over:
         count += len((yield from pages.names(session)))
-        partitions_read = row_keys.partition_of(pages.start)
-        if count >= COUNTED and pages.start == row_keys.partition_range(partitions_read)[0]:
-            return round(count * pages.partitions / partitions_read)
+        reached = row_keys.partition_of(pages.start)
+        if count >= COUNTED and pages.start == row_keys.partition_range(reached)[0]:
+            return round(count * len(partitions) / bisect_left(partitions, reached))
     return count
 
 

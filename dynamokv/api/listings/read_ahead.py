@@ -34,6 +34,9 @@ PAGES_AHEAD: Final = 8
 FIRST_WIDTH: Final = 8
 """Partitions of the first lane."""
 
+LANE_KEYS: Final = 4 * limits.SCAN_PAGE_ITEMS
+"""The keys for which a lane is widened: about half of a page from one replica."""
+
 _FOR_LOAD: Final = (m.FailedCode.OVERLOADED, m.FailedCode.RATE_LIMITED)
 
 Span = tuple[bytes, int]
@@ -133,9 +136,9 @@ class ReadAhead:
         covered = partition_of(page.following) - partition_of(lane.start)
         lane.pages.append((lane.start, page))
         lane.start = page.following
-        # Widen later lanes if this one has ended without filling its page. If it needs a further
-        # page, narrow them to the partitions that this page has covered.
+        # Widen later lanes if this one has ended without filling its page, the more the emptier it
+        # was. If it needs a further page, narrow them to the partitions that this page has covered.
         if len(page.keys) < limits.SCAN_PAGE_ITEMS and lane.is_read:
-            self._width = max(self._width, 4 * covered)
+            self._width = max(self._width, covered * LANE_KEYS // (len(page.keys) + 1))
         elif not lane.is_read:
             self._width = max(1, covered)

@@ -70,10 +70,10 @@ class Comparison:
     def end(self, prefix: bytes) -> int:
         """The first partition whose names with this prefix this node cannot list alone: another
         owner's root differs, or the comparison is outdated."""
-        unusable = (
-            it for it in self._roots if it in self._differing or self._is_outdated(it, prefix)
-        )
-        return next(unusable, max(self._roots) + 1)
+        end = min(self._differing, default=max(self._roots) + 1)
+        # Only these partitions will be read.
+        filled = self._state.trees.with_prefix(range(min(self._roots), end), prefix)
+        return next((it for it in filled if self._is_outdated(it, prefix)), end)
 
     def _is_outdated(self, partition: int, prefix: bytes) -> bool:
         """Whether the local tree has been dropped since, or an atomic key may have changed. A page

@@ -46,6 +46,7 @@ from dynamokv.ports import Bounded, Changes, Range, Reader, Rng, Row, WouldBlock
 from dynamokv.protocol.replica.expiry_index import UNKNOWN_ROWS, ExpiryIndex
 from dynamokv.protocol.replica.tree_journal import CHANGE_HEADER, POSITION_BYTES, TreeJournal
 from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree
+from dynamokv.records.bucket_counts import BucketCounts
 from dynamokv.records.keys import (
     END_OF_TREES,
     IDENTITY_ROW,
@@ -83,11 +84,13 @@ SEARCH_UPKEEPS: Final = 5
 REFUSED_UPKEEPS: Final = 60
 """The same after a refused batch, because saving would burden a disk that is nearly full."""
 
-_VERSION: Final = b"\3"
+_VERSION: Final = b"\4"
+_WITH_JOURNAL: Final = (b"\3", _VERSION)
 _GENERATION_BYTES: Final = 8
 _PREFIX_BYTES: Final = len(_VERSION) + _GENERATION_BYTES
 _HEADER_BYTES: Final = _PREFIX_BYTES + POSITION_BYTES
-# A tree's row = version | generation | journal position | counts | length | expiry index | hashes
+# A tree's row = version | generation | journal position | counts | length | expiry index
+#                | length | counts of the buckets | hashes
 # The seal     = version | generation | start of the journal | identity row
 _COUNTS: Final = Struct(">QQ")  # all rows, and those that are tombstones or expire
 _LENGTH_BYTES: Final = 4
@@ -360,6 +363,8 @@ class SavedTrees:
         for partition, tree in found.items():
             self._trees.restore(partition, tree)
         self._saved = dict.fromkeys(positions, False) | dict.fromkeys(self._large(positions), True)
+        if self._journal is not None and not self._journal.prefix.startswith(_VERSION):
+            self._give_up()  # All rows of a generation have one version.
         if self._journal is not None or self._obsolete:
             self._reader.extender = self
 
@@ -370,7 +375,7 @@ class SavedTrees:
             return None
         is_current = seal[_HEADER_BYTES:] == (self._reader.visible(IDENTITY_ROW) or b"")
         is_intact = not _overlaps(self._lost, TREE_ROWS, END_OF_TREES)
-        if is_current and is_intact and seal.startswith(_VERSION):
+        if is_current and is_intact and seal.startswith(_WITH_JOURNAL):
             return TreeJournal(seal[:_PREFIX_BYTES], _position_in(seal))
         self._obsolete.add(TREE_SEAL_ROW)
         return None
@@ -430,22 +435,35 @@ def _encode(tree: PartitionTree) -> bytes:
     hashes = tree.encode()
     index = tree.expiry_index().encode()
     counts = _COUNTS.pack(tree.rows, tree.passing)
-    return b"".join((counts, len(index).to_bytes(_LENGTH_BYTES), index, hashes))
+    return b"".join((counts, _with_length(index), _with_length(tree.buckets().encode()), hashes))
+
+
+def _with_length(field: bytes) -> bytes:
+    return len(field).to_bytes(_LENGTH_BYTES) + field
+
+
+def _split_field(data: bytes) -> tuple[bytes, bytes]:
+    """The field whose length these bytes begin with, and the rest."""
+    end = _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES])
+    return data[_LENGTH_BYTES:end], data[end:]
 
 
 def _decode(data: bytes, seed: int, index: ExpiryIndex) -> PartitionTree:
     """Read a tree's row of any version into an empty index. Raises ``ValueError`` if it is
     malformed, or of another ring."""
-    start = _HEADER_BYTES if data.startswith(_VERSION) else _PREFIX_BYTES
+    start = _HEADER_BYTES if data.startswith(_WITH_JOURNAL) else _PREFIX_BYTES
     rest = data[start + _COUNTS.size :]
     if not rest:
         raise ValueError("the saved Merkle tree ends inside its header")
     rows, passing = _COUNTS.unpack_from(data, start)
     if data[0] > 1:
-        end = _LENGTH_BYTES + int.from_bytes(rest[:_LENGTH_BYTES])
-        index.load(rest[_LENGTH_BYTES:end])
-        rest = rest[end:]
+        entries, rest = _split_field(rest)
+        index.load(entries)
     elif passing:
         # Format 1 has no expiry index, so any key may be a tombstone, or expire.
         index.cover(UNKNOWN_ROWS)
-    return PartitionTree(decode(rest, seed), rows, passing, index)
+    buckets = BucketCounts(is_partial=True)  # Formats 1 to 3 have none.
+    if data.startswith(_VERSION):
+        entries, rest = _split_field(rest)
+        buckets = BucketCounts.decode(entries)
+    return PartitionTree(decode(rest, seed), rows, passing, index, buckets)

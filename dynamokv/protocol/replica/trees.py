@@ -9,6 +9,7 @@ values.
 A missing tree is built from a snapshot of the store, in slices. ``saved_trees.py`` stores the
 trees, so that the next start need not build them. A row is *passing* if all its versions are
 tombstones or expire. Each tree carries an *expiry index*, which says when such rows can be deleted.
+It also counts the rows of each bucket, so that counts and listings need not scan the partition.
 
 The store calls ``about_to_change`` before each batch, and ``changed`` after it. ``TreeBuilder``
 calls ``begin``, ``grow`` and ``finish``, for missing trees and to verify known ones.
@@ -40,6 +41,7 @@ from dynamokv.protocol.replica.expiry_index import (
 )
 from dynamokv.records import keys as row_keys
 from dynamokv.records import record as records
+from dynamokv.records.bucket_counts import BucketCounts, groups_with
 from dynamokv.records.horizon_rules import collectable_at
 from dynamokv.records.keys import is_data_row, partition_of
 from dynamokv.records.record import cut_to_heads, lasting_digest
@@ -60,7 +62,7 @@ end, and the partition leaves the round."""
 
 
 class PartitionTree:
-    """The Merkle tree of one partition, its number of rows, and its expiry index.
+    """The Merkle tree of one partition, its numbers of rows, and its expiry index.
 
     Changes are queued, and hashed when the tree is read or the queue is full. So a key that is
     written repeatedly is hashed once, and the rest costs less in a batch. To count rows hashes
@@ -76,6 +78,7 @@ class PartitionTree:
 
     __slots__ = (
         "_before",
+        "_buckets",
         "_index",
         "_more_passing",
         "_noted",
@@ -88,7 +91,12 @@ class PartitionTree:
     )
 
     def __init__(
-        self, tree: Tree, rows: int = 0, passing: int = 0, index: ExpiryIndex | None = None
+        self,
+        tree: Tree,
+        rows: int = 0,
+        passing: int = 0,
+        index: ExpiryIndex | None = None,
+        buckets: BucketCounts | None = None,
     ) -> None:
         self.seed = tree.seed
         self.after: dict[bytes, bytes | None] = {}
@@ -102,6 +110,7 @@ class PartitionTree:
         # By how much the queued changes alter ``_passing``; ``None`` until that is computed.
         self._more_passing: int | None = 0
         self._index = index or ExpiryIndex()
+        self._buckets = buckets or BucketCounts()
 
     def change(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
         """Queue the change of a record from the head ``old`` to the head ``new``."""
@@ -125,6 +134,7 @@ class PartitionTree:
         self._tree.add(decode(summary.tree, self.seed))
         self.hashed_rows += summary.rows
         self._passing += summary.passing
+        self._buckets.add(BucketCounts.decode(summary.buckets))
         if summary.passing:
             # The summary does not name these rows, so tombstone collection has to scan the whole
             # partition.
@@ -160,6 +170,7 @@ class PartitionTree:
     def replace(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
         """Hash a change at once, without the queue."""
         self._tree.replace(key, records.digest(old), records.digest(new))
+        self._buckets.replace(key, old, new)
         if old is not None:
             self.hashed_rows -= 1
             if records.is_passing(old):
@@ -220,8 +231,18 @@ class PartitionTree:
             self._apply_pending()
         return self._index
 
+    def buckets(self) -> BucketCounts:
+        if self.after:
+            self._apply_pending()
+        return self._buckets
+
+    @property
+    def lacks_buckets(self) -> bool:
+        """Whether no bucket is counted, as in a tree that was saved without these counts."""
+        return self._buckets.is_blank
+
     def root(self) -> bytes:
-        return self._apply_pending().root()
+        return (self._apply_pending() if self.after else self._tree).root()
 
     def branches(self) -> bytes:
         return self._apply_pending().branches()
@@ -327,6 +348,18 @@ class MerkleTrees:
         """Number of rows in a partition; 0 while the tree is not known."""
         tree = self.by_partition.get(partition)
         return tree.rows if tree is not None else 0
+
+    def with_prefix(self, partitions: Iterable[int], prefix: bytes) -> Iterable[int]:
+        """These partitions, without those that are known to have no name with this prefix. That is
+        known only if the prefix names a bucket."""
+        if not (groups := groups_with(prefix)):
+            return partitions
+        tree_of = self.by_partition.get
+        return (
+            it
+            for it in partitions
+            if (tree := tree_of(it)) is None or tree.buckets().may_have(groups)
+        )
 
     def expiry_index(self, partition: int) -> ExpiryIndex | None:
         """Where the rows of a partition are that can be collected; ``None`` while the tree is not
@@ -494,7 +527,7 @@ class MerkleTrees:
         self.unreadable.pop(partition, None)
         before = self.by_partition.get(partition)
         self.by_partition[partition] = tree
-        if before != tree:
+        if before is None or before != tree or before.buckets() != tree.buckets():
             self.on_dropped(partition)
         if before is None:
             self.fresh.append(partition)

@@ -1,5 +1,5 @@
-"""Answers the questions of ``explain`` and ``buckets`` from a member's own store: what it holds of
-one key, and the sizes of a page of rows.
+"""Answers the questions of ``explain``, ``buckets`` and ``estimated_count`` from a member's own
+store: what it holds of one key, the sizes of a page of rows, and the numbers of a bucket's keys.
 
 Each question is an ``Inspect`` with a *topic*, and its answer is a document of plain data. A row
 holds one of these:
@@ -41,7 +41,7 @@ from dynamokv.records.key_kinds import ITEMS, KeyKind, kind_of
 from dynamokv.records.part_names import HEAD_KINDS, PART_BYTES, parts_beside, parts_of
 from dynamokv.records.registers import latest
 from dynamokv.records.set_values import SET_HEADER
-from dynamokv.ring.record import replicas_of
+from dynamokv.ring.record import JointOwners, replicas_of
 from dynamokv.runtime.reports.local_reads import local_read_of
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
@@ -66,6 +66,7 @@ def topics(core: MemberNode) -> Topics:
         InspectTopic.SIZES: partial(_sizes, core.state),
         InspectTopic.ITEM_SIZES: partial(_sizes, core.state),
         InspectTopic.ROW_COUNTS: partial(_row_counts, core.state),
+        InspectTopic.LIVE_KEYS: partial(_live_keys, core.state),
     }
 
 
@@ -251,6 +252,29 @@ def _item_rows(state: NodeState, start: bytes) -> Iterator[tuple[bytes, bytes]]:
 def _row_counts(state: NodeState, _: Inspect) -> dict[str, Any]:
     trees = state.trees.by_partition.items()
     return {"rows": [(it, tree.rows) for it, tree in trees if state.ring.is_owner_of(it)]}
+
+
+def _live_keys(state: NodeState, request: Inspect) -> dict[str, Any]:
+    """For each partition, what ``BucketCounts.live`` says of a bucket's keys and ordered items.
+    It is None where this copy does not count in a listing, or a majority of the present owners is
+    no quorum, because the partition moves."""
+    ring = state.ring
+    bucket = request.subject.removesuffix(row_keys.split_name(request.subject)[1])
+    if any(mark.prefix.startswith(bucket) for mark in ring.clears):
+        raise ValueError("the bucket is being cleared")
+    if unfit := state.health.why_not(eligibility.READ_ALONE):
+        raise ValueError(unfit)
+    items = bucket + ITEMS
+    groups = {ring.shared_owners} if ring.shared_owners else set(ring.requested)
+    own = {it for it in groups if state.node_id in it and type(it) is not JointOwners}
+    # All partitions are tested at once, because usually nothing is wrong with any.
+    why_not = partial(state.health.why_not, eligibility.LIST)
+    all_count = own == groups and not why_not(range(len(ring.owners)))
+    live: list[int | None] = [None] * len(ring.owners)
+    for partition, tree in state.trees.by_partition.items():
+        if all_count or (ring.requested[partition] in own and not why_not((partition,))):
+            live[partition] = tree.buckets().live(bucket, items)
+    return {"live": live, "majority": max(map(len, groups)) // 2 + 1}
 
 
 def _key_kind(key: bytes) -> KeyKind:

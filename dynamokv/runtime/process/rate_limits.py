@@ -271,7 +271,7 @@ def _names_of(message: Any) -> Sequence[bytes]:
     """The names that a request counts for: at least one."""
     if type(message) in (m.Scan, m.ReadPage, ClearRequest):
         return (message.prefix,)
-    if type(message) is m.Inspect and message.topic == InspectTopic.KEY:
+    if type(message) is m.Inspect and message.topic in (InspectTopic.KEY, InspectTopic.LIVE_KEYS):
         return (message.subject,)
     return message.names or (getattr(message, "name", b""),)
 

@@ -117,6 +117,8 @@ class BlockSummary(NamedTuple):
     """The latest timestamp in their contexts."""
     has_own: bool
     """A context names the receiver's actor."""
+    buckets: bytes
+    """Their ``BucketCounts``, encoded."""
 
 
 def encode_block(

@@ -1,4 +1,4 @@
-"""Introspection: the messages behind ``explain``, ``buckets`` and ``top``.
+"""Introspection: the messages behind ``explain``, ``buckets``, ``top`` and ``estimated_count``.
 
 The core only routes them to ``runtime/inspection``.
 """
@@ -28,6 +28,8 @@ class InspectTopic(IntEnum):
     """As ``SIZES``, for ordered items only."""
     ROW_COUNTS = 6
     """Anything: the number of rows in each of the member's partitions."""
+    LIVE_KEYS = 7
+    """A name: the number of keys that its bucket has in each of the member's partitions."""
 
 
 class RowKind(IntEnum):

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 import dynamokv
-from dynamokv.api.listings import listing as pages
 from dynamokv.testing.ring import Ring
 
 KEYS = [f"user:{number}" for number in range(700)]
@@ -81,10 +80,8 @@ def test_a_bucket_shows_its_own_keys(kv: Any) -> None:
     assert kv.buckets() == carts.buckets() == ["carts", b"\xfe"]
 
 
-def test_the_number_of_keys_is_estimated(kv: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_keys_are_counted(kv: Any) -> None:
     assert kv.estimated_count() == len(KEYS) + 2
-    monkeypatch.setattr(pages, "COUNTED", 300)
-    assert 500 < kv.estimated_count() < 900
     with pytest.raises(TypeError):
         len(kv)
 

@@ -9,7 +9,7 @@ from dynamokv.merkle.messages import CompareRoots, SameRoots
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.coordinator.scan import AGAIN_SECONDS, ATTEMPT_SECONDS
-from dynamokv.protocol.replica.requests import SKIPPED_PER_ROW
+from dynamokv.protocol.replica.requests import BEGIN_ROWS, SKIPPED_PER_ROW
 from dynamokv.records.keys import atomic_name, name_of, partition_of, partition_range, row_key
 from dynamokv.records.record import LONG_AGO_MS
 from dynamokv.records.registers import Register
@@ -207,7 +207,7 @@ def test_a_deleted_atomic_key_is_listed_as_a_tombstone_or_not_at_all():
 
 def test_a_page_of_dead_rows_is_longer_and_still_ends(monkeypatch):
     monkeypatch.setattr(agreed_pages, "PAGES_AT_ONCE", 1)
-    lone, rows = SingleNode(), 2 * limits.SCAN_PAGE_ITEMS - limits.TREE_BEGIN_ROWS
+    lone, rows = SingleNode(), 2 * limits.SCAN_PAGE_ITEMS - BEGIN_ROWS
     keys = [row_key(0, name_of(b"", b"%05d" % it)) for it in range(SKIPPED_PER_ROW * rows + 9)]
     lone.store.write(e.Write(lone.store.stage([(key, record(tombstone(X, 1))) for key in keys])))
     lone.durable()

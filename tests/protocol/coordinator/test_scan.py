@@ -11,6 +11,7 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.coordinator.scan import AGAIN_SECONDS, ATTEMPT_SECONDS, PAGES_MAX
+from dynamokv.protocol.replica.requests import BEGIN_ROWS
 from dynamokv.records import record as records
 from dynamokv.records.keys import name_of, partition_of, partition_range, row_key
 from dynamokv.wire import messages as m
@@ -118,8 +119,8 @@ def test_a_page_ends_where_the_shortest_answer_does() -> None:
 def test_only_names_with_the_prefix_are_shown() -> None:
     lone = SingleNode(1, n=1)
     others = [name_of(b"b", b"k1"), name_of(b"", b"other")]
-    for name in NAMES + others:
-        lone.hold(OLD, name)
+    lone.store.write(e.Write(lone.store.stage([(it, OLD) for it in rows_of(lone, NAMES + others)])))
+    lone.durable()
     assert reply(ask(lone, prefix=name_of(b"", b"k"))).keys == rows_of(lone, NAMES)
     assert reply(ask(lone, prefix=name_of(b"b", b""))).keys == rows_of(lone, others[:1])
 
@@ -340,9 +341,9 @@ def test_a_page_has_a_limited_number_of_bytes() -> None:
 
 
 def test_partitions_share_a_page_while_there_is_room() -> None:
-    lone = SingleNode(topology=with_all_voters(ring_record(3, partitions=64)))
-    page = serve(lone, until=64)
-    assert page.following == partition_range(limits.TREE_STEP_ROWS // limits.TREE_BEGIN_ROWS)[0]
+    lone = SingleNode(topology=with_all_voters(ring_record(3, partitions=128)))
+    page = serve(lone, until=128)
+    assert page.following == partition_range(2 * limits.SCAN_PAGE_ITEMS // BEGIN_ROWS)[0]
 
 
 def test_rows_of_partitions_that_it_has_left_are_not_shown() -> None:

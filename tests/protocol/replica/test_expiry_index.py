@@ -76,7 +76,7 @@ def test_the_snapshot_of_a_build_does_not_hide_a_later_delete() -> None:
 @pytest.mark.parametrize("passing", [0, 1])
 def test_streamed_rows_are_scanned_only_if_some_can_be_collected(passing: int) -> None:
     tree = PartitionTree(Tree(7))
-    tree.take_block(BlockSummary(Tree(7).encode(), 5, passing, NOW, False))
+    tree.take_block(BlockSummary(Tree(7).encode(), 5, passing, NOW, False, b"\0"))
     assert tree.expiry_index().to_scan(0) == (UNKNOWN_ROWS if passing else None)
 
 

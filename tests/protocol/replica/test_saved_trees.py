@@ -391,10 +391,24 @@ def golden_rows() -> str:
 
 
 def test_the_stored_bytes_are_the_golden_ones() -> None:
-    text = (GOLDEN / "saved-trees.txt").read_text()
+    text = (GOLDEN / "saved-trees-4.txt").read_text()
     assert golden_rows() == text
-    rows = dict(map(bytes.fromhex, line.split()) for line in text.splitlines())
-    assert Run(rows).loaded == [swept.PARTITION]
+    run = Run(rows_in(text))
+    assert run.loaded == [swept.PARTITION]
+    assert not run.trees.tree(swept.PARTITION).lacks_buckets
+
+
+def test_a_tree_and_a_journal_of_version_3_are_used_once() -> None:
+    run = Run(rows_in((GOLDEN / "saved-trees.txt").read_text()))
+    assert run.trees.tree(swept.PARTITION).lacks_buckets
+    assert [*run.trees.with_prefix([swept.PARTITION], b"\1z")] == [swept.PARTITION]
+    run.save()
+    assert run.store.rows[TREE_SEAL_ROW][0] == run.store.rows[tree_row(swept.PARTITION)][0] == 4
+    assert swept.PARTITION in run.next_start()
+
+
+def rows_in(text: str) -> dict[bytes, bytes]:
+    return dict(map(bytes.fromhex, line.split()) for line in text.splitlines())
 
 
 @pytest.mark.parametrize("version", [1, 2])

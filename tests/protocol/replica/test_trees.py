@@ -59,7 +59,8 @@ def build_all(trees: MerkleTrees) -> None:
 def is_right(trees: MerkleTrees, store: Store) -> bool:
     """Whether every known tree is the one that is built from what the store shows."""
     return all(
-        tree == rebuilt(store.disk, trees.seed, partition)
+        tree == (right := rebuilt(store.disk, trees.seed, partition))
+        and (tree.lacks_buckets or tree.buckets() == right.buckets())
         for partition, tree in trees.by_partition.items()
     )
 

@@ -65,6 +65,9 @@ def wrong_trees(process: Process) -> Iterator[str]:
     for partition, tree in trees.by_partition.items():
         look = partial(rebuilt, process.engine, trees.seed, partition)
         right = looked(process, look)
+        counts = tree.buckets()
+        if right is not None and not counts.is_partial and counts != right.buckets():
+            yield f"{process.name} has wrong counts of the buckets in partition {partition}"
         if right is not None and tree != right:
             yield (
                 f"{process.name} has a wrong tree of partition {partition}: it counts {tree.rows} "

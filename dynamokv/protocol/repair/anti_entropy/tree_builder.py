@@ -103,6 +103,10 @@ class TreeBuilder(BackgroundTask):
                 return trees.begin(partition)
         if now < self._check_at or not trees.by_partition:
             return None
+        # A tree that was saved without the counts of its buckets gets them by a verification.
+        for partition, tree in trees.by_partition.items():
+            if tree.lacks_buckets:
+                return trees.begin(partition)
         if (interval := self.state.settings.tree_check_interval) is None:
             return self._begin_slot(now)
         self._check_at = now + interval

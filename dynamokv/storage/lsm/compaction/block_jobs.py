@@ -18,6 +18,7 @@ from dynamokv.limits import KiB
 from dynamokv.merkle.tree import Tree
 from dynamokv.ports import Row
 from dynamokv.records import record as records
+from dynamokv.records.bucket_counts import BucketCounts
 from dynamokv.storage.lsm.compaction.jobs import Export, Ingest
 from dynamokv.storage.lsm.compaction.merge import merge
 from dynamokv.storage.lsm.sstable.table import LargeValues, Table, loaded
@@ -55,6 +56,7 @@ def check(job: Ingest, block: Block) -> tuple[list[Row], BlockSummary]:
     """
     keys, found = decode_block(block)
     tree = Tree(job.tree_seed)
+    buckets = BucketCounts()
     latest = 0
     has_own = False
     for key, record in zip(keys, found, strict=True):
@@ -62,11 +64,13 @@ def check(job: Ingest, block: Block) -> tuple[list[Row], BlockSummary]:
         latest = max(latest, *context.values(), 0)
         has_own |= job.actor in context
         tree.replace(key, 0, records.digest(record))  # 0: the key had no digest before
+        buckets.replace(key, None, record)
     summary = BlockSummary(
         tree=tree.encode(),
         rows=len(keys),
         passing=sum(map(records.is_passing, found)),  # tombstones, and values that expire
         latest=latest,
         has_own=has_own,
+        buckets=buckets.encode(),
     )
     return list(zip(keys, found, strict=True)), summary

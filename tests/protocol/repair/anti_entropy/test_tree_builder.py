@@ -9,8 +9,11 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.errors import CorruptionError
+from dynamokv.merkle.tree import Tree
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.repair.anti_entropy.tree_builder import PASS_MS, TreeBuilder
+from dynamokv.protocol.repair.anti_entropy.tree_builder import PASS_MS, POLL_SECONDS, TreeBuilder
+from dynamokv.protocol.replica.trees import PartitionTree
+from dynamokv.records.bucket_counts import BucketCounts
 from dynamokv.records.keys import name_of, row_key
 from tests.protocol.single_node import ELSE, NOW, SingleNode, of, record
 from tests.simulation.campaign.trees import rebuilt
@@ -68,6 +71,16 @@ def test_large_partitions_take_several_steps_in_which_others_write() -> None:
     lone.durable()
     assert all_right(lone)
     assert lone.state.trees.rows(3) >= 3 * limits.TREE_STEP_ROWS
+
+
+def test_a_tree_that_was_saved_without_the_counts_of_its_buckets_gets_them_soon() -> None:
+    lone = SingleNode()
+    trees = lone.state.trees
+    trees.restore(3, PartitionTree(Tree(trees.seed), buckets=BucketCounts(is_partial=True)))
+    lone.after(POLL_SECONDS)
+    lone.after(limits.TREE_STEP_SECONDS)
+    assert not trees.by_partition[3].lacks_buckets
+    assert not lone.state.counters["tree_mismatches"]
 
 
 def test_a_tick_is_due_while_there_is_something_to_build() -> None:

@@ -276,7 +276,7 @@ def test_a_tree_that_was_dropped_has_no_notes(at: int, rebuilt: bool) -> None:
 def test_a_block_of_a_stream_ends_the_notes() -> None:
     tree = trees.PartitionTree(Tree(1))
     tree.begin_notes()
-    tree.take_block(BlockSummary(Tree(1).encode(), 0, 0, 0, False))
+    tree.take_block(BlockSummary(Tree(1).encode(), 0, 0, 0, False, b"\0"))
     assert tree.notes() is None
 
 

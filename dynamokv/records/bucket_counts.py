@@ -1,0 +1,155 @@
+"""Row counts for each bucket of one partition, so that a count or a listing need not scan it.
+
+A bucket has up to three *groups* of rows, each named by the prefix that its names share: the items
+of its ordered buckets, its counters, and its other keys. A group's *tally* is one number, the sum
+of its rows' weights modulo 2^128. It has four fields of 32 bits, from the highest::
+
+    sum of the hashes of the live keys | live rows | uncertain rows | all rows
+
+A row is *live* if it has one version, which does not expire. It is *uncertain* if it is neither
+live nor a tombstone: it expires, has siblings, or is an atomic key that is held or was deleted.
+Only the reader of such a row can tell whether its key exists.
+
+Rules:
+    - A tally depends only on the rows, so changes may be added in any order.
+    - Equal numbers of live rows do not show that two replicas have the same keys. Equal sums of
+      their hashes do, well enough for a count.
+    - At most ``GROUPS_MAX`` groups are counted. Once one was left out, the counts are *partial*,
+      and take no further group: its earlier rows would be missing from its tally.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from xxhash import xxh32_intdigest
+
+from dynamokv.records.key_kinds import COUNTERS, ITEMS
+from dynamokv.records.keys import ROW_PREFIX_BYTES, bucket_prefix, row_key
+from dynamokv.records.record import is_passing, last_expiry_ms, lasting_value
+
+GROUPS_MAX: Final = 256
+"""So many groups take about as much memory as the partition's Merkle tree, 25 KB."""
+
+_MARKS: Final = ITEMS, COUNTERS
+_TALLY_BYTES: Final = 16
+_MASK: Final = (1 << 8 * _TALLY_BYTES) - 1
+_FIELD: Final = (1 << 32) - 1
+_ROW: Final = 1
+_UNCERTAIN: Final = 1 << 32
+_ANY_UNCERTAIN: Final = _FIELD * _UNCERTAIN
+_LIVE_SHIFT: Final = 64
+_LIVE: Final = 1 << _LIVE_SHIFT
+_HASH_SHIFT: Final = 96
+
+
+class BucketCounts:
+    """The tallies of one partition in one store.
+
+    Attributes:
+        is_partial: a group that has no tally may have rows all the same.
+    """
+
+    __slots__ = ("_tallies", "is_partial")
+
+    def __init__(self, *, is_partial: bool = False) -> None:
+        self.is_partial = is_partial
+        self._tallies: dict[bytes, int] = {}
+
+    @property
+    def is_blank(self) -> bool:
+        """Whether nothing is known of any group."""
+        return self.is_partial and not self._tallies
+
+    def replace(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
+        """Count the change of a row from the record ``old`` to ``new``. Their heads are enough."""
+        if change := _weight(key, new) - _weight(key, old):
+            self._add(_group_of(key), change)
+
+    def add(self, other: BucketCounts) -> None:
+        """Add the counts of further rows."""
+        for group, tally in other._tallies.items():
+            self._add(group, tally)
+        if other.is_partial:
+            self.is_partial = True
+            self._tallies = {at: it for at, it in self._tallies.items() if at in other._tallies}
+
+    def _add(self, group: bytes, change: int) -> None:
+        tallies = self._tallies
+        if group not in tallies and (self.is_partial or len(tallies) >= GROUPS_MAX):
+            self.is_partial = True
+        elif tally := (tallies.get(group, 0) + change) & _MASK:
+            tallies[group] = tally
+        else:
+            del tallies[group]
+
+    def may_have(self, groups: tuple[bytes, ...]) -> bool:
+        """Whether any of these groups may have a row, be it a tombstone."""
+        return self.is_partial or not self._tallies.keys().isdisjoint(groups)
+
+    def live(self, keys: bytes, items: bytes) -> int | None:
+        """The two highest fields of the sum of two groups, a bucket's keys and its items. None if
+        only a scan can tell which of them exist."""
+        tallies = self._tallies
+        if self.is_partial and not (keys in tallies and items in tallies):
+            return None
+        total = tallies.get(keys, 0)
+        if items in tallies:
+            total = total + tallies[items] & _MASK
+        return None if total & _ANY_UNCERTAIN else total >> _LIVE_SHIFT
+
+    def __eq__(self, other: object) -> bool:
+        if not isinstance(other, BucketCounts):
+            return NotImplemented
+        return (self.is_partial, self._tallies) == (other.is_partial, other._tallies)
+
+    def encode(self) -> bytes:
+        """``is_partial`` u8, and for each group: length of its name u8 | name | tally u128."""
+        groups = sorted(self._tallies.items())
+        entries = [bytes((len(at),)) + at + it.to_bytes(_TALLY_BYTES) for at, it in groups]
+        return bytes((self.is_partial,)) + b"".join(entries)
+
+    @classmethod
+    def decode(cls, data: bytes) -> BucketCounts:
+        """Raises ``ValueError`` if the bytes end too early."""
+        counts = cls(is_partial=data[:1] != b"\0")
+        at = 1
+        while at < len(data):
+            end = at + 1 + data[at]
+            counts._tallies[data[at + 1 : end]] = int.from_bytes(data[end : end + _TALLY_BYTES])
+            at = end + _TALLY_BYTES
+        if at != len(data):
+            raise ValueError("the saved counts of the buckets end too early")
+        return counts
+
+
+def keys_in(live: Iterable[int | None]) -> int:
+    """The number of keys in these results of ``BucketCounts.live``."""
+    return sum([it & _FIELD for it in live if it])
+
+
+def groups_with(prefix: bytes) -> tuple[bytes, ...]:
+    """The groups that can have names with this prefix; none if it names no whole bucket."""
+    row = row_key(0, prefix)
+    bucket = bucket_prefix(row + b"\0")[ROW_PREFIX_BYTES:]
+    if not prefix.startswith(bucket):
+        return ()
+    group = _group_of(row)
+    return (bucket, bucket + ITEMS, bucket + COUNTERS) if group == bucket else (group,)
+
+
+def _group_of(key: bytes) -> bytes:
+    bucket = bucket_prefix(key)
+    if key.startswith(_MARKS, end := len(bucket)):
+        bucket += ITEMS if key.startswith(ITEMS, end) else COUNTERS
+    return bucket[ROW_PREFIX_BYTES:]
+
+
+def _weight(key: bytes, record: bytes | None) -> int:
+    if record is None:
+        return 0
+    if lasting_value(record) is not None:
+        return _ROW + _LIVE + (xxh32_intdigest(key) << _HASH_SHIFT)
+    is_tombstone = not record or (is_passing(record) and not last_expiry_ms(record))
+    return _ROW if is_tombstone else _ROW + _UNCERTAIN
