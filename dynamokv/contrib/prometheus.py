@@ -10,12 +10,16 @@
 Rules:
     - Names have their unit, and labels have few values: states, causes, regions and the names of
       counters, never keys, addresses or ids.
+    - Any worker of a web server may answer a scrape. So the histogram of a caller has its pid as a
+      label. Otherwise Prometheus would take the counts of different workers for one that jumps.
     - Nothing is measured for this. A member is asked when it is scraped.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Mapping
+from itertools import accumulate
 from typing import Any, Final
 
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
@@ -27,7 +31,13 @@ from dynamokv.wire.status import Status
 try:
     from prometheus_client import CollectorRegistry, generate_latest
     from prometheus_client.exposition import CONTENT_TYPE_LATEST
-    from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
+    from prometheus_client.metrics_core import (
+        CounterMetricFamily,
+        GaugeMetricFamily,
+        HistogramMetricFamily,
+        Metric,
+    )
+    from prometheus_client.utils import floatToGoString
 except ImportError as error:
     text = "metrics for Prometheus need prometheus-client: pip install 'dynamokv[metrics]'"
     raise type(error)(text, name=error.name) from error
@@ -177,6 +187,12 @@ def families(status: Status, metrics: Mapping[str, Any]) -> Iterator[Metric]:
             # Any worker may answer a scrape, so its own latency must not hide that of its member.
             value = max(metrics[key], metrics.get(f"member_{key}") or 0)
             yield GaugeMetricFamily(PREFIX + name, text, value)
+    if latencies := metrics.get("latencies"):
+        text = "Latency at the member, of its own calls and of requests of workers and clients."
+        yield _histogram("latency_seconds", text, latencies)
+    if latencies := metrics.get("caller_latencies"):
+        text = "Latency of the calls of this client or worker, with its local reads."
+        yield _histogram("caller_latency_seconds", text, latencies, pid=str(os.getpid()))
     for name, text in COUNTERS.items():
         yield CounterMetricFamily(PREFIX + name, text, metrics.get(name, 0))
     events = CounterMetricFamily(
@@ -187,6 +203,18 @@ def families(status: Status, metrics: Mapping[str, Any]) -> Iterator[Metric]:
     for name, count in sorted(metrics["counters"].items()):
         events.add_metric([name], count)
     yield events
+
+
+def _histogram(
+    name: str, text: str, by_operation: Mapping[str, Mapping[str, Any]], **labels: str
+) -> Metric:
+    family = HistogramMetricFamily(PREFIX + name, text, labels=["operation", *labels])
+    for operation, histogram in by_operation.items():
+        bounds = sorted(histogram["calls"], key=float)
+        calls = accumulate(histogram["calls"][bound] for bound in bounds)
+        buckets = [*zip(map(floatToGoString, bounds), calls, strict=True)]
+        family.add_metric([operation, *labels.values()], buckets, histogram["seconds"])
+    return family
 
 
 def _regions(regions: Mapping[str, Mapping[str, Any]]) -> Iterator[Metric]:

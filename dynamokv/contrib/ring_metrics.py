@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections import defaultdict
+from collections import Counter, defaultdict
 from typing import Any, Final
 
 from dynamokv.config import ClientConfig
@@ -44,6 +44,8 @@ BY_MEMBER: Final = (
 )  # fmt: skip
 """Figures that the live page shows for each running member."""
 
+_NO_CALLS: Final = {"calls": {}, "seconds": 0.0}
+
 
 def is_client(store: object) -> bool:
     """Whether any member of the ring may answer this store's ``metrics()``."""
@@ -57,6 +59,7 @@ class RingMetrics:
         self._last: dict[str, dict[str, Any]] = {}
         self._totals: defaultdict[str, float] = defaultdict(int)
         self._events: defaultdict[str, float] = defaultdict(int)
+        self._latencies: dict[str, dict[str, Any]] = {}
         self._reading = threading.Lock()
         self._reading_async = asyncio.Lock()
 
@@ -88,6 +91,10 @@ class RingMetrics:
             self._totals[name] += _increase(before.get(name, 0), now.get(name, 0))
         for name, count in now["counters"].items():
             self._events[name] += _increase(before["counters"].get(name, 0), count)
+        for operation, histogram in now.get("latencies", {}).items():
+            earlier = before.get("latencies", {}).get(operation, _NO_CALLS)
+            total = self._latencies.get(operation, _NO_CALLS)
+            self._latencies[operation] = _with_increase(total, earlier, histogram)
         self._last[node_id] = now
         return node_id
 
@@ -110,6 +117,8 @@ class RingMetrics:
             "cache_hit_rate": min(figures("cache_hit_rate"), default=None),
             **{name: self._last[answered].get(name, 0) for name in OWN},
             **self._totals,
+            "latencies": dict(self._latencies),
+            "caller_latencies": self._last[answered].get("caller_latencies", {}),
             "counters": dict(self._events),
             "members": {one["node_id"]: {it: one.get(it) for it in BY_MEMBER} for one in found},
         }
@@ -122,6 +131,20 @@ def _running(status: Status) -> set[str]:
 def _requests(status: Status) -> int:
     """A client asks the members in turn, but other calls may take turns in between."""
     return min(REQUESTS_MAX, 2 * len(status["members"]) + 1)
+
+
+def _with_increase(
+    total: dict[str, Any], before: dict[str, Any], now: dict[str, Any]
+) -> dict[str, Any]:
+    """A histogram, with the calls that a member has added between two of its own."""
+    calls = Counter(now["calls"])
+    if calls >= Counter(before["calls"]):
+        calls.subtract(before["calls"])
+    else:
+        before = _NO_CALLS  # the member has restarted
+    calls.update(total["calls"])
+    seconds = _increase(before["seconds"], now["seconds"])
+    return {"calls": dict(calls), "seconds": total["seconds"] + seconds}
 
 
 def _increase(before: float, now: float) -> float:

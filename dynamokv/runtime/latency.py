@@ -1,6 +1,8 @@
-"""Latency percentiles over a sliding window of the last calls, sorted only when they are read.
+"""Latencies: percentiles over a sliding window of the last calls, and histograms of all calls.
 
 Rules:
+    - A call only appends its duration to a list. A timer sorts those into the window and the
+      histogram, many at a time, and so does whoever reads them.
     - A call is timed where its caller waits. So it counts whichever way it takes: through the event
       loop, directly to a member, or to the table of local reads.
     - A member also times each request of a worker or client, from its arrival to its answer.
@@ -10,8 +12,11 @@ Rules:
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import OrderedDict, deque
 from collections.abc import Iterable
+from math import inf
+from threading import Lock
 from typing import Any, Final
 
 from dynamokv import limits
@@ -21,6 +26,16 @@ from dynamokv.wire.schema import Trait, having, is_write
 WINDOW = 4096
 """Calls in the window. A p99 is then based on the 40 slowest."""
 
+BOUNDS: Final = (
+    0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0,
+    10.0, inf,
+)  # fmt: skip
+"""The upper bounds of a histogram's buckets, in seconds: from a local read to twice the default
+timeout. Histograms add up only if their bounds are equal, so these must not change."""
+
+COUNT_SECONDS: Final = 0.5
+"""Time between two runs of ``Latencies.count``."""
+
 KEY_CALLS: Final = having(Trait.MEASURED)
 """The requests that are reads or writes. Others, such as the pages of a listing, are neither."""
 
@@ -29,28 +44,63 @@ _ATOMIC: Final = having(Trait.ATOMIC)
 
 
 class Window:
-    """The last ``WINDOW`` durations, in seconds."""
+    """The last ``WINDOW`` durations, and a histogram of all, in seconds. Any thread may use it."""
 
-    __slots__ = ("add", "samples")
+    __slots__ = ("_counting", "_latest", "_new", "_totals", "add")
 
     def __init__(self) -> None:
-        self.samples: deque[float] = deque(maxlen=WINDOW)
-        self.add = self.samples.append
+        self._new: list[float] = []
+        self.add = self._new.append
+        self._latest: deque[float] = deque(maxlen=WINDOW)
+        self._totals = [0] * len(BOUNDS), 0.0  # replaced as a whole, so that readers need no lock
+        self._counting = Lock()
+
+    @property
+    def samples(self) -> deque[float]:
+        """The last durations."""
+        self.count()
+        return self._latest
 
     def percentile(self, fraction: float) -> float:
         """The duration that this fraction of the window did not exceed; 0.0 when it is empty."""
         return percentile(self.samples.copy(), fraction)  # other threads may be adding
+
+    def histogram(self) -> dict[str, Any]:
+        """The ``calls`` in each bucket, by its upper bound as text, and the sum of ``seconds``."""
+        self.count()
+        calls, seconds = self._totals
+        return {"calls": dict(zip(map(str, BOUNDS), calls, strict=True)), "seconds": seconds}
+
+    def count(self) -> None:
+        """Move the new durations into the window and the histogram."""
+        if not self._new or self._counting.locked():
+            return  # a signal handler, or a forked child, would wait for the lock forever
+        with self._counting:
+            new = self._new[:]
+            del self._new[: len(new)]
+            self._latest += new[-WINDOW:]
+            calls, seconds = self._totals
+            calls = calls[:]
+            # Only local reads come in great numbers, and they all belong in the first bucket.
+            quickest = BOUNDS[0]
+            slower = [it for it in new if it > quickest]
+            calls[0] += len(new) - len(slower)
+            for duration in slower:
+                calls[bisect_left(BOUNDS, duration)] += 1
+            self._totals = calls, seconds + sum(new)
 
 
 class Latencies:
     """The latencies of the reads and writes of one process.
 
     Attributes:
+        of_member: the process is a member, so they include the requests of others.
         unanswered: the requests of clients, by client and id. Each has its window, the time of its
             arrival, and the time after which no answer is expected.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, of_member: bool) -> None:
+        self.of_member = of_member
         self.reads = Window()
         self.writes = Window()
         self.unanswered: OrderedDict[tuple[bytes, int], tuple[Window, float, float]] = OrderedDict()
@@ -63,6 +113,15 @@ class Latencies:
             self.writes.add(seconds)
         elif kind in KEY_CALLS:
             self.reads.add(seconds)
+
+    def count(self) -> None:
+        """Sort in the new durations, so that they take no more memory."""
+        self.reads.count()
+        self.writes.count()
+
+    def histograms(self) -> dict[str, dict[str, Any]]:
+        """``Window.histogram`` of the reads, and of the writes."""
+        return {"read": self.reads.histogram(), "write": self.writes.histogram()}
 
     def on_request(self, client: bytes, request: Any, now: float) -> None:
         """A read or write of a client has arrived."""

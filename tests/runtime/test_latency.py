@@ -33,3 +33,16 @@ def test_the_window_slides() -> None:
     window.add(1.0)
     assert window.percentile(1.0) == 1.0
     assert len(window.samples) == WINDOW
+
+
+def test_the_histogram_counts_every_call_once() -> None:
+    window = Window()
+    for duration in [0.0001] * 3 * WINDOW + [0.00011, 0.001, 11.0]:
+        window.add(duration)
+    window.count()
+    window.add(0.001)
+    found = window.histogram()
+    calls = {bound: count for bound, count in found["calls"].items() if count}
+    assert calls == {"0.0001": 3 * WINDOW, "0.00025": 1, "0.001": 2, "inf": 1}
+    assert found["seconds"] == pytest.approx(3 * WINDOW * 0.0001 + 11.00211)
+    assert window.histogram() == found

@@ -35,11 +35,14 @@ def with_own_metrics(metrics: dict[str, Any], session: Access, scope: Scope) -> 
     }
 
 
-def _latencies(metrics: dict[str, Any], session: Access) -> dict[str, float]:
+def _latencies(metrics: dict[str, Any], session: Access) -> dict[str, Any]:
     """The member's latencies under names of their own. A worker or client that has made calls
     reports how long it has waited, which includes the way to the member and its local reads."""
-    found = {f"member_{name}": metrics[name] for name in LATENCIES}
+    found: dict[str, Any] = {f"member_{name}": metrics[name] for name in LATENCIES}
+    found["caller_latencies"] = {}
     if (own := session.own_latencies()) is not None:
+        if not own.of_member:
+            found["caller_latencies"] = own.histograms()
         for name, window in zip(LATENCIES, (own.reads, own.writes), strict=True):
             if window.samples:
                 found[name] = window.percentile(0.99)

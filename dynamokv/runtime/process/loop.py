@@ -30,6 +30,7 @@ from dynamokv.runtime.calls.batcher import LOAD_CALLS
 from dynamokv.runtime.calls.observer import CallObserver
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.executor import Executor
+from dynamokv.runtime.latency import COUNT_SECONDS
 from dynamokv.runtime.process.key_files import ProcessKeys
 from dynamokv.runtime.process.link_check import LinkCheck
 from dynamokv.runtime.process.long_rounds import ServedInLongRounds
@@ -200,6 +201,7 @@ class Runtime(ServedInLongRounds):
         """``start``, without the wait."""
         self.on_drained = self._on_drained_at_start
         self.background.watch_lag()  # measures ``loop_lag``, which each ``Tick`` carries
+        self.background.every("latencies", COUNT_SECONDS, self.latencies.count)
         self.executor.perform(self.core.start())
         self.flush()
         SeedLookUps(self.state, self.transport.names, self._on_seed).start(self.background)

@@ -100,6 +100,7 @@ def metrics_of(
         "version": VERSION,
         "read_latency_p99": latencies.reads.percentile(0.99),
         "write_latency_p99": latencies.writes.percentile(0.99),
+        "latencies": latencies.histograms(),
         "cache_hit_rate": _hit_rate(state, storage),
         "storage_used": _bytes(storage),
         "storage_used_fraction": fraction,

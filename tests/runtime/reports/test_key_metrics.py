@@ -177,18 +177,18 @@ def test_local_reads_of_a_worker_count_as_reads_and_as_hits(kind, tmp_path):
         dynamokv.join(data_dir=tmp_path, shared="attach") as worker,
     ):
         WRITES[kind](worker, "key")
-        samples = session_of(worker).own_latencies().reads.samples
+        reads = session_of(worker).own_latencies().reads
 
         def are_all_local():
-            samples.clear()
+            reads.samples.clear()
             before = member.metrics()["local_reads"]["hits"]
             for _ in range(100):
                 READS[kind](worker, "key")
-            assert len(samples) == 100
+            assert len(reads.samples) == 100
             return member.metrics()["local_reads"]["hits"] == before + 100
 
         until(are_all_local, "the worker reads locally")
-        assert worker.metrics()[READ] == max(samples) > 0
+        assert worker.metrics()[READ] == max(reads.samples) > 0
         assert worker.metrics()["cache_hit_rate"] == 1
 
 
