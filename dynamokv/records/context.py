@@ -8,6 +8,7 @@ wrong checksum is refused::
     of a read     kind u8 = 1 | checksum 8 bytes | context entries
     of a write    kind u8 = 2 | checksum 8 bytes | dot 16 bytes | context entries
     of a copy     kind u8 = 7 | the rest of the token of a read
+    of a rewrite  kind u8 = 4 | the rest of the token of a read
 
 The token of a write covers the context that the client sent, and the write itself. It does not
 cover siblings that the coordinator kept, because the client has not seen them. The dot of the write
@@ -16,6 +17,9 @@ actor.
 
 A restore or an import copies siblings that a ring has held already, so its token says that
 ``sibling_cap`` does not apply. Members before feature level 20 refuse that token.
+
+A rewrite stores a value again in another form, so its token asks for a version that is older than
+any concurrent write. Members of 0.9.0 refuse that token.
 
 The members share the key of the checksum. It is part of the topology record, and never sent to
 clients.
@@ -32,7 +36,9 @@ from dynamokv.types import ACTOR_BYTES, Actor
 
 READ_TOKEN = b"\x01"
 WRITE_TOKEN = b"\x02"
-COPY_TOKEN = b"\x07"  # no single flipped bit makes it of another kind
+# No single flipped bit makes one of these a token of another kind.
+COPY_TOKEN = b"\x07"
+REWRITE_TOKEN = b"\x04"
 SEAL_BYTES = 8
 DOT_BYTES = ACTOR_BYTES + 8
 
@@ -69,6 +75,11 @@ def for_copy(token: bytes) -> bytes:
     return COPY_TOKEN + token[1:]
 
 
+def for_rewrite(token: bytes) -> bytes:
+    """The token of a rewrite, which replaces what this token of a read does."""
+    return REWRITE_TOKEN + token[1:]
+
+
 def context_in(token: bytes) -> Context:
     """The context of a token from ``token_of``. Its checksum is not verified."""
     return records.decode_context(token[_HEAD_BYTES:])
@@ -92,7 +103,7 @@ def open_token(token: bytes, row_key: bytes, context_key: bytes) -> Context:
     Raises:
         ValueError: the token is damaged, forged, or belongs to another key or ring.
     """
-    if token[:1] == COPY_TOKEN:
+    if token[:1] in (COPY_TOKEN, REWRITE_TOKEN):
         token = READ_TOKEN + token[1:]
     kind = token[:1]
     seal = token[1:_HEAD_BYTES]

@@ -1,8 +1,8 @@
 """The rewrite of one key, beside the application's own writes.
 
 An atomic key is written by compare-and-set. An ordinary key has no such write: a concurrent one
-becomes a sibling, and the rewritten old value may be the newer of the two. So the key is read
-again, and if it has such siblings, they take the place of the rewritten value.
+becomes a sibling. So the rewritten version keeps the time of the one that it replaces, and the
+resolver ``latest`` shows the concurrent write, at any moment.
 
 Rules:
     - A key whose stored form is right already is only read. So a repeated rewrite is cheap, and
@@ -13,18 +13,25 @@ Rules:
 
 from __future__ import annotations
 
+from contextlib import suppress
+from typing import Final
+
+from dynamokv import errors
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic.updates import Attempts
 from dynamokv.api.plumbing import calls, updates
 from dynamokv.api.plumbing.calls import Call, Scope
-from dynamokv.api.plumbing.replies import receipt_in
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.rewrites.forms import NewForms, is_same
 from dynamokv.api.serializers.values import decode_value
 from dynamokv.api.typed.revisions import revised, unknown_in
-from dynamokv.causality.vector_clock import Dot
+from dynamokv.causality.vector_clock import Version
 from dynamokv.records import evictable
+from dynamokv.records.context import for_rewrite
 from dynamokv.records.set_values import SET_HEADER
+
+WRITES_MAX: Final = 16
+"""Of one ordinary key. A concurrent ``update`` wins, and keeps the fields that it has read."""
 
 
 class AtomicRewrite:
@@ -62,50 +69,49 @@ class OrdinaryRewrite:
         self._untyped = scope.untyped()
         self._forms = forms
         self._key = key
-        # The value of its last request, which may have failed; empty for a delete.
-        self._written: bytes | None = None
-        self._is_own: dict[Dot, bool] = {}  # for each version that it has read
+        self._has_written = False
 
     def run(self) -> Call[bool]:
         """Whether the key was written. It may be run again after an error."""
-        scope = self._scope
-        while True:
-            versions, context = yield from updates.versions_of(scope, self._key)
-            for version in versions:
-                self._is_own.setdefault(version.dot, version.value == self._written)
-            if not (others := [it for it in versions if not self._is_own[it.dot]]):
-                return bool(self._written)
-            has_raced = len(others) < len(versions)
-            shown = calls.shown_versions(scope, others, scope.clock.wall_ms())
-            if not shown and has_raced:
-                self._written = b""
-                yield from calls.delete(calls.writing(scope), self._key, context)
-                continue
-            if not shown or any(it.value.startswith(SET_HEADER) for it in shown):
-                return False
-            stored = [it.value for it in shown]
-            plain = self._forms.plain_of(self._resolved(stored, context))
-            is_alone = len(stored) == 1 and not has_raced
-            if is_alone and is_same(plain, decode_value(stored[0], self._untyped.serializer)):
-                return bool(self._written)
-            target = self._untyped.evicting(stored[0].startswith(evictable.HEADER))
-            yield from self._write(target, plain, calls.last_expiry_ms(shown), context)
-
-    def _resolved(self, stored: list[bytes], context: bytes) -> object:
-        """The value that a read shows for these siblings, with their unknown fields."""
-        scope = self._scope
-        values = [decode_value(it, scope.serializer) for it in stored]
-        unknown = unknown_in(scope.serializer, stored, values, scope.resolver)
-        value = scope.show(scope.name(self._key), values, context)
-        if unknown:
-            unknown.prefer(value)
-        return revised(value, unknown)
-
-    def _write(self, target: Scope, plain: object, expires_ms: int, context: bytes) -> Call[None]:
-        options = calls.writing(target)._replace(
-            ttl_ms=0, expires_ms=expires_ms, keeps_expiry=bool(expires_ms)
+        for _ in range(WRITES_MAX):
+            versions, context = yield from updates.versions_of(self._scope, self._key)
+            if (write := self._write_for(versions, for_rewrite(context))) is None:
+                return self._has_written
+            try:
+                with suppress(errors.TooManySiblings):  # concurrent writes, which are read next
+                    yield from write
+                    self._has_written = True
+            except errors.InvalidContext:
+                raise errors.UpgradeRequired(
+                    "rewrite() of an ordinary bucket needs this release on every member: upgrade "
+                    "the others, and call it again"
+                ) from None
+        raise errors.Overloaded(
+            f"concurrent writes have brought back the old form of the key {self._key!r:.80} "
+            f"{WRITES_MAX} times: call rewrite() again, once all processes have the new class and "
+            "the key is less busy"
         )
-        request = calls.put_request(options, self._key, plain, context)
-        [self._written] = request.values
-        reply = yield from calls.write(target, request.names, request)
-        receipt_in(reply, 0.0, request)  # raises for a failure
+
+    def _write_for(self, versions: list[Version], token: bytes) -> Call[object] | None:
+        """The write that leaves only the newest of these versions, in its new form. None if the key
+        needs none."""
+        scope = self._scope
+        wall_ms = scope.clock.wall_ms()
+        alive = [it for it in versions if it.alive(wall_ms)]
+        if not alive or any(it.value.startswith(SET_HEADER) for it in alive):
+            return None
+        newest = versions[0]
+        if newest is not alive[0]:  # a delete or an expiry hides the others
+            return calls.delete(calls.writing(scope), self._key, token)
+        value = decode_value(newest.value, scope.serializer)
+        unknown = unknown_in(scope.serializer, [newest.value], [value])
+        plain = self._forms.plain_of(revised(value, unknown))
+        # Siblings may have an old form, until a write of this call has replaced them.
+        is_settled = len(alive) == 1 or self._has_written
+        if is_settled and is_same(plain, decode_value(newest.value, self._untyped.serializer)):
+            return None
+        target = self._untyped.evicting(newest.value.startswith(evictable.HEADER))
+        options = calls.writing(target)._replace(
+            ttl_ms=0, expires_ms=newest.expires_ms, keeps_expiry=bool(newest.expires_ms)
+        )
+        return calls.put(options, self._key, plain, token)

@@ -25,6 +25,7 @@ from dynamokv.api.plumbing.key_errors import name_key
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.rewrites.forms import NewForms
 from dynamokv.api.rewrites.items import AtomicRewrite, OrdinaryRewrite
+from dynamokv.api.siblings.resolvers import latest
 from dynamokv.records.key_kinds import KeyKind, kind_of
 from dynamokv.records.keys import atomic_name
 
@@ -33,16 +34,16 @@ Progress: TypeAlias = Callable[[str], object] | None
 KEYS_AT_ONCE: Final = limits.TRANSACTIONS_AT_ONCE
 """In a bucket with indexes, each write is a transaction."""
 
-NO_RESOLVER: Final = (
-    "rewrite() of an ordinary bucket needs a resolver, as update() does, because it replaces the "
-    "siblings of each key by one value. Nothing was written. Pass the resolver of the bucket's "
-    'readers to kv.bucket(), also if that is "latest"'
+NOT_LATEST: Final = (
+    'rewrite() of an ordinary bucket needs resolver="latest", because it keeps only the newest '
+    "value of each key. Nothing was written. Pass that to kv.bucket() if all readers use it. Any "
+    "other resolver would merge the old value into a concurrent put, or undo a delete: then keep a "
+    "class that reads both forms, or change each key by update()"
 )
 
 _OF_THE_VALUE: Final = (
     errors.SerializationError,
     errors.ValueTooLarge,
-    errors.SiblingsError,
     errors.UniqueViolation,
 )
 
@@ -61,8 +62,8 @@ class Rewrite:
         if scope.intercept:
             session.running()  # raises, because a transaction cannot list keys
         self._is_atomic = scope.prefix >= atomic_name(b"", b"")
-        if not (self._is_atomic or scope.chose_resolver):
-            raise errors.UsageError(NO_RESOLVER)
+        if not (self._is_atomic or (scope.chose_resolver and scope.resolver is latest)):
+            raise errors.UsageError(NOT_LATEST)
         if progress is not None and (not callable(progress) or iscoroutinefunction(progress)):
             raise errors.UsageError(
                 f"progress must be a plain function, not {errors.repr_of(progress):.60}"

@@ -9,7 +9,8 @@ from uuid import UUID
 import pytest
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter
 
-from dynamokv import Index, InvalidValue, UsageError
+from dynamokv import Index, InvalidValue, Overloaded, UpgradeRequired, UsageError
+from dynamokv.api.plumbing import updates
 from dynamokv.api.plumbing.atomic_request import ask
 from dynamokv.api.plumbing.updates import versions_of
 from dynamokv.api.rewrites.forms import NewForms
@@ -87,7 +88,7 @@ def test_sets_and_counters_of_the_bucket_are_left_alone(ring):
     kv = ring[0]
     kv.sets("users").add("tags", "a")
     kv.counters("users").incr("visits")
-    assert kv.bucket("users", type=User, resolver="union").rewrite() == 0
+    assert kv.bucket("users", type=User, resolver="latest").rewrite() == 0
     assert (kv.sets("users").get("tags"), kv.counters("users").get("visits")) == ({"a"}, 1)
 
 
@@ -149,17 +150,48 @@ def test_concurrent_writes_and_deletes_win(ring, users, monkeypatch, names):
     assert other.get("a") == (names[-1] and {"name": names[-1], "plan": "free"})
 
 
-def test_siblings_are_resolved_and_an_item_that_is_removed_meanwhile_stays_so(ring, monkeypatch):
-    plain = ring[0].bucket("carts")
-    siblings(plain, "a", {"items": [1], "fax": 0}, {"items": [2]})
-    siblings(plain, "b", {"items": [1], "fax": 0})
-    carts = ring.client().bucket("carts", resolver="union")
-    assert carts.rewrite(drop=["fax"]) == 2
-    assert plain.read("a").values == [{"items": [1, 2]}]
-    plain.delete("a")
-    during_the_rewrite(monkeypatch, partial(plain.put, "b", {"more": []}))
-    carts.rewrite(drop=["items"])
-    assert plain.read("b").values == [{"more": []}]
+@pytest.mark.parametrize("age", [0.001, 600])
+@pytest.mark.parametrize("later", [{"name": "Bob"}, None])
+def test_a_death_after_an_ordinary_write_undoes_no_concurrent_one(ring, monkeypatch, later, age):
+    """The rewritten value was the newer sibling, until the call had put the other one back."""
+    plain = ring[0].bucket("users")
+    plain["a"] = OLD
+    ring.advance(age)
+
+    def die():
+        raise KeyboardInterrupt
+
+    def write_and_doom():
+        plain.put("a", later) if later else plain.delete("a")
+        monkeypatch.setattr(updates, "versions_of", lambda *_: die())
+
+    during_the_rewrite(monkeypatch, write_and_doom)
+    with pytest.raises(KeyboardInterrupt):
+        ring.client().bucket("users", type=User, resolver="latest").rewrite()
+    assert plain.get("a") == later
+    assert ring[0].bucket("users", resolver="union").get("a")["plan"] == "free"  # it was written
+
+
+def test_only_the_newest_sibling_stays(ring):
+    plain = ring[0].bucket("users")
+    siblings(plain, "a", OLD | {"name": "Bob"}, NEW)
+    assert ring[0].bucket("users", type=User, resolver="latest").rewrite() == 1
+    assert plain.read("a").values == [NEW]
+
+
+def test_a_key_that_old_writers_keep_busy_is_named(ring, monkeypatch):
+    plain = ring[0].bucket("users")
+    plain["a"] = OLD
+    during_the_rewrite(monkeypatch, *[partial(plain.put, "a", OLD)] * 100)
+    with pytest.raises(Overloaded, match="'a'"):
+        ring.client().bucket("users", type=User, resolver="latest").rewrite()
+
+
+def test_a_member_that_does_not_know_the_token_of_a_rewrite_is_named(ring, monkeypatch):
+    monkeypatch.setattr("dynamokv.api.rewrites.items.for_rewrite", lambda it: b"\x08" + it[1:])
+    ring[0].bucket("users")["a"] = OLD
+    with pytest.raises(UpgradeRequired):
+        ring[0].bucket("users", type=User, resolver="latest").rewrite()
 
 
 def test_paths_lead_through_lists_and_dicts(users):
@@ -211,8 +243,9 @@ def test_it_needs_something_to_do_a_resolver_and_no_transaction(ring):
     kv = ring[0]
     with pytest.raises(UsageError, match="type="):
         kv.atomic("users").rewrite()
-    with pytest.raises(UsageError, match="resolver"):
-        kv.bucket("users", type=User).rewrite()
+    for options in {}, {"resolver": "union"}:
+        with pytest.raises(UsageError, match="resolver"):
+            kv.bucket("users", type=User, **options).rewrite()
     with pytest.raises(UsageError, match="transaction"):
         kv.transact(lambda tx: tx[kv.atomic("users", type=User)].rewrite())
 

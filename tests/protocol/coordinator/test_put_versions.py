@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 
 from dynamokv import limits
+from dynamokv.causality.hlc import time_at
 from dynamokv.causality.vector_clock import Dot, KeyState, join
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.new_versions import CONTEXT_ENTRIES_MAX
 from dynamokv.records import record as records
-from dynamokv.records.context import for_copy, token_after, token_of
+from dynamokv.records.context import for_copy, for_rewrite, token_after, token_of
 from dynamokv.records.keys import name_of
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
@@ -181,6 +182,23 @@ def test_a_copy_may_pass_the_cap_up_to_what_a_merge_can_make(monkeypatch, most, 
     lone.hold(siblings(3))
     effects = lone.put(contexts=[for_copy(lone.token(record()))], level=ONE)
     assert reply(effects if errors else lone.durable()).errors == errors
+
+
+@pytest.mark.parametrize(
+    ("age_ms", "promised_age_ms", "new_age_ms"),
+    [(5, 60_000, 5), (600_000, 60_000, 30_000), (600_000, 20_000, 20_000)],
+)
+def test_a_rewrite_is_as_old_as_the_horizon_allows(age_ms, promised_age_ms, new_age_ms) -> None:
+    lone = SingleNode(tombstone_grace=60.0)
+    wall_ms = lone.state.clock.wall_ms()
+    lone.state.horizons.promise(time_at(wall_ms - promised_age_ms))
+    lone.hold(old := record((Actor(b"actor000"), time_at(wall_ms - age_ms), b"old")))
+    lone.put(b"concurrent", level=ONE)
+    lone.durable()
+    lone.put(b"rewritten", contexts=[for_rewrite(lone.token(old))], level=ONE, ticket=2)
+    newer, older = records.newest_first(records.encode(lone.held()))
+    assert (newer.value, older.value) == (b"concurrent", b"rewritten")
+    assert older.dot.time == time_at(wall_ms - new_age_ms)
 
 
 def test_a_put_that_does_not_raise_the_number_may_pass_the_cap() -> None:
