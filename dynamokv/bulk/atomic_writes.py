@@ -9,33 +9,38 @@ Rules:
       clock is behind. The key is then written again when that clock has caught up.
     - Unique values may have shifted since the backup: another item, the *holder*, has the saved
       value of an item. That item is *blocked*, and is written after all others, each after its
-      holder. If blocked items wait for each other in a cycle, one holder gives up its index entry.
-      It keeps its value until the others are written, so no item is ever missing.
+      holder.
+    - Blocked items that wait for each other in a cycle are written in one transaction, so no two
+      items ever share a value. If they are too many for that, one of them is deleted until the
+      others are written. A repeated restore adds it again.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
 from functools import partial
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Final
 
 from dynamokv import limits
+from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.large.heads import head_in
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.api.transactions.transactions import Transaction, repeat_until_committed
 from dynamokv.bulk.changes import PARTS, Effect, Effects, effect_of
+from dynamokv.bulk.index_forecast import IndexForecast
 from dynamokv.bulk.pace import Pacer
 from dynamokv.bulk.ring_indexes import RingIndexes
 from dynamokv.bulk.ring_rows import ask_atomic
 from dynamokv.bulk.written_names import WrittenNames
 from dynamokv.causality.hlc import wall_ms_of
-from dynamokv.errors import UniqueViolation, UsageError
+from dynamokv.errors import UniqueViolation, UsageError, ValueTooLarge
 from dynamokv.records import record as records
 from dynamokv.records.keys import split_name
 from dynamokv.util.logs import get_logger
-from dynamokv.wire.messages.atomic import Action
+from dynamokv.wire.messages.atomic import ANY_VERSION, Action
 
 FIRST_ATOMIC_KEYS: Final = 16
 """These go ahead of their batch, to show how large the values are that the ring has."""
@@ -74,15 +79,21 @@ class _AtomicBatch:
 
 
 class AtomicWrites:
-    """The atomic keys of one restore or import. With ``dry_run``, they are only compared."""
+    """The atomic keys of one restore or import. A dry run has a ``forecast``, which gets the
+    keys in place of the ring."""
 
     def __init__(
-        self, store: Internals, pace: Pacer, indexes: RingIndexes, *, dry_run: bool
+        self,
+        store: BlockingStore,
+        pace: Pacer,
+        indexes: RingIndexes,
+        forecast: IndexForecast | None,
     ) -> None:
-        self._store = store
+        self._handle = store
+        self._store = Internals(store)
         self._pace = pace
         self._indexes = indexes
-        self._dry_run = dry_run
+        self._forecast = forecast
         self._blocked: WrittenNames | None = None
         self._catch_up_seconds = CATCH_UP_SECONDS  # what is left of them
         self._has_warned = False
@@ -91,8 +102,11 @@ class AtomicWrites:
         """Write these records; those of ``replaced`` even if the ring has their keys. A part of a
         large entry replaces nothing, because it never changes, and could only lose lifetime."""
         batch = _AtomicBatch(rows, {it for it in rows.keys() & replaced if not it.startswith(PART)})
+        if self._forecast:
+            self._forecast.load_indexes({split_name(it)[0] for it in rows})
+        else:
+            self._indexes.note_items(rows)
         self._write_batch(batch)
-        self._indexes.note_items(rows)
         if self._blocked is not None:
             self._blocked.discard(rows)  # an import may repeat a key
         for name, violation in batch.violations.items():
@@ -116,15 +130,48 @@ class AtomicWrites:
             self._write_batch(batch := _AtomicBatch({name: record}, replaced={name}))
             if violation := batch.violations.get(name):
                 holder = self._holder_in(violation)
-                release = partial(self._indexes.release, violation.index, holder, name, record)
-                if holder in path and self._pace.run(release):
-                    continue
-                if holder not in path and blocked.record_of(holder):
+                if holder in path:
+                    cycle = [holder, *takewhile(holder.__ne__, reversed(path))]
+                    if self._break_cycle(cycle, blocked):
+                        continue
+                elif blocked.record_of(holder):
                     path[holder] = None
                     continue
                 self._pace.run(partial(self._indexes.refuse, name, violation))
             del path[name]
             blocked.discard([name])
+
+    def _break_cycle(self, cycle: list[bytes], blocked: WrittenNames) -> bool:
+        """Free the unique values of items that wait for each other. Returns False if one of them
+        also waits for an item that stays as it is."""
+        while len(cycle) <= limits.TRANSACTION_KEYS_MAX:
+            swap = partial(self._replace_all, cycle, blocked)
+            try:
+                self._pace.run(partial(repeat_until_committed, self._handle, swap, (), None))
+            except ValueTooLarge:
+                break
+            except UniqueViolation as violation:  # by a further unique value of one of them
+                holder = self._holder_in(violation)
+                if holder in cycle or not blocked.record_of(holder):
+                    return False
+                cycle.append(holder)
+            else:
+                return True
+        self._pace.run(partial(ask_atomic, self._store.scope, cycle[0], Action.WRITE))
+        return True
+
+    def _replace_all(self, names: list[bytes], blocked: WrittenNames, tx: Transaction) -> None:
+        """Delete these items of one bucket, and write their saved values."""
+        items = Internals(tx[self._store.adapter_bucket(split_name(names[0])[0])])
+        for name in names:
+            items.run(ask_atomic(items.scope, name, Action.WRITE))
+        for name in names:
+            saved = records.decode(blocked.record_of(name) or b"").versions[0]
+            ttl_ms = self._ttl_ms(saved.expires_ms)
+            items.run(ask_atomic(items.scope, name, Action.WRITE, saved.value, ANY_VERSION, ttl_ms))
+
+    def _ttl_ms(self, expires_ms: int) -> int:
+        return expires_ms and max(1, expires_ms - self._store.clock.wall_ms())
 
     def _holder_in(self, violation: UniqueViolation) -> bytes:
         scope = self._store.scope.atomic(violation.bucket, None, None)
@@ -178,10 +225,11 @@ class AtomicWrites:
             replaces = effect is not Effect.UNCHANGED
         # The ring has the saved value under a lower version. Writing it again raises the version.
         is_behind = found.applied and has_content and found.version < saved.dot.time
-        if self._dry_run or not (replaces or is_behind):
+        if self._forecast and replaces:
+            yield from self._forecast.note(name, saved.value)
+        if self._forecast or not (replaces or is_behind):
             return 0.0
-        expires_ms = saved.expires_ms if replaces else found.expires_ms
-        ttl_ms = max(1, expires_ms - scope.clock.wall_ms()) if expires_ms else 0
+        ttl_ms = self._ttl_ms(saved.expires_ms if replaces else found.expires_ms)
         write = ask_atomic(scope, name, Action.WRITE, saved.value, found.version, ttl_ms)
         try:
             done = yield from write

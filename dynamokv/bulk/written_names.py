@@ -51,6 +51,11 @@ class WrittenNames:
         """The record that was added with a name, if any."""
         return self._one("SELECT record FROM names WHERE name = ?", name)
 
+    def items(self) -> Iterator[tuple[bytes, bytes]]:
+        """All names in their order, with their records."""
+        with self._explained():
+            yield from self._database.execute("SELECT name, record FROM names")
+
     def _one(self, query: str, *values: bytes) -> bytes | None:
         with self._explained():
             row = self._database.execute(query, values).fetchone()

@@ -40,6 +40,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="write nothing; count what would be added, changed and deleted, and show a few",
     )
+    parser.add_argument(
+        "--accept-no-snapshot",
+        action="store_true",
+        help="take a backup that may hold half a transaction, also to replace values",
+    )
     add_share(parser, 1.0)
 
 
@@ -59,6 +64,7 @@ def run(arguments: argparse.Namespace) -> int:
             overwrite=arguments.overwrite,
             exact=arguments.exact,
             dry_run=arguments.dry_run,
+            accept_no_snapshot=arguments.accept_no_snapshot,
             share=arguments.share,
             progress=report,
         )

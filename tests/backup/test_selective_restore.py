@@ -9,7 +9,9 @@ from itertools import count
 
 import pytest
 
-from dynamokv import REPLACE_NOTHING, Index, UsageError, backup
+from dynamokv import REPLACE_NOTHING, Index, NoSnapshot, UsageError, backup, limits
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.indexes import index_catalog
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.bulk import atomic_writes, ring_writes
 from dynamokv.bulk.snapshot import RingSnapshot, SnapshotLost
@@ -100,7 +102,9 @@ def test_an_option_that_cannot_apply_is_refused(kv, place, options, named):
     assert contents(kv) == (LIVE, LIVE)
 
 
-def test_a_latest_backup_without_a_snapshot_must_be_named(kv, place, monkeypatch):
+def test_a_backup_without_a_snapshot_replaces_values_only_if_that_is_accepted(
+    kv, place, monkeypatch
+):
     def refuse(*_):
         lost = SnapshotLost("a member does not answer")
         lost.is_final = True
@@ -109,10 +113,12 @@ def test_a_latest_backup_without_a_snapshot_must_be_named(kv, place, monkeypatch
     monkeypatch.setattr(RingSnapshot, "take", refuse)
     backup.create(kv, place, share=1, accept_no_snapshot=True)
     good, torn = (it.name for it in backup.find(place))
-    with pytest.raises(UsageError, match=f"--name {good} .* --name {torn}"):
-        backup.restore(kv, place, exact=True)
+    for options in ({"keep_existing": True}, {"name": torn, "exact": True}):
+        with pytest.raises(NoSnapshot, match=f"--name {good} .* --accept-no-snapshot"):
+            backup.restore(kv, place, **options)
+    assert backup.restore(kv, place, name=torn, keep_existing=True).kept == 2 * len(LIVE)
     assert backup.restore(kv, place, bucket="notes", exact=True).unchanged == len(LIVE)
-    assert backup.restore(kv, place, name=torn, exact=True).unchanged == 2 * len(LIVE)
+    assert backup.restore(kv, place, exact=True, accept_no_snapshot=True).unchanged == 2 * len(LIVE)
     backup.restore(kv, place, name=good, exact=True)
     assert contents(kv) == (SAVED, SAVED)
 
@@ -157,12 +163,92 @@ def test_unique_values_that_have_shifted_return_in_one_run(kv, users, tmp_path, 
 
 
 @pytest.mark.slow
-def test_a_newer_item_keeps_its_unique_value_unless_the_restore_is_exact(kv, users, tmp_path):
-    fill(users, {"new": 0, "0": 1, "1": 7})
-    with pytest.raises(UsageError, match=r"left out: 2 .*'new'"):
+@pytest.mark.parametrize("transaction_keys", [2, 100])
+@pytest.mark.parametrize("step", range(0, 12, 2))
+def test_no_unique_value_is_shared_wherever_a_restore_is_killed(
+    kv, users, tmp_path, monkeypatch, step, transaction_keys
+):
+    """To undo a swap, it deleted an entry of the index, and two items had that value."""
+    monkeypatch.setattr(limits, "TRANSACTION_KEYS_MAX", transaction_keys)
+    for key, email in enumerate([1, 0, 4, 2, 3]):
+        fill(users, {str(key): email})
+    with pytest.MonkeyPatch.context() as patched, suppress(Killed):
+        kill_at(patched, step)
         backup.restore(kv, tmp_path, overwrite=True)
-    assert emails_in(users) == {"new": 0, "0": 1, "1": 7, "2": 2, "3": 3, "4": 4}
+    assert len(set(emails_in(users).values())) == len(emails_in(users)) >= 4
+    assert len(emails_in(users)) == 5 or transaction_keys == 2
+    backup.restore(kv, tmp_path, overwrite=True)
+    assert emails_in(users) == {str(it): it for it in range(5)}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_items_with_two_shuffled_unique_values_return_with_their_expiries(kv, tmp_path, seed):
+    seats = kv.atomic("seats")
+    row = seats.ordered("row")
+    for field in "ab":
+        seats.create_index(Index(field, field=field, unique=True))
+    saved = {str(it): {"a": it, "b": it} for it in range(6)}
+    row.batch_put(saved, ttl=1e6)
+    backup.create(kv, tmp_path, share=1)
+    row.clear()
+    a, b = (random.Random(seed + it).sample(range(6), 6) for it in (0, 9))
+    row.batch_put({str(it): {"a": a[it], "b": b[it]} for it in range(6)})
+    backup.restore(kv, tmp_path, overwrite=True)
+    assert dict(row.items()) == saved
+    assert not backup.restore(kv, tmp_path, overwrite=True, dry_run=True).examples
+    assert [seats.check_index(it)[1:] for it in "ab"] == [(0, 0, [])] * 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("options", "holder"),
+    [
+        ({"overwrite": True}, "'new'"),
+        ({"keep_existing": True}, "'0'"),
+        ({"exact": True, "bucket": "users", "key": "1"}, "'0'"),
+    ],
+)
+def test_a_unique_value_that_stays_taken_is_refused_before_any_write(
+    kv, users, tmp_path, options, holder
+):
+    """The restore failed only at its end, and the dry run showed no refusal."""
+    fill(users, live := {"new": 0, "0": 1})
+    assert holder in backup.restore(kv, tmp_path, dry_run=True, **options).refusal
+    with pytest.raises(UsageError, match=f"nothing was restored.*{holder}.*--exact"):
+        backup.restore(kv, tmp_path, **options)
+    assert emails_in(users) == live
+    assert not backup.restore(kv, tmp_path, exact=True, dry_run=True).refusal
     backup.restore(kv, tmp_path, exact=True)
+    assert emails_in(users) == {str(it): it for it in range(5)}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("second", "named"), [({"email": 1}, "shares"), ({"email": {}}, "'email'")]
+)
+def test_items_that_a_newer_index_refuses_are_found_before_any_write(kv, tmp_path, second, named):
+    users = kv.atomic("users")
+    users.batch_put({"ada": {"email": 1}, "bob": second})
+    backup.create(kv, tmp_path, share=1)
+    users.clear()
+    users.create_index(EMAIL)
+    with pytest.raises(UsageError, match=f"nothing was restored.*{named}.*--into"):
+        backup.restore(kv, tmp_path)
+    assert emails_in(users) == {}
+    assert backup.restore(kv, tmp_path, bucket="users", into="before").added == 2
+
+
+@pytest.mark.slow
+def test_an_index_that_a_loss_has_closed_is_built_first_but_not_by_a_dry_run(
+    ring, kv, users, tmp_path
+):
+    """It was built only after it had refused the first batch."""
+    bucket = Internals(users)
+    bucket.run(index_catalog.change(bucket.scope, lambda it: it.renewed(0)))
+    assert backup.restore(kv, tmp_path, dry_run=True).added == 5
+    assert [it.state for it in users.indexes()] == ["building"]
+    backup.restore(ring.client(), tmp_path)
     assert emails_in(users) == {str(it): it for it in range(5)}
 
 

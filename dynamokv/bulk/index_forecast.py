@@ -1,0 +1,119 @@
+"""Finds out in a dry run whether the ring's indexes would refuse an item.
+
+The dry run passes each atomic key that it would write or delete to ``note``. Only after the last
+one is it known whether an item that has a saved unique value, its *holder*, gives that value up.
+
+Rules:
+    - A bucket with an index by a function takes no write from a process without that function.
+    - Each index must be able to read the saved value. It may have been created after the backup.
+    - A saved item gets its unique value if no other item that is written has it too, and if its
+      present holder is written or deleted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import cached_property, partial
+from itertools import chain, islice
+
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.indexes.index_catalog import load
+from dynamokv.api.indexes.index_entries import IndexEntries
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.serializers.key_names import shown
+from dynamokv.bulk.definitions import living
+from dynamokv.bulk.pace import Pacer
+from dynamokv.bulk.ring_indexes import REFUSALS_LOGGED, needs_function
+from dynamokv.bulk.ring_rows import ask_atomic, described
+from dynamokv.bulk.written_names import WrittenNames
+from dynamokv.errors import UsageError
+from dynamokv.records.keys import split_name
+from dynamokv.util.logs import get_logger
+from dynamokv.wire.messages.atomic import Action
+
+_log = get_logger("dynamokv.backup")
+
+
+class IndexForecast:
+    """The forecast of one dry run."""
+
+    def __init__(self, store: Internals, pace: Pacer) -> None:
+        self._scope = store.scope
+        self._pace = pace
+        # By bucket, its indexes by fields, and the name of an index by a function.
+        self._by_fields: dict[bytes, list[IndexEntries]] = {}
+        self._by_function: dict[bytes, str] = {}
+        self._lacks_function = ""
+        self._refused: dict[bytes, str] = {}  # the first items, with the reasons
+
+    @cached_property
+    def _written(self) -> WrittenNames:
+        """The noted items, and the unique entries that they need, each with its item."""
+        return WrittenNames()
+
+    @cached_property
+    def _holders(self) -> WrittenNames:
+        """The items that have the unique value of a noted item, each with that item."""
+        return WrittenNames()
+
+    def load_indexes(self, buckets: set[bytes]) -> None:
+        """Read the catalogs of these buckets, before their keys are noted."""
+        for bucket in sorted(buckets - self._by_fields.keys()):
+            scope = self._scope.atomic(bucket, None, None)
+            self._by_fields[bucket] = []
+            for it in living(self._pace.run(partial(load, scope))):
+                if it.definition:
+                    self._by_fields[bucket].append(IndexEntries(it.definition, scope))
+                else:
+                    self._by_function[bucket] = it.name
+
+    def note(self, name: bytes, content: bytes) -> Call[None]:
+        """Take a key that would get this content, which is empty for a delete."""
+        bucket = split_name(name)[0]
+        if index := self._by_function.get(bucket):
+            self._lacks_function = needs_function(shown(bucket), index)
+        elif indexes := self._by_fields[bucket]:
+            self._written.update([name], [name])
+            for entries in indexes:
+                try:
+                    needed = entries.entries_of(name, content)
+                except UsageError as error:
+                    self._refuse(name, str(error))
+                    return
+                for entry in sorted(needed) if entries.is_unique else ():
+                    yield from self._claim(entries, entry, name)
+
+    def _claim(self, entries: IndexEntries, entry: bytes, name: bytes) -> Call[None]:
+        if (twin := self._written.record_of(entry)) and twin != name:
+            self._refuse(name, f"{described(name)} shares a unique value with {described(twin)}")
+            return
+        self._written.update([entry], [name])
+        pointer = yield from ask_atomic(self._scope, entry, Action.READ)
+        if pointer.applied and (holder := entries.item_in(pointer.content)) != name:
+            held = yield from ask_atomic(self._scope, holder, Action.READ)
+            if entry in entries.present_entries(holder, held.content):  # or the entry is stale
+                self._holders.update([holder], [name])
+
+    def _refuse(self, name: bytes, reason: str) -> None:
+        if len(self._refused) < REFUSALS_LOGGED:
+            self._refused[name] = reason
+
+    def refusal(self) -> str:
+        """After the last key, why the writes would fail; else empty. Logs further reasons."""
+        if self._lacks_function or not any(self._by_fields.values()):
+            return self._lacks_function
+        reasons = [*islice(chain(self._refused.values(), self._taken()), REFUSALS_LOGGED)]
+        if not reasons:
+            return ""
+        for reason in reasons[1:]:
+            _log.warning("%s", reason)
+        return (
+            f"an index refuses saved items: {reasons[0]}. Change or delete each item of the ring "
+            "that is in the way; --exact deletes the selected ones that the backup lacks. Or drop "
+            "the index, or restore other keys, or --into another bucket"
+        )
+
+    def _taken(self) -> Iterator[str]:
+        for holder, name in self._holders.items():
+            if not self._written.record_of(holder):
+                yield f"{described(name)} needs a unique value that {described(holder)} has now"
