@@ -32,7 +32,7 @@ from dynamokv.ring.regions import Stage, stage_of
 from dynamokv.runtime.process.readiness import LINKS_GRACE_SECONDS
 from dynamokv.runtime.startup.client import core_settings
 from dynamokv.storage.lsm.options import LSMOptions
-from dynamokv.testing import places
+from dynamokv.testing import places, time_skips
 from dynamokv.testing.handles import Participant, SimulatedClient, SimulatedNode
 from dynamokv.testing.session import LockedCluster, SimulatedSession
 from dynamokv.testing.simulation.cluster import Cluster
@@ -359,11 +359,17 @@ class Ring(Closing):
     def advance(self, seconds: Duration) -> None:
         """Let ``seconds`` of virtual time pass: values expire, disks sync, and faults are detected.
 
+        Of more than 15 minutes, only some seconds at a time are simulated, and the clocks skip the
+        rest. So a week takes about a second. Locks that are being renewed stay held.
+
         Raises:
             UsageError: ``seconds`` is not a positive number.
         """
         with self._run.busy():
-            self.cluster.run(_checked_seconds(in_seconds(seconds)))
+            seconds = _checked_seconds(in_seconds(seconds))
+            is_whole = all(node.session.state == "up" and node.session.linked for node in self)
+            exact_seconds = 0.0 if is_whole else self._config.remove_after or 0.0
+            time_skips.advance(self._run, self._participants.sessions, seconds, exact_seconds)
 
     # --- what it looks like -----------------------------------------------------------------------
 

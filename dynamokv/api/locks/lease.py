@@ -112,11 +112,13 @@ def terms_of(scope: Scope, name: Key, ttl: Duration) -> Terms:
 
 
 class _Write(NamedTuple):
-    """A write that takes or renews a lease: its request token, and when it was first sent."""
+    """A write that takes or renews a lease: its request token, and when it was first sent.
+    ``postdated``: the seconds added to both ``sent`` and the ``ttl`` (``renew_as_of``)."""
 
     token: bytes
     expected: int
     sent: float
+    postdated: float = 0.0
 
 
 class Lease:
@@ -167,6 +169,7 @@ class Lease:
         self._version = 0
         self._uncertain: _Write | None = None  # a renewal whose outcome is unknown
         self._lost = False
+        self._as_of = -math.inf  # see ``renew_as_of``
 
     # --- from any thread --------------------------------------------------------------------------
 
@@ -215,6 +218,19 @@ class Lease:
 
     def wake(self) -> None:
         """Its turn has come, or the time of its next attempt has changed."""
+        self._task.wake()
+
+    # --- for a simulated ring that skips time -----------------------------------------------------
+
+    @property
+    def renewed_at(self) -> float:
+        """When the last renewal was sent; ``-inf`` if it has failed, or the lease is not held."""
+        confirmed = self._confirmed
+        return confirmed.sent if confirmed and self.held and not self._error else -math.inf
+
+    def renew_as_of(self, time: float) -> None:
+        """Replace all renewals up to this future time by one with a longer ``ttl``."""
+        self._as_of = time
         self._task.wake()
 
     # --- the life of a lease ----------------------------------------------------------------------
@@ -342,7 +358,8 @@ class Lease:
     def _renew(self) -> Call[None]:
         pauses = None
         while (confirmed := self._confirmed) and self._active:
-            yield next(pauses) if pauses else confirmed.sent + self._ttl * RENEW_AFTER - self._now()
+            due = confirmed.sent + self._ttl * RENEW_AFTER if confirmed.sent >= self._as_of else 0.0
+            yield next(pauses) if pauses else max(0.0, due - self._now())
             if not self.held:
                 return
             write = self._uncertain or self._new_write(self._version)
@@ -473,12 +490,14 @@ class Lease:
     def _new_write(self, expected: int) -> _Write:
         unique = self.scheduler.rng.randbytes(atomic.UNIQUE_BYTES)
         token = atomic.dated_token(self._scope.clock.wall_ms(), unique)
-        return _Write(token, expected, self._now())
+        now = self._now()
+        return _Write(token, expected, max(now, self._as_of), max(0.0, self._as_of - now))
 
     def _send(self, write: _Write, *, again: bool = False) -> Call[int]:
         """The version that a write made; 0 if it was refused."""
         # The value, 1, is a placeholder: the owners store the lease's ``ttl`` in its place.
-        call = atomic_calls.write(self._scope, self._name, 1, version=write.expected)
+        ttl = self._ttl + write.postdated if write.postdated else None
+        call = atomic_calls.write(self._scope, self._name, 1, version=write.expected, ttl=ttl)
         done = yield from _with_token(call, write.token, again=again)
         return done.version if done.applied else 0
 

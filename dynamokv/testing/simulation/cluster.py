@@ -232,6 +232,10 @@ class Cluster:
         """Let virtual time pass."""
         self.schedule.run_until(self.now_ns + nanoseconds(seconds))
 
+    def skip(self, seconds: float) -> None:
+        """Let virtual time pass in which nothing happens, as if every machine had stalled."""
+        self.schedule.skip(nanoseconds(seconds))
+
     def run_until(
         self, done: Callable[[], bool], seconds: float = RING_SECONDS, *, every: float = 0.0
     ) -> None:

@@ -328,6 +328,10 @@ class Network:
                 self._carry(link, way, source, target, frame)
         return True
 
+    def is_quiet(self) -> bool:
+        """Whether no frame is in flight."""
+        return not any(any(it.under_way) for end in self._at.values() for it in end.links.values())
+
     def _carry(
         self, link: SimulatedLink, way: int, source: Endpoint, target: Endpoint, frame: bytes
     ) -> None:

@@ -10,7 +10,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
-from heapq import heappop, heappush
+from heapq import heapify, heappop, heappush
 from random import Random
 from typing import Final, TypeAlias
 
@@ -63,6 +63,16 @@ class Schedule:
             self.now_ns, _, _, action = heappop(heap)
             action()
         self.now_ns = max(self.now_ns, end_ns)
+
+    def skip(self, duration_ns: int) -> None:
+        """Move the time on without running any event. Those that are due by then are late, and
+        keep their order."""
+        self.now_ns = now_ns = self.now_ns + duration_ns
+        self._heap[:] = [
+            (max(due_ns, now_ns), tie if due_ns >= now_ns else due_ns - now_ns, sequence, action)
+            for due_ns, tie, sequence, action in self._heap
+        ]
+        heapify(self._heap)
 
 
 def _in_order() -> float:

@@ -1,0 +1,81 @@
+"""Long waits in virtual time, of which only a few seconds at a time are simulated.
+
+An idle ring exchanges heartbeats, so a virtual week would take an hour. Instead, all clocks skip
+ahead together, as if every process had stalled, and each timer that is due by then fires once::
+
+    run 20 s -> skip to 80 s -> run 5 s -> skip to 340 s -> run 5 s -> ... -> skip -> run 20 s
+
+Rules:
+    - A wait of up to ``SIMULATED_SECONDS_MAX`` skips nothing.
+    - A skip begins when no frame is in flight. Otherwise a heartbeat would look lost.
+    - A lock whose holder has renewed it during this wait would have been renewed during a skip too,
+      because no fault begins within a wait. So it is renewed in advance, with a longer ``ttl``.
+      Other locks expire.
+    - Each skip multiplies the time that has passed by ``GROWTH`` at most. So a lock is renewed, or
+      fails to be, before a skip could outlast it.
+    - Under ``remove_after``, the absence of a member is simulated in full. A member that has
+      stalled cannot tell who was away, and would begin to count again after each skip.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from dynamokv.api.locks.lease import Lease
+from dynamokv.testing.session import LockedCluster, SimulatedSession
+
+SIMULATED_SECONDS_MAX: Final = 900.0
+"""It covers the ring's own timeouts, and takes about a second for each member."""
+
+EDGE_SECONDS: Final = 20.0
+"""Simulated before the first skip and after the last, so that members notice faults and recover."""
+
+BETWEEN_SECONDS: Final = 5.0
+"""Simulated between two skips: enough for the timers that are due, and for their requests."""
+
+PREPARE_SECONDS: Final = 3.0
+"""The longest wait before a skip, for renewals and for a moment without frames in flight. A large
+ring may have no such moment."""
+
+GROWTH: Final = 4
+"""A holder renews after a twentieth of its ``ttl``, and so at the latest after a fifth here."""
+
+
+def advance(
+    run: LockedCluster, sessions: Sequence[SimulatedSession], seconds: float, exact_seconds: float
+) -> None:
+    """Let ``seconds`` pass for these processes. Nothing is skipped in the first
+    ``exact_seconds``."""
+    cluster = run.cluster
+    if seconds <= exact_seconds + SIMULATED_SECONDS_MAX:
+        cluster.run(seconds)
+        return
+    began = run.seconds
+    end = began + seconds
+    cluster.run(exact_seconds + EDGE_SECONDS)
+    while run.seconds + PREPARE_SECONDS < end - EDGE_SECONDS:
+        passed = run.seconds - began
+        leases = [it for session in sessions for it in _leases(session)]
+        # No clock of a ``Ring`` drifts, so the monotonic ones all show ``run.seconds``.
+        renewed = [lease for lease in leases if lease.renewed_at >= began]
+        _skip_to(run, min(end - EDGE_SECONDS, began + GROWTH * passed), renewed)
+        cluster.run(BETWEEN_SECONDS)
+    cluster.run(end - run.seconds)
+
+
+def _skip_to(run: LockedCluster, time: float, renewed: list[Lease]) -> None:
+    def is_prepared() -> bool:
+        return all(it.renewed_at >= time for it in renewed) and run.cluster.network.is_quiet()
+
+    for lease in renewed:
+        lease.renew_as_of(time)
+    run.until(is_prepared, PREPARE_SECONDS)
+    run.cluster.skip(time - run.seconds)
+
+
+def _leases(session: SimulatedSession) -> list[Lease]:
+    """The locks of a running process. Each has registered a method, to hear of a lost ring."""
+    actions = session.scheduler().on_ring_lost if session.state == "up" else ()
+    owners = [getattr(action, "__self__", None) for action in actions]
+    return [it for it in owners if isinstance(it, Lease)]
