@@ -1,7 +1,8 @@
 """Per-key queues for the transactions of one handle, so that they do not compete for a key.
 
 The queues themselves are those of ``plumbing/turns.py``. Only the first caller in one has its
-*turn*.
+*turn*. Shared commits have further queues of this kind (``indexes/shared_commits.py``). For those,
+a waiting caller may *offer* its write to the others.
 
 Rules:
     - A transaction queues at the first key at which it loses. Otherwise a hundred callers would
@@ -13,9 +14,10 @@ Rules:
 
 from __future__ import annotations
 
-from typing import Final, Self
+from math import inf
+from typing import Any, Final, Self
 
-from dynamokv import errors
+from dynamokv import errors, limits
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.turns import Turn
 from dynamokv.util.durations import Duration
@@ -25,31 +27,69 @@ TURN_SECONDS_MAX: Final = 2.0
 commit, or after half of a waiting caller's time."""
 
 
+class _Place(Turn):
+    """A ``Turn`` with the write that its caller offers, if it offers one."""
+
+    offer: Any = None
+
+    @property
+    def front(self) -> list[Any]:
+        """The first places of its queue, as many as one commit can serve."""
+        return self._queue[: limits.TRANSACTIONS_AT_ONCE]
+
+
 class TransactionTurn:
     """The place of a transaction in at most one queue, until the end of a ``with`` block.
+
+    Args:
+        patience: the seconds after which a caller ahead loses its turn; ``inf`` for never.
 
     Attributes:
         timeout: as its caller gave it.
     """
 
-    def __init__(self, scope: Scope, timeout: Duration | None = None) -> None:
+    def __init__(
+        self, scope: Scope, timeout: Duration | None = None, *, patience: float = TURN_SECONDS_MAX
+    ) -> None:
+        self._patience = patience
         self._handle = scope.pending  # serves only as an identity, of which each handle has one
         self._now = scope.clock.monotonic
         self.timeout = timeout
-        self._turn: Turn | None = None
+        self._turn: _Place | None = None
 
-    def enter(self, name: bytes | None) -> bool:
+    def enter(self, name: bytes | None, among: object = None) -> bool:
         """Join the queue of the key with this name, unless it is None or a queue was joined before.
-        Returns whether it has joined behind other callers."""
+        Each ``among`` has queues of its own. Returns whether it has joined behind other callers."""
         if self._turn is not None or name is None:
             return False
-        self._turn = Turn(self._handle, name, self._now)
+        self._turn = _Place((self._handle, among), name, self._now)
         return not self._turn.enter()
 
     @property
     def is_behind(self) -> bool:
         """Whether it has to ``wait``."""
         return self._turn is not None and self._turn.ahead is not None
+
+    @property
+    def is_first(self) -> bool:
+        """Whether it has the turn, and has not lost it."""
+        return self._turn is not None and self._turn.front[:1] == [self._turn]
+
+    def offer(self, write: object) -> None:
+        """Show a write to the other callers of its queue."""
+        assert self._turn is not None
+        self._turn.offer = write
+
+    def offers(self) -> list[Any]:
+        """Those at the front of its queue, in their order. None stands for a caller without one."""
+        assert self._turn is not None
+        return [it.offer for it in self._turn.front]
+
+    def offers_behind(self) -> list[Any]:
+        """The ``offers`` behind this caller, if it has the turn."""
+        assert self._turn is not None
+        front = self._turn.front
+        return [it.offer for it in front[1:]] if front[:1] == [self._turn] else []
 
     def wait(self, scope: Scope, until: float) -> Call[float]:
         """Wait for the turn, and return the new deadline. Raises ``Overloaded``."""
@@ -64,12 +104,13 @@ class TransactionTurn:
                 until = max(until, turn.answered_at + scope.budget_ms / 1000)
             if (seconds := until - now()) <= 0:
                 raise errors.Overloaded(
-                    "the timeout passed behind this process's other writes of the same key: "
-                    "nothing was written. Pass a longer timeout, or make fewer calls at once"
+                    "the timeout passed behind this process's other writes of the same key or "
+                    "bucket: nothing was written. Pass a longer timeout, or make fewer calls at "
+                    "once"
                 )
             return seconds
 
-        patience = min(TURN_SECONDS_MAX, left() / 2)
+        patience = inf if self._patience == inf else min(self._patience, left() / 2)
         yield from turn.wait(patience, lambda it: min(it, left()), is_renewed=is_renewed)
         return now() + left()
 
@@ -78,7 +119,14 @@ class TransactionTurn:
         if self._turn is not None:
             if is_served:
                 self._turn.note_answer()
+            self._turn.offer = None
             self._turn.leave()
+
+    def dismiss(self, *, is_served: bool) -> None:
+        """``leave``, for a caller that may be waiting. Any thread may call."""
+        self.leave(is_served=is_served)
+        if self._turn is not None and (wake := self._turn.wake) is not None:
+            wake()
 
     def __enter__(self) -> Self:
         return self

@@ -171,7 +171,10 @@ async def test_concurrent_writes_of_an_item_keep_their_order(store, key):
 
 
 @pytest.mark.asyncio
-async def test_only_the_default_timeout_begins_again_in_the_queue_of_an_item(simulated, key):
+async def test_only_the_default_timeout_begins_again_in_the_queue_of_an_item(
+    simulated, key, monkeypatch
+):
+    monkeypatch.setattr("dynamokv.limits.TRANSACTIONS_AT_ONCE", 1)  # no commit is shared
     kv = simulated.client(request_timeout=0.3).asyncio
     bucket = kv.atomic(key, indexes=[index := Index("number", int)])
     await bucket.create_index(index)

@@ -1,0 +1,430 @@
+"""Shared commits: the waiting writes of one bucket with indexes make one transaction.
+
+The first write of each key's queue joins the queue of its bucket. The first one there is the
+*leader*. It takes the writes that wait in the bucket's queue, and those behind each in its key's
+queue. It applies them in turn to one workspace, and makes one attempt to commit that. Meanwhile the
+next writes gather. Nobody waits for company: a leader without any commits alone.
+
+Rules:
+    - A write gets only an answer or ``Indeterminate`` from a shared commit. For any other error it
+      commits alone, and so gets an error of its own, or none.
+    - A shared commit waits for no key. A write that needs a held key is left out, and waits for it
+      outside the bucket's queue. So does a write that commits alone, from its first pause on.
+    - If a write is left out, so are the later ones of its key. Otherwise they would overtake it.
+    - Each value has its own version, or ``compare_and_set`` would overlook a write. The versions of
+      replaced values have to lie between the one that was read and that of the hold. A missing key
+      hides the version of its delete, so it takes only one new value.
+    - If the leader is cancelled, another caller sends its requests again, and goes on.
+    - The attempt is undone if a caller has left before all keys are held. Otherwise that write
+      could be applied after its caller's next one.
+    - Only writes with similar deadlines share a commit, and only those of one event loop, or of
+      threads without one. So no write depends on a longer timeout, or on a loop that is blocked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import closing
+from itertools import takewhile
+from math import inf
+from typing import Any, Final, TypeVar
+
+from dynamokv import errors, limits
+from dynamokv.api.indexes.index_upkeep import IndexUpkeep
+from dynamokv.api.plumbing.atomic_request import TO_PREFIX_BYTES, ask
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.concurrent_calls import NEXT_ROUND_SECONDS
+from dynamokv.api.plumbing.held_keys import REQUEST_SECONDS_MIN, HeldKeys
+from dynamokv.api.plumbing.sessions.application_loop import running_loop
+from dynamokv.api.plumbing.turns import TURN_SECONDS
+from dynamokv.api.transactions.commit import CLEANUP_SECONDS, PATIENCE_MS, Commit
+from dynamokv.api.transactions.queueing import TransactionTurn
+from dynamokv.api.transactions.workspace import Unread, Workspace
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.atomic import Action, AtomicDone, AtomicRequest
+
+T = TypeVar("T")
+
+ATTEMPTS: Final = 3
+"""The shared commits that a write may try, before it commits alone."""
+
+BYTES_MAX: Final = 256 * limits.KiB
+"""A commit with so much takes no further value. Larger values gain little, and delay the others."""
+
+PREPARE_SECONDS: Final = 1.5
+"""The most time for reading and holding the keys, or half of the timeout. If the owners of one key
+do not answer, the other writes need the rest of their time to commit alone."""
+
+GRACE_SECONDS: Final = REQUEST_SECONDS_MIN + 2 * CLEANUP_SECONDS
+"""How long after its deadline a transaction may end."""
+
+_SEND_AGAIN: Final = m.Failed.because(0, m.FailedCode.REPEAT, "its caller was cancelled")
+
+
+class SharedWrite:
+    """A write that any leader may take while its caller waits.
+
+    Args:
+        key_turn: its place in the queue of its key.
+
+    Attributes:
+        until: its deadline.
+        answer: once it has one. It is an error only if the outcome is unknown.
+        attempts: the shared commits that have taken it.
+        goes_alone: the last of these has found that it may fail.
+        blocked_by: a key that it needs, and that the last of these has found held.
+        has_left: its caller waits no longer.
+    """
+
+    answer: AtomicDone | errors.Indeterminate | None = None
+    attempts = 0
+    goes_alone = has_left = False
+    blocked_by: bytes | None = None
+
+    def __init__(
+        self,
+        scope: Scope,
+        request: AtomicRequest,
+        upkeep: IndexUpkeep,
+        key_turn: TransactionTurn,
+        until: float,
+    ) -> None:
+        self.scope = scope
+        self.request = request._replace(again=False) if request.again else request
+        self.item = request.names[0]
+        self.upkeep = upkeep
+        self.key_turn = key_turn
+        self.bucket_turn: TransactionTurn | None = None
+        self.until = until
+        self.loop = running_loop()
+        # The commit that has this write, or None for its own caller. It is empty while the write
+        # is on offer. ``setdefault`` is atomic, so of two threads only one gets the write.
+        self._owner: dict[None, SharedCommit | None] = {None: None}
+
+    def wait_for_key(self) -> Call[AtomicDone | None]:
+        """Wait behind the earlier writes of its key. Returns the answer, if it has got one."""
+        return self._wait(self.key_turn)
+
+    def commit(
+        self, alone: Callable[[float], Call[AtomicDone]], *, is_busy: bool
+    ) -> Call[AtomicDone]:
+        """Commit with other writes, or else by ``alone``, which gets the deadline. ``is_busy`` says
+        that other calls of this thread have writes under way."""
+        for _ in range(ATTEMPTS):
+            if name := self.blocked_by:
+                self.blocked_by = None
+                yield from HeldKeys(ask, self.scope, self.until).wait_for(name, until_free=True)
+            if self.goes_alone:
+                break
+            attempts = self.attempts
+            with self._enter_bucket_queue() as turn:
+                if turn.is_behind and (done := (yield from self._wait(turn))):
+                    return done
+                if self.attempts > attempts:
+                    continue
+                # The other keys of a batch join during this pause, and so do tasks that are ready.
+                yield NEXT_ROUND_SECONDS if is_busy else 0.0
+                if not (others := self._company(turn)):
+                    return (yield from _leaving_at_pause(turn, alone(self.until)))
+                yield from SharedCommit(self, others).lead()
+                if done := self._outcome():
+                    return done
+        self.goes_alone = False
+        return (yield from alone(self.until))
+
+    def _enter_bucket_queue(self) -> TransactionTurn:
+        turn = TransactionTurn(self.scope, self.key_turn.timeout, patience=TURN_SECONDS)
+        self.bucket_turn = turn
+        turn.enter(self.item[: self.item[0] - TO_PREFIX_BYTES], self.loop)
+        return turn
+
+    def _wait(self, turn: TransactionTurn) -> Call[AtomicDone | None]:
+        """Be on offer until the turn has come. If a commit has taken the write, wait for that."""
+        timed_out = None
+        try:
+            self._owner.clear()
+            turn.offer(self)
+            try:
+                self.until = yield from turn.wait(self.scope, self.until)
+            except errors.Overloaded as error:
+                timed_out = error
+            while not self.answer and (commit := self._owner.setdefault(None, None)):
+                if turn is self.bucket_turn:
+                    turn.leave()  # the next leader need not wait for this commit
+                yield from commit.follow(self)
+        except BaseException:
+            self.has_left = True
+            raise
+        if timed_out and not self.answer:
+            raise timed_out
+        return self._outcome()
+
+    def _outcome(self) -> AtomicDone | None:
+        if isinstance(self.answer, errors.Indeterminate):
+            raise self.answer
+        return self.answer
+
+    def _company(self, turn: TransactionTurn) -> list[SharedWrite]:
+        """The first write of each key that may share this one's commit, this one first. Empty if it
+        would be alone."""
+        others = [it for it in turn.offers() if it and it is not self and self.suits(it)]
+        return [self, *others] if others or any(self.key_turn.offers_behind()[:1]) else []
+
+    @property
+    def seconds_left(self) -> float:
+        """Until its deadline. A default timeout begins again while a write is queued."""
+        if self.key_turn.timeout is None and not self._owner:
+            return self.scope.budget_ms / 1000
+        return self.until - self.scope.clock.monotonic()
+
+    def suits(self, other: SharedWrite) -> bool:
+        """Whether this leader may take that write."""
+        if other.loop is not self.loop or other.goes_alone or other.has_left:
+            return False
+        return self.seconds_left / 2 <= other.seconds_left <= self.seconds_left * 2
+
+    def give_to(self, commit: SharedCommit) -> bool:
+        """Let a commit have this write. False if it is not on offer."""
+        return self._owner.setdefault(None, commit) is commit
+
+    def give_back(self, commit: SharedCommit) -> None:
+        """The commit has ended. Wake the caller, unless it has to wait on for its key."""
+        self.attempts += 1
+        if self.answer:
+            self._owner[None] = None
+            self.key_turn.dismiss(is_served=True)
+        elif self._owner.get(None) is commit:
+            self._owner.clear()
+        if self.bucket_turn:
+            self.bucket_turn.dismiss(is_served=bool(self.answer))
+
+
+class SharedCommit:
+    """One attempt to commit several writes. One of their callers at a time sends its requests.
+
+    Args:
+        firsts: the first write of each key, from the leader on.
+    """
+
+    def __init__(self, leader: SharedWrite, firsts: list[SharedWrite]) -> None:
+        self._leader = leader
+        self._now = leader.scope.clock.monotonic
+        self._until = self._now() + leader.seconds_left
+        self._writes: list[SharedWrite] = []
+        self._firsts = firsts
+        self._answers: dict[SharedWrite, AtomicDone] = {}
+        self._may_commit = self._is_over = False
+        self._steps = self._attempt()
+        self._step: Any = None  # what ``_steps`` has last yielded, and waits for
+
+    def lead(self) -> Call[None]:
+        """Take the writes, and commit them."""
+        with TransactionTurn(self._leader.scope) as turn:
+            turn.enter(b"", self)
+            try:
+                yield from self._drive()
+            except BaseException:
+                self._leader.has_left = True
+                raise
+
+    def follow(self, write: SharedWrite) -> Call[None]:
+        """Wait until the commit has ended, and take it over from a caller that has left."""
+        while not self._is_over:
+            seconds = max(self._until - self._now(), 0) + GRACE_SECONDS
+            with TransactionTurn(write.scope, seconds, patience=inf) as turn:
+                turn.enter(b"", self)
+                try:
+                    yield from turn.wait(write.scope, self._now() + seconds)
+                except errors.Overloaded:
+                    write.has_left = True  # ``may_commit`` looks at this after setting its flag
+                    if not self._may_commit:
+                        raise
+                    write.answer = write.answer or _unknown()
+                    return
+                if turn.is_first:
+                    yield from self._drive()
+
+    def _drive(self) -> Call[None]:
+        """Run the attempt. It outlives this call, if that is closed while it waits."""
+        try:
+            reply = _to_repeat(self._step)
+            while not self._is_over:
+                self._step = self._steps.send(reply)
+                reply = yield self._step
+        except StopIteration:
+            return
+        except GeneratorExit:
+            raise
+        except BaseException:  # of a signal handler, after which ``_step`` may be outdated
+            self._steps.close()
+            raise
+
+    def _attempt(self) -> Call[None]:
+        failure: errors.DynamoKVError | None = None
+        try:
+            by_key = self._take()
+            seconds = min(PREPARE_SECONDS, (self._until - self._now()) / 2)
+            self._keys = HeldKeys(ask, self._leader.scope, self._now() + seconds)
+            self._space = Workspace(self._keys)
+            yield from self._apply(by_key)
+            yield from self._commit()
+        except errors.DynamoKVError as error:
+            failure = error
+            self._may_commit &= isinstance(error, errors.Indeterminate)
+            for write in self._firsts:
+                write.goes_alone |= write in self._writes
+        finally:
+            for write in self._answers if self._may_commit else ():
+                write.answer = write.answer or _unknown(failure)
+            for write in reversed(self._writes):  # so that no caller is woken twice
+                write.give_back(self)
+            self._is_over = True
+
+    def _take(self) -> dict[bytes, list[SharedWrite]]:
+        """Take waiting writes, up to the limits. Returns those of each key, in their order."""
+        by_key: dict[bytes, list[SharedWrite]] = {}
+        size = 0
+
+        def take(write: SharedWrite | None) -> bool:
+            nonlocal size
+            if not write or len(self._writes) >= limits.TRANSACTIONS_AT_ONCE or size >= BYTES_MAX:
+                return False
+            seconds = write.seconds_left
+            if write is not self._leader and not (
+                self._leader.suits(write) and write.give_to(self)
+            ):
+                return False
+            self._writes.append(write)
+            self._until = min(self._until, self._now() + seconds)
+            size += len(write.request.content)
+            return True
+
+        for first in self._firsts:
+            if first.item not in by_key and take(first):
+                by_key[first.item] = [first]
+        for [first] in [*by_key.values()]:
+            for write in takewhile(take, first.key_turn.offers_behind()):
+                write.upkeep.recall()  # the first one may have loaded the catalog meanwhile
+                by_key[first.item].append(write)
+        return by_key
+
+    def _apply(self, by_key: dict[bytes, list[SharedWrite]]) -> Call[None]:
+        """Apply the writes to the workspace. The keys that they need are read together."""
+        space = self._space
+        missed = {item: item for item in by_key}  # the key that each item's next write needs
+        while missed:
+            failed = yield from space.read_all([*dict.fromkeys(missed.values())])
+            for item, name in [*missed.items()]:
+                del missed[item]
+                writes = by_key[item]
+                if name in failed:
+                    writes[0].goes_alone = True
+                elif name not in space.reads and name not in space.writes:
+                    writes[0].blocked_by = name
+                elif name := self._apply_in_order(writes):
+                    missed[item] = name
+
+    def _apply_in_order(self, writes: list[SharedWrite]) -> bytes:
+        """Apply and remove the writes of a key, as far as possible. Returns the name of a key that
+        has to be read first, if that is why it has stopped."""
+        space = self._space
+        while writes and self._may_follow(write := writes[0]):
+            replaced = space.writes.get(write.item)
+            try:
+                done, after = space.decide(write.request)
+                if after is not None:
+                    write.upkeep.write(space, write.item, after)
+            except Unread as miss:
+                name: bytes = miss.args[0]
+                return name
+            except errors.DynamoKVError:
+                write.goes_alone = True
+                break
+            if replaced and after:
+                space.replaced.setdefault(write.item, []).append(replaced)
+            self._answers[writes.pop(0)] = done
+        return b""
+
+    def _may_follow(self, write: SharedWrite) -> bool:
+        """Whether a write may follow the earlier ones of its key in this commit. A change of the
+        expiry has no version of its own, so it must be the only change."""
+        if (changed := self._space.writes.get(write.item)) is None:
+            return True
+        read = self._space.reads[write.item]
+        is_touched = write.request.action == Action.TOUCH or changed.version == read.version
+        return bool(read.content) and not is_touched
+
+    def _commit(self) -> Call[None]:
+        space = self._space
+        if not self._answers:
+            return
+        # With a primary, the commit has two phases, and ``may_commit`` is asked between them.
+        space.primary = min(
+            (it.item for it in self._answers if it.item in space.writes), default=b""
+        )
+        commit = _Commit(self._keys, space, self.may_commit)
+        if (yield from commit.run()):
+            for write, done in self._answers.items():
+                if done.version > space.reads[write.item].version:
+                    done = done._replace(version=space.version_of(write.item, done.version))
+                write.answer = done
+            return
+        self._may_commit = False
+        for write in self._firsts:
+            write.goes_alone |= write.item == commit.lost_at and write in self._answers
+
+    def may_commit(self) -> bool:
+        """Asked when all keys are held. From then on, the outcome may be unknown."""
+        space = self._space
+        self._keys.until = self._until
+        self._may_commit = True
+        if any(it.has_left for it in self._answers):
+            self._may_commit = False
+        for write in self._firsts:
+            if (item := write.item) in space.replaced:
+                read, first, *_ = space.states_of(item)
+                if space.version_of(item, first.version) <= read.version:
+                    self._may_commit = False
+                    write.goes_alone = True
+        return self._may_commit
+
+
+class _Commit(Commit):
+    """A commit that asks ``may_commit`` between its phases."""
+
+    def __init__(self, keys: HeldKeys, space: Workspace, may_commit: Callable[[], bool]) -> None:
+        super().__init__(keys, space, PATIENCE_MS)
+        self._may_commit = may_commit
+
+    def _prepare(self, *arguments: Any) -> Call[bool]:
+        return (yield from super()._prepare(*arguments)) and self._may_commit()
+
+
+def _leaving_at_pause(turn: TransactionTurn, call: Call[T]) -> Call[T]:
+    """The same call. It leaves a queue when it pauses, as it does after meeting another writer."""
+    with closing(call):
+        try:
+            step = next(call)
+            while True:
+                if type(step) is float:
+                    turn.leave()
+                step = call.send((yield step))
+        except StopIteration as done:
+            result: T = done.value
+            return result
+
+
+def _to_repeat(step: Any) -> Any:
+    """The reply after which a call sends these requests again, with the same tokens."""
+    if type(step) is list:
+        return [*map(_to_repeat, step)]
+    if type(step) is m.AtomicBatch:
+        return m.AtomicBatchDone(0, [_SEND_AGAIN] * len(step.names))  # type: ignore[list-item]
+    return _SEND_AGAIN if isinstance(step, tuple) else None
+
+
+def _unknown(failure: errors.DynamoKVError | None = None) -> errors.Indeterminate:
+    """The error of one write, whose commit may have been applied."""
+    if failure is not None:
+        return errors.Indeterminate(*failure.args)
+    return errors.Indeterminate(1, 0, (), "the call that made its commit has stopped")
