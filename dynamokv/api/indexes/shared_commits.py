@@ -8,8 +8,8 @@ next writes gather. Nobody waits for company: a leader without any commits alone
 Rules:
     - A write gets only an answer or ``Indeterminate`` from a shared commit. For any other error it
       commits alone, and so gets an error of its own, or none.
-    - A shared commit waits for no key. A write that needs a held key is left out, and waits for it
-      outside the bucket's queue. So does a write that commits alone, from its first pause on.
+    - A shared commit waits for no key and no rate limit. A write that needs a held key is left
+      out, and waits outside the bucket's queue. So does a lone write, from its first pause on.
     - If a write is left out, so are the later ones of its key. Otherwise they would overtake it.
     - Each value has its own version, or ``compare_and_set`` would overlook a write. The versions of
       replaced values have to lie between the one that was read and that of the hold. A missing key
@@ -265,6 +265,7 @@ class SharedCommit:
             by_key = self._take()
             seconds = min(PREPARE_SECONDS, (self._until - self._now()) / 2)
             self._keys = HeldKeys(ask, self._leader.scope, self._now() + seconds)
+            self._keys.waits_for_rate = False
             self._space = Workspace(self._keys)
             yield from self._apply(by_key)
             yield from self._commit()

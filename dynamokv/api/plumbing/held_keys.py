@@ -67,7 +67,12 @@ class HeldKeys:
     Args:
         ask: ``atomic_request.ask``, which uses this class in turn.
         until: the deadline, on the monotonic clock.
+
+    Attributes:
+        waits_for_rate: if this is cleared, a rate limit may refuse any request.
     """
+
+    waits_for_rate = True
 
     def __init__(self, ask: Callable[..., Call[AtomicDone]], scope: Scope, until: float) -> None:
         # Storage names include their bucket's prefix, so this scope adds none. Its requests go
@@ -93,7 +98,7 @@ class HeldKeys:
             try:
                 done = yield from request
             except errors.RateLimited as error:
-                if not self._is_admitted or error.retry_after >= left:
+                if not (self._is_admitted and self.waits_for_rate) or error.retry_after >= left:
                     raise
                 self._refusal = error
                 yield error.retry_after

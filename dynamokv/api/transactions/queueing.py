@@ -27,7 +27,7 @@ TURN_SECONDS_MAX: Final = 2.0
 commit, or after half of a waiting caller's time."""
 
 
-class _Place(Turn):
+class _OfferingTurn(Turn):
     """A ``Turn`` with the write that its caller offers, if it offers one."""
 
     offer: Any = None
@@ -55,14 +55,14 @@ class TransactionTurn:
         self._handle = scope.pending  # serves only as an identity, of which each handle has one
         self._now = scope.clock.monotonic
         self.timeout = timeout
-        self._turn: _Place | None = None
+        self._turn: _OfferingTurn | None = None
 
     def enter(self, name: bytes | None, among: object = None) -> bool:
         """Join the queue of the key with this name, unless it is None or a queue was joined before.
         Each ``among`` has queues of its own. Returns whether it has joined behind other callers."""
         if self._turn is not None or name is None:
             return False
-        self._turn = _Place((self._handle, among), name, self._now)
+        self._turn = _OfferingTurn((self._handle, among), name, self._now)
         return not self._turn.enter()
 
     @property
