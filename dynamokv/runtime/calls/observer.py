@@ -26,7 +26,7 @@ from dynamokv.runtime.latency import KEY_CALLS, Latencies
 from dynamokv.util.gil import HAS_GIL
 from dynamokv.util.real_time import monotonic
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.atomic import INCREMENT, READ, WRITE, Action
+from dynamokv.wire.messages.atomic import INCREMENT, READ, WRITE, Action, decode_call
 from dynamokv.wire.messages.inspection import SlowCall
 from dynamokv.wire.schema import is_of_lease_holder, is_write
 
@@ -147,6 +147,8 @@ def _is_lock_write(request: Any) -> bool:
 
 def _action_of(request: Any) -> str:
     """The call that made this request, as the slow log names it."""
+    if type(request) is m.AtomicBatch:
+        request = decode_call(request.names[0], request.calls[0])
     if _is_lock_write(request):
         if not request.content:
             return "release"

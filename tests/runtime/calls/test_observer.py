@@ -1,6 +1,8 @@
 """The log of slow calls costs an overloaded process little."""
 
 from dynamokv.runtime.calls import observer
+from dynamokv.wire.messages.atomic import AtomicBatch, encode_call
+from tests.protocol.extensions.paxos.requests import delete
 from tests.protocol.single_node import get_request
 
 
@@ -17,3 +19,9 @@ def test_slow_calls_are_sampled_only_while_their_log_is_full(monkeypatch):
 
     log.note_slow([get_request(b"next")], 0)
     assert [it.name for it in log._take_slow()] == [b"next"]
+
+
+def test_an_atomic_batch_is_logged_by_the_action_of_its_calls():
+    log, call = observer.CallObserver(), delete()
+    log.note_slow([AtomicBatch(0, 0, 1000, call.names * 2, [encode_call(call)] * 2)], 0)
+    assert [(it.action, it.keys) for it in log._take_slow()] == [("delete", 2)]
