@@ -25,6 +25,8 @@ Rules:
 
 from __future__ import annotations
 
+from functools import reduce
+from operator import getitem
 from typing import Final
 
 from xxhash import xxh3_128_hexdigest
@@ -43,7 +45,7 @@ from dynamokv.limits import DURATION_MS_MAX, KEY_BYTES_MAX
 from dynamokv.records.keys import INDEX_BUCKET, atomic_name, split_name
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
-from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.interrupts import ignoring, raise_interrupt
 
 MARGIN_MS: Final = 5000
 """By this much, an entry outlives its item."""
@@ -120,6 +122,15 @@ class IndexEntries:
         except errors.UsageError:
             return None
         return self.present_entries(item, rewritten)
+
+    def fields_in(self, content: bytes) -> list[list[str]]:
+        """The paths of an index by fields that a content stores, also with None."""
+        found = []
+        for steps in self.index._paths:
+            with ignoring(errors.SerializationError, LookupError, TypeError):
+                reduce(getitem, steps, calls.decode(self.scope, content))
+                found.append(steps)
+        return found
 
     def _refusal(self, item: bytes, error: Exception) -> errors.UsageError:
         cause = f"{type(error).__name__}: {error}"

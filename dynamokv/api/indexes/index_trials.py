@@ -57,6 +57,9 @@ class AllowedWrites(Enum):
     ALL = auto()
     WITHOUT_NEW_KEYS = auto()
     """Only over an item that keeps its keys in the index, as stored or as the class reads them."""
+    KEEPING_FIELDS = auto()
+    """Only over an item that keeps its keys and its indexed fields, as in an ``update``. A later
+    class would read a default for a field that is gone, which the index lacks."""
     WITHOUT_KEYS = auto()
     """Only values that the index leaves out."""
     NONE = auto()
@@ -134,7 +137,7 @@ def _try_class(
             return TrialResult(problem, AllowedWrites.NONE)
         if all(first.may_omit(it, own) for it in own.lacking):
             return TrialResult(problem, AllowedWrites.ALL, is_final=True)
-        return TrialResult(problem, AllowedWrites.WITHOUT_NEW_KEYS)
+        return TrialResult(problem, AllowedWrites.KEEPING_FIELDS)
     items = (yield from _sample(session, entries, size))[1] if stored.is_complete else {}
     if not first and (path := own.retyped(kinds := _kinds_in(entries, items))):
         return _retyped(entries, own, kinds, path)

@@ -228,6 +228,9 @@ class IndexUpkeep:
         if result.writes is AllowedWrites.WITHOUT_NEW_KEYS and before:
             if new in (old, IndexEntries(entries.index, scope).entries_as_read(item, before)):
                 return
+        elif result.writes is AllowedWrites.KEEPING_FIELDS and before:
+            if new == old and entries.fields_in(after) == entries.fields_in(before):
+                return
         elif result.writes is AllowedWrites.ALL or (
             result.writes is AllowedWrites.WITHOUT_KEYS and not new
         ):

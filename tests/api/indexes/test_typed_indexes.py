@@ -167,6 +167,29 @@ def test_an_older_class_writes_unless_its_item_would_read_a_default(store, key, 
     assert old.delete("ada")
 
 
+@pytest.mark.parametrize("plan", ["paid", None])
+def test_an_older_class_updates_an_item_but_does_not_replace_it(simulated, key, plan):
+    """Its put removed the field, so the item read the default, but no query of that found it."""
+    newer = class_with(email=str, plan=(str | None, "free"))
+    users = indexed(simulated[0], key, [Index("plan", field="plan")], type=newer)
+    users["ada"] = newer("a", plan)
+    old = simulated[0].atomic(key, type=User)
+    old.update("ada", lambda _: User("b"))
+    with pytest.raises(UsageError, match=NEVER):
+        old["ada"] = User("c")
+    assert users["ada"] == newer("b", plan)
+
+
+def test_a_class_that_cannot_read_an_item_does_not_prolong_it_without_its_entry(simulated, key):
+    """The entry kept its earlier expiry, and queries then missed the item."""
+    by_email = Index("email", lambda it: it.email)
+    users = indexed(simulated[0], key, [by_email], type=User)
+    users.put("ada", User("a@x"), ttl=10)
+    with pytest.raises(UsageError):
+        simulated[0].atomic(key, type=int, indexes=[by_email]).expire("ada", 3600)
+    assert users.read("ada").ttl <= 10
+
+
 def test_a_class_that_renames_an_optional_field_is_refused(simulated, key):
     """Only its unknown field tells it from the older class of a rolling deploy."""
     before, after = (class_with(name=str, **{it: (str | None, None)}) for it in ("email", "mail"))
