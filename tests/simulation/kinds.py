@@ -14,6 +14,7 @@ from tests.simulation.campaign.preset import Preset
 from tests.simulation.campaign.presets import PRESETS
 from tests.simulation.campaign.shrink import shrink
 from tests.simulation.campaign.trace import trace_of
+from tests.simulation.catalogs import deploys
 from tests.simulation.catalogs import run as catalogs
 from tests.simulation.platform import plan as platform_plan
 from tests.simulation.platform import run as platform
@@ -100,18 +101,29 @@ def _sequential_traces(seed: int) -> Iterator[str]:
     yield "\n".join([*run.play(), "", *run.story, ""])
 
 
+_CATALOG_RUNS: Final = (deploys.DeployRun, catalogs.CatalogRun)
+
+
 def _catalogs(seed: int) -> Result:
-    run = catalogs.CatalogRun(seed)
-    return Result(run.play(), run.happened)
+    happened = Counter[str]()
+    for start in _CATALOG_RUNS:
+        findings = (run := start(seed)).play()
+        happened += run.happened
+        if findings:
+            break
+    return Result(findings, happened)
 
 
 def _catalogs_traces(seed: int) -> Iterator[str]:
-    run = catalogs.CatalogRun(seed)
-    try:
-        findings = run.play()
-    except Exception:
-        findings = [traceback.format_exc()]
-    yield "\n".join([*findings, "", *run.story, ""])
+    lines = list[str]()
+    for start in _CATALOG_RUNS:
+        run = start(seed)
+        try:
+            findings = run.play()
+        except Exception:
+            findings = [traceback.format_exc()]
+        lines = [*findings, *lines, "", *run.story]
+    yield "\n".join([*lines, ""])
 
 
 def _play_platform(seed: int) -> platform.Result:
@@ -143,7 +155,7 @@ KINDS: Final = {
     **{name: of_preset(preset) for name, preset in PRESETS.items()},
     "marathon": replace(of_preset(PRESETS["marathon"]), seconds_max=600.0, is_long=True),
     "sequential": Kind(_sequential, _sequential_traces),
-    "catalogs": Kind(_catalogs, _catalogs_traces, catalogs.RARE_STATES),
+    "catalogs": Kind(_catalogs, _catalogs_traces, (*catalogs.RARE_STATES, *deploys.RARE_STATES)),
     "platform": Kind(_platform, _platform_traces, seconds_max=600.0),
     "year": Kind(_year, seconds_max=3600.0, is_long=True),
 }

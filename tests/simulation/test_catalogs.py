@@ -1,10 +1,12 @@
-"""The kind ``catalogs``: its checker on small histories, and a few of its seeds."""
+"""The kind ``catalogs``: its checkers on small histories, and a few of its seeds."""
 
 from collections import Counter
 
 import pytest
 
+from tests.simulation.catalogs import deploys
 from tests.simulation.catalogs.checker import Promises, Query, View
+from tests.simulation.catalogs.ledger import Ledger
 from tests.simulation.catalogs.run import RARE_STATES, CatalogRun
 
 ADA = {"email": "a", "nick": "a", "city": "x"}
@@ -57,19 +59,59 @@ def test_a_write_is_refused_only_for_a_taken_value_or_before_the_cure():
     assert [*Promises().of_refusal(ValueError())]
 
 
+OLD = {"mark": 1, "serial": "a"}
+NEW = {"mark": 2, "serial": "b", "site": "Oslo"}
+LEDGER = Ledger({"serial": None, "site": "Rome"}, {"old": OLD, "new": NEW})
+
+
+def first(findings):
+    return next(findings, "").partition(":")[0]
+
+
+@pytest.mark.parametrize(
+    ("found", "anomaly"),
+    [
+        ({"old": OLD | {"site": "Rome"}, "new": NEW}, ""),
+        ({"old": OLD, "new": {"mark": 2, "serial": "b"}}, ""),  # as an older class reads them
+        ({"old": OLD, "new": NEW | {"site": "Rome"}}, "a field is lost"),
+        ({"old": OLD, "new": NEW | {"mark": 1}}, "a write is undone"),
+        ({"old": OLD}, "keys are missing or are back"),
+    ],
+)
+def test_each_wrong_item_is_named(found, anomaly):
+    assert first(LEDGER.of_items(found)) == anomaly
+
+
+def test_a_query_must_have_the_items_that_match_by_a_default():
+    assert not first(LEDGER.of_query("site", "Rome", [("old", OLD)]))
+    assert first(LEDGER.of_query("site", "Rome", []))
+    assert first(LEDGER.of_query("site", "Rome", [("old", OLD)] * 2))
+
+
+@pytest.mark.parametrize(("key", "is_taken"), [("old", False), ("new", True)])
+def test_a_typed_write_is_refused_exactly_if_its_value_is_taken(key, is_taken):
+    assert not first(LEDGER.of_write(key, OLD, is_refused=is_taken))
+    assert first(LEDGER.of_write(key, OLD, is_refused=not is_taken))
+
+
+RUNS = {CatalogRun: RARE_STATES, deploys.DeployRun: deploys.RARE_STATES}
+
+
 @pytest.mark.slow
-def test_indexes_meet_each_event_and_stay_exact():
+@pytest.mark.parametrize("start", RUNS)
+def test_indexes_meet_each_event_and_stay_exact(start):
     happened = Counter()
     for seed in range(40):
-        run = CatalogRun(seed)
+        run = start(seed)
         assert not run.play(), "\n".join([f"seed {seed}", *run.story])
         happened += run.happened
-        if all(happened[it] for it in RARE_STATES):
+        if all(happened[it] for it in RUNS[start]):
             return
-    pytest.fail(f"these never happened: {[it for it in RARE_STATES if not happened[it]]}")
+    pytest.fail(f"these never happened: {[it for it in RUNS[start] if not happened[it]]}")
 
 
 @pytest.mark.slow
-def test_a_seed_is_one_run():
-    first, second = CatalogRun(2), CatalogRun(2)
-    assert (first.play(), first.story) == (second.play(), second.story)
+@pytest.mark.parametrize("start", RUNS)
+def test_a_seed_is_one_run(start):
+    one, other = start(2), start(2)
+    assert (one.play(), one.story) == (other.play(), other.story)

@@ -179,6 +179,21 @@ def test_only_the_newest_sibling_stays(ring):
     assert plain.read("a").values == [NEW]
 
 
+def test_a_value_that_a_concurrent_delete_hides_stays_deleted(ring, monkeypatch):
+    plain = ring[0].bucket("users")
+    seen = plain.put("a", OLD).context
+
+    def read_after_the_race(scope, key):
+        monkeypatch.undo()
+        plain.put("a", OLD, context=seen)
+        plain.delete("a", context=seen)
+        return versions_of(scope, key)
+
+    monkeypatch.setattr(updates, "versions_of", read_after_the_race)
+    ring.client().bucket("users", type=User, resolver="latest").rewrite()
+    assert ring[0].bucket("users", resolver="union").get("a") is None
+
+
 def test_a_key_that_old_writers_keep_busy_is_named(ring, monkeypatch):
     plain = ring[0].bucket("users")
     plain["a"] = OLD

@@ -8,6 +8,7 @@ import sys
 from typing import Final
 
 from tests.simulation.mutants.backups import BACKUPS
+from tests.simulation.mutants.classes import CLASSES
 from tests.simulation.mutants.copies import COPIES
 from tests.simulation.mutants.hot_keys import HOT_KEYS
 from tests.simulation.mutants.hunt import hunt
@@ -32,6 +33,7 @@ MUTANTS: Final = (
     *TRANSACTION_RULES,
     *TRANSACTIONS,
     *INDEXES,
+    *CLASSES,
     *COPIES,
     *BACKUPS,
     *PROMISES,

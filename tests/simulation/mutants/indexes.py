@@ -71,9 +71,8 @@ INDEXES = (
     ),
     Mutant(
         "a write passes a unique declaration that is not stored",
-        Edit(_API + "index_upkeep:IndexUpkeep.write", "index.unique or ", ""),
-        "api/indexes/test_declarations.py"
-        "::test_a_unique_declaration_refuses_writes_until_it_is_created",
+        Edit(_API + "index_upkeep:IndexUpkeep.write", "index.unique or", "not index.unique and"),
+        "catalogs",
     ),
     Mutant(
         "a write passes the entries of a declaration that is not stored",
@@ -88,7 +87,7 @@ INDEXES = (
     Mutant(
         "an index is ready without an odd item",
         Edit(_API + "index_builds:IndexBuild._lead", " or self._tally.left_out:", ":"),
-        "api/indexes/test_index_builds.py::test_odd_items_keep_an_index_unfinished",
+        "catalogs",
     ),
     Mutant(
         "a class may retype an indexed field",
@@ -103,12 +102,93 @@ INDEXES = (
     Mutant(
         "a creation takes a changed function",
         Edit(_API + "index_trials:_try_function", "if is_suspect and", "if False and"),
-        "api/indexes/test_declarations.py::test_a_creation_notices_a_changed_function",
+        "catalogs",
     ),
     Mutant(
         "a query leaves out a match that it cannot read",
         Edit(_API + "index_queries:QueryPages._hand_out", "self._failure or value.error", "None"),
+        "catalogs",
+    ),
+    Mutant(
+        "a class writes without a trial",
+        Edit(_API + "index_upkeep:IndexUpkeep._check_value", "if type(", "if not type("),
+        "catalogs",
+    ),
+    Mutant(
+        "a class queries without a trial",
+        Edit(_API + "index_upkeep:IndexUpkeep.check_query", "raise errors.Usage", "errors.Usage"),
+        "catalogs",
+    ),
+    Mutant(
+        "the older class of a deploy is refused",
+        Edit(_API + "index_trials:_try_class", "if own.unsorted or", "if True or"),
+        "catalogs",
+    ),
+    Mutant(
+        "a build takes an item that only reads a default",
+        Edit(_API + "index_checks:IndexCheck._wanted", "if is_compared and", "if False and"),
+        "catalogs",
+    ),
+    Mutant(
+        "an older class inserts an item that would read a default",
+        Edit(_API + "index_trials:_try_class", "first.may_omit(it, own)", "True"),
+        "api/indexes/test_typed_indexes.py"
+        "::test_an_older_class_writes_unless_its_item_would_read_a_default",
+    ),
+    Mutant(
+        "an older class replaces an item, which then reads a default",
+        Edit(_API + "index_trials:_try_class", "KEEPING_FIELDS", "WITHOUT_NEW_KEYS"),
+        "catalogs",
+    ),
+    Mutant(
+        "the first class is not compared with the items",
+        Edit(_API + "index_trials:_try_class", "if not first and (path", "if False and (path"),
+        _TYPED + "retyped_class_is_refused_by_the_items_alone",
+    ),
+    Mutant(
+        "a class may read other keys than are stored",
+        Edit(_API + "index_trials:_compare_readings", "if not misread", "if True"),
+        "api/indexes/test_typed_indexes.py"
+        "::test_an_item_that_the_class_converts_has_to_be_rewritten",
+    ),
+    Mutant(
+        "an index sorts durations as text",
+        Edit(_API + "index_trials:_misfit", "if outline.unsorted:", "if False:"),
+        _TYPED + "creation_refuses_the_paths_that_do_not_suit",
+    ),
+    Mutant(
+        "a page ends before it has raised for a match that it has passed",
+        Edit(_API + "index_queries:QueryPages._hand_out", " and self._failure is None", ""),
         _TYPED + "match_that_does_not_fit_raises_after_the_others",
+    ),
+    Mutant(
+        "a query takes a bound of another type",
+        Edit(_API + "query_hints:QueryHints._refuse", "if mistake", "if False"),
+        "api/indexes/test_index_queries.py::test_a_bound_of_another_type_is_refused",
+    ),
+    Mutant(
+        "a declaration may differ from the stored index of its name",
+        Edit(_API + "index_entries:check_declaration", "own != stored[: len(own)]", "False"),
+        "api/indexes/test_index_queries.py"
+        "::test_another_declaration_under_the_name_of_a_stored_index_is_refused",
+    ),
+    Mutant(
+        "an index that an earlier release has left incomplete counts as complete",
+        Edit(_API + "index_catalog:StoredIndex.is_complete", " and not self.was_declared", ""),
+        "api/indexes/test_declarations.py"
+        "::test_an_index_that_an_earlier_release_has_marked_as_incomplete_is_built",
+    ),
+    Mutant(
+        "a class that cannot read an item prolongs it without its entry",
+        Edit(
+            _API + "index_entries:IndexEntries.changes", " or (is_complete and self.index.key)", ""
+        ),
+        _TYPED + "class_that_cannot_read_an_item_does_not_prolong_it_without_its_entry",
+    ),
+    Mutant(
+        "a full ring refuses to drop an index",
+        Edit("dynamokv.protocol.overload.memory:_content_grows", "+= CATALOG_SLACK_BYTES", "+= 0"),
+        "api/indexes/test_declarations.py::test_a_full_ring_drops_an_index_and_creates_none",
     ),
     Mutant(
         "an index stays ready after a loss",

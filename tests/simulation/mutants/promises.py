@@ -24,6 +24,11 @@ PROMISES = (
         "promises/test_order.py::test_the_later_write_wins_after_a_pause_of_any_owner",
     ),
     Mutant(
+        "a batch reserves only the keys of its first part",
+        Edit("dynamokv.runtime.calls.reservation:Reservation.__init__", "set(names)", "set()"),
+        "promises/test_order.py::test_a_later_write_wins_over_a_batch_that_is_sent_in_parts",
+    ),
+    Mutant(
         "one disk is enough for a quorum",
         Edit(_PAXOS + "round:PaxosRound._enter", "Consistency.QUORUM,", "Consistency.ONE,"),
         _DURABILITY + "any_majority_of_disks_has_each_write_after_a_power_cut",
