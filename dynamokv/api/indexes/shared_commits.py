@@ -3,7 +3,7 @@
 The first write of each key's queue joins the queue of its bucket. The first one there is the
 *leader*. It takes the writes that wait in the bucket's queue, and those behind each in its key's
 queue. It applies them in turn to one workspace, and makes one attempt to commit that. Meanwhile the
-next writes gather. Nobody waits for company: a leader without any commits alone.
+next writes gather. A leader that finds no other write commits alone, at once.
 
 Rules:
     - A write gets only an answer or ``Indeterminate`` from a shared commit. For any other error it
@@ -27,6 +27,7 @@ from collections.abc import Callable
 from contextlib import closing
 from itertools import takewhile
 from math import inf
+from threading import get_ident
 from typing import Any, Final, TypeVar
 
 from dynamokv import errors, limits
@@ -54,6 +55,12 @@ BYTES_MAX: Final = 256 * limits.KiB
 PREPARE_SECONDS: Final = 1.5
 """The most time for reading and holding the keys, or half of the timeout. If the owners of one key
 do not answer, the other writes need the rest of their time to commit alone."""
+
+JOIN_SECONDS: Final = 0.0
+"""A leader's pause before it takes writes. It costs no time, but lets the rest of a batch queue."""
+
+RETURN_SECONDS: Final = 0.001
+"""How long a leader keeps its turn after it has served other threads."""
 
 GRACE_SECONDS: Final = REQUEST_SECONDS_MIN + 2 * CLEANUP_SECONDS
 """How long after its deadline a transaction may end."""
@@ -97,6 +104,7 @@ class SharedWrite:
         self.bucket_turn: TransactionTurn | None = None
         self.until = until
         self.loop = running_loop()
+        self.thread = get_ident()
         # The commit that has this write, or None for its own caller. It is empty while the write
         # is on offer. ``setdefault`` is atomic, so of two threads only one gets the write.
         self._owner: dict[None, SharedCommit | None] = {None: None}
@@ -105,11 +113,8 @@ class SharedWrite:
         """Wait behind the earlier writes of its key. Returns the answer, if it has got one."""
         return self._wait(self.key_turn)
 
-    def commit(
-        self, alone: Callable[[float], Call[AtomicDone]], *, is_busy: bool
-    ) -> Call[AtomicDone]:
-        """Commit with other writes, or else by ``alone``, which gets the deadline. ``is_busy`` says
-        that other calls of this thread have writes under way."""
+    def commit(self, alone: Callable[[float], Call[AtomicDone]]) -> Call[AtomicDone]:
+        """Commit with other writes, or else by ``alone``, which gets the deadline."""
         for _ in range(ATTEMPTS):
             if name := self.blocked_by:
                 self.blocked_by = None
@@ -122,11 +127,14 @@ class SharedWrite:
                     return done
                 if self.attempts > attempts:
                     continue
-                # The other keys of a batch join during this pause, and so do tasks that are ready.
-                yield NEXT_ROUND_SECONDS if is_busy else 0.0
+                yield JOIN_SECONDS
                 if not (others := self._company(turn)):
                     return (yield from _leaving_at_pause(turn, alone(self.until)))
                 yield from SharedCommit(self, others).lead()
+                # The callers that were served often write again at once. The first of them would
+                # commit alone, if this turn did not last until the others are back.
+                are_threads = any(it.thread != self.thread for it in others)
+                yield RETURN_SECONDS if are_threads else NEXT_ROUND_SECONDS
                 if done := self._outcome():
                     return done
         self.goes_alone = False
@@ -165,10 +173,10 @@ class SharedWrite:
         return self.answer
 
     def _company(self, turn: TransactionTurn) -> list[SharedWrite]:
-        """The first write of each key that may share this one's commit, this one first. Empty if it
-        would be alone."""
+        """The first writes of other keys that may share this one's commit, and the next write of
+        its own key."""
         others = [it for it in turn.offers() if it and it is not self and self.suits(it)]
-        return [self, *others] if others or any(self.key_turn.offers_behind()[:1]) else []
+        return others + [it for it in self.key_turn.offers_behind()[:1] if it]
 
     @property
     def seconds_left(self) -> float:
@@ -195,7 +203,7 @@ class SharedWrite:
             self.key_turn.dismiss(is_served=True)
         elif self._owner.get(None) is commit:
             self._owner.clear()
-        if self.bucket_turn:
+        if self.bucket_turn and self is not commit.leader:
             self.bucket_turn.dismiss(is_served=bool(self.answer))
 
 
@@ -203,15 +211,15 @@ class SharedCommit:
     """One attempt to commit several writes. One of their callers at a time sends its requests.
 
     Args:
-        firsts: the first write of each key, from the leader on.
+        others: the first writes of further keys.
     """
 
-    def __init__(self, leader: SharedWrite, firsts: list[SharedWrite]) -> None:
-        self._leader = leader
+    def __init__(self, leader: SharedWrite, others: list[SharedWrite]) -> None:
+        self.leader = leader
         self._now = leader.scope.clock.monotonic
         self._until = self._now() + leader.seconds_left
         self._writes: list[SharedWrite] = []
-        self._firsts = firsts
+        self._firsts = [leader, *(it for it in others if it.item != leader.item)]
         self._answers: dict[SharedWrite, AtomicDone] = {}
         self._may_commit = self._is_over = False
         self._steps = self._attempt()
@@ -219,12 +227,12 @@ class SharedCommit:
 
     def lead(self) -> Call[None]:
         """Take the writes, and commit them."""
-        with TransactionTurn(self._leader.scope) as turn:
+        with TransactionTurn(self.leader.scope) as turn:
             turn.enter(b"", self)
             try:
                 yield from self._drive()
             except BaseException:
-                self._leader.has_left = True
+                self.leader.has_left = True
                 raise
 
     def follow(self, write: SharedWrite) -> Call[None]:
@@ -264,7 +272,7 @@ class SharedCommit:
         try:
             by_key = self._take()
             seconds = min(PREPARE_SECONDS, (self._until - self._now()) / 2)
-            self._keys = HeldKeys(ask, self._leader.scope, self._now() + seconds)
+            self._keys = HeldKeys(ask, self.leader.scope, self._now() + seconds)
             self._keys.waits_for_rate = False
             self._space = Workspace(self._keys)
             yield from self._apply(by_key)
@@ -291,8 +299,8 @@ class SharedCommit:
             if not write or len(self._writes) >= limits.TRANSACTIONS_AT_ONCE or size >= BYTES_MAX:
                 return False
             seconds = write.seconds_left
-            if write is not self._leader and not (
-                self._leader.suits(write) and write.give_to(self)
+            if write is not self.leader and not (
+                self.leader.suits(write) and write.give_to(self)
             ):
                 return False
             self._writes.append(write)

@@ -15,7 +15,7 @@ from dynamokv import (
     UsageError,
     ValueTooLarge,
 )
-from dynamokv.api.indexes.shared_commits import SharedCommit, SharedWrite
+from dynamokv.api.indexes.shared_commits import SharedCommit
 from dynamokv.api.transactions.commit import Commit
 from dynamokv.testing import Ring
 from dynamokv.wire.messages.atomic import COMMIT, HOLD, READ, RELEASE, calls_of
@@ -42,10 +42,9 @@ class Wire:
 
 
 @pytest.fixture(autouse=True)
-def busy(monkeypatch):
-    """The first of several tasks lets the others begin, as it does in a busy process."""
-    commit = SharedWrite.commit
-    monkeypatch.setattr(SharedWrite, "commit", lambda *it, is_busy: commit(*it, is_busy=True))
+def gathering(monkeypatch):
+    """The first of several tasks lets the others begin, so that all are in the first commit."""
+    monkeypatch.setattr("dynamokv.api.indexes.shared_commits.JOIN_SECONDS", 1e-6)
 
 
 @pytest.fixture
