@@ -36,7 +36,10 @@ COMMON_STATES = {
     "removals": {"removed by the ring", "returned as a new member"},
     "sloppy": {"coordinated by a fallback member", "puts that had to succeed"},
     "slow-disks": {"calls judged: all disks slow", "cold reads"},
-    "transactions": {"commits under a rate limit", "callers that died", "matches of queries"},
+    "transactions": {
+        *("commits under a rate limit", "callers that died", "matches of queries"),
+        "shared commits of one key",
+    },
 }
 
 
@@ -82,7 +85,7 @@ def test_applications_are_judged_and_repeat_themselves() -> None:
 
 @pytest.mark.slow
 def test_transactions_repeat_themselves_despite_their_random_ids() -> None:
-    users = dict.fromkeys(("transfers", "write skew", "list-append", "indexes"), 2)
+    users = dict.fromkeys(("transfers", "write skew", "list-append", "indexes", "bursts"), 2)
     plan = Plan(seed=0, seconds=1.0, operations_per_second=2.0, heals=False, applications=users)
     outcome = play(plan)
     assert outcome.happened["commits"]

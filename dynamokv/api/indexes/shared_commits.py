@@ -34,7 +34,7 @@ from dynamokv import errors, limits
 from dynamokv.api.indexes.index_upkeep import IndexUpkeep
 from dynamokv.api.plumbing.atomic_request import TO_PREFIX_BYTES, ask
 from dynamokv.api.plumbing.calls import Call, Scope
-from dynamokv.api.plumbing.concurrent_calls import NEXT_ROUND_SECONDS
+from dynamokv.api.plumbing.concurrent_calls import IN_GROUPS, NEXT_ROUND_SECONDS
 from dynamokv.api.plumbing.held_keys import REQUEST_SECONDS_MIN, HeldKeys
 from dynamokv.api.plumbing.sessions.application_loop import running_loop
 from dynamokv.api.plumbing.turns import TURN_SECONDS
@@ -117,8 +117,7 @@ class SharedWrite:
         """Commit with other writes, or else by ``alone``, which gets the deadline."""
         for _ in range(ATTEMPTS):
             if name := self.blocked_by:
-                self.blocked_by = None
-                yield from HeldKeys(ask, self.scope, self.until).wait_for(name, until_free=True)
+                yield from self._wait_until_free(name)
             if self.goes_alone:
                 break
             attempts = self.attempts
@@ -139,6 +138,15 @@ class SharedWrite:
                     return done
         self.goes_alone = False
         return (yield from alone(self.until))
+
+    def _wait_until_free(self, name: bytes) -> Call[None]:
+        self.blocked_by = None
+        now = self.scope.clock.monotonic
+        began = now()
+        yield IN_GROUPS  # the rest of a batch goes first, which is no part of a default timeout
+        if self.key_turn.timeout is None:
+            self.until += now() - began
+        yield from HeldKeys(ask, self.scope, self.until).wait_for(name, until_free=True)
 
     def _enter_bucket_queue(self) -> TransactionTurn:
         turn = TransactionTurn(self.scope, self.key_turn.timeout, patience=TURN_SECONDS)
@@ -299,9 +307,7 @@ class SharedCommit:
             if not write or len(self._writes) >= limits.TRANSACTIONS_AT_ONCE or size >= BYTES_MAX:
                 return False
             seconds = write.seconds_left
-            if write is not self.leader and not (
-                self.leader.suits(write) and write.give_to(self)
-            ):
+            if write is not self.leader and not (self.leader.suits(write) and write.give_to(self)):
                 return False
             self._writes.append(write)
             self._until = min(self._until, self._now() + seconds)

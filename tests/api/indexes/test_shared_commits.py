@@ -9,8 +9,6 @@ import pytest
 from dynamokv import (
     Indeterminate,
     Index,
-    Overloaded,
-    QuorumError,
     UniqueViolation,
     UsageError,
     ValueTooLarge,
@@ -196,14 +194,23 @@ def test_a_held_key_does_not_hold_up_the_others(simulated, users, other, blocked
     assert max(seconds) < 0.5
 
 
-def test_a_lone_write_that_waits_leaves_the_queue_of_its_bucket(simulated, users, other):
+def test_a_held_key_does_not_hold_up_the_rest_of_a_batch(simulated, users, other, monkeypatch):
+    monkeypatch.setattr("dynamokv.limits.TRANSACTIONS_AT_ONCE", 2)
+    SteppedCaller(simulated[0], lambda tx: tx[other].batch_put({"x": 1, "y": 1})).before(COMMIT)
+    result = users.blocking.batch_put(dict.fromkeys("xabcde", 1), timeout=0.7, partial=True)
+    assert ([*result], [*result.errors]) == ([*"abcde"], ["x"])
+
+
+def test_a_lone_write_that_waits_leaves_the_queue_of_its_bucket(
+    simulated, users, other, wire, monkeypatch
+):
+    monkeypatch.setattr("dynamokv.api.indexes.shared_commits.TURN_SECONDS", 60)
     SteppedCaller(simulated[0], lambda tx: tx[other].batch_put({"x": 1, "y": 1})).before(COMMIT)
 
     async def write():
+        wire.before(RELEASE, (is_waiting := asyncio.Event()).set)
         blocked = asyncio.create_task(users.put("x", 2))
-        began = simulated.seconds
-        while simulated.seconds < began + 0.05:
-            await asyncio.sleep(0)
+        await is_waiting.wait()
         await users.put("a", 1)
         assert not blocked.done()
         await blocked
@@ -246,21 +253,19 @@ def test_an_interrupted_commit_is_unknown_to_the_others(users, monkeypatch):
     assert [*map(type, found)] == [ZeroDivisionError, Indeterminate]
 
 
-def test_each_write_keeps_its_timeout(simulated, users, wire):
-    wire.before(HOLD, lambda: [*map(simulated.pause, simulated.nodes)])
-    began = simulated.seconds
+def test_each_write_keeps_its_timeout(simulated, users, other, wire):
+    """The ring stands still during a commit, for longer than one of the timeouts."""
+    wire.before(COMMIT, lambda: [*map(simulated.pause, simulated.nodes)])
 
     async def write():
-        short = asyncio.create_task(users.put("b", 1, timeout=1))
-        patient = asyncio.create_task(users.put("a", 1, timeout=60))
-        with pytest.raises((QuorumError, Overloaded)):
+        short = asyncio.create_task(users.put("a", user("a"), timeout=1))
+        patient = asyncio.create_task(users.put("b", user("b"), timeout=60))
+        with pytest.raises(Indeterminate):
             await short
-        seconds = simulated.seconds - began
         simulated.heal()
-        await patient
-        return seconds
+        return await patient
 
-    assert asyncio.run(write()) < 8
+    assert asyncio.run(write()) == other.read("b").version
 
 
 def test_an_unknown_outcome_is_reported_to_each_write(simulated, users, other, wire):

@@ -536,6 +536,7 @@ TRANSACTIONS: Final = Preset(
         "write skew": [1],
         "list-append": [2],
         "indexes": [2],
+        "bursts": [1],
         "cache": one_in(3, 1, 0),
     },
     rare_states=transactions.RARE_STATES,

@@ -60,6 +60,7 @@ from tests.simulation.campaign.trees import differing_owners, small_trees_saved,
 from tests.simulation.campaign.world import World
 from tests.simulation.campaign.writes import Writes
 from tests.simulation.rejected_frames import RejectedFrameError, no_frame_rejected
+from tests.simulation.shared_commits import shared_commits_counted
 from tests.support.deadlines import assert_deadlines_reported
 from tests.support.fingerprint import Fingerprint
 
@@ -96,6 +97,7 @@ def play(plan: Plan, watcher: Watcher | None = None) -> Outcome:
         founded_scattered(plan),
         founded_long_ago(plan),
         no_frame_rejected(),
+        shared_commits_counted(run.world.happened),
         patch.object(limits, "RANGE_ROWS_MAX", plan.range_rows),
         patch("dynamokv.runtime.commits.gaps.COST_MIN", 1 / 8),  # one marker makes a gap
         patch("dynamokv.storage.lsm.space.SAMPLED_BYTES_MIN", 1),  # below any bound of a run

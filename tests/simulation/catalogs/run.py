@@ -30,6 +30,7 @@ from dynamokv.errors import IndexNotReady, Overloaded, UniqueViolation, UsageErr
 from dynamokv.testing import Ring
 from tests.simulation.catalogs.checker import UNIQUE, Item, Promises, Query, View
 from tests.simulation.catalogs.site import Site
+from tests.simulation.shared_commits import SHARED, shared_commits_counted
 
 BUCKET: Final = "users"
 KEYS: Final = tuple(f"user-{it}" for it in range(10))
@@ -60,7 +61,7 @@ RARE_STATES: Final = (
     *("functions deployed", "functions removed", "creations", "drops", "operators that died"),
     *("losses within a step", "loads repeated", "builds with duplicates", "duplicates refused"),
     *("writes", "writes refused before the cure", "queries answered", "queries refused"),
-    "drills",
+    *("drills", SHARED),
 )
 
 
@@ -109,7 +110,11 @@ class CatalogRun:
     def play(self) -> list[str]:
         """The findings."""
         steps = {self._add: 3, self._retire: 3, self._lose: 4, self._load: 2, self._back_up: 1}
-        with self._ring, TemporaryDirectory() as self._folder:
+        with (
+            self._ring,
+            shared_commits_counted(self.happened),
+            TemporaryDirectory() as self._folder,
+        ):
             try:
                 self._workers[0].users.batch_put({it: self._item() for it in KEYS[2:]})
                 self._add()
@@ -155,6 +160,9 @@ class CatalogRun:
 
     def _write(self) -> None:
         users = self._random.choice(self._workers).users
+        if self._random.random() < 0.25:
+            self._write_batch(users)
+            return
         key, item = self._random.choice(KEYS), self._item()
         if self._random.random() < 0.25 and (other := self._witness.atomic(BUCKET).get(KEYS[-1])):
             name = self._random.choice(UNIQUE)
@@ -172,6 +180,29 @@ class CatalogRun:
         except UsageError as error:
             self._judge(self._promises.of_refusal(error))
             self._note("writes refused before the cure", error)
+
+    def _write_batch(self, users) -> None:
+        """Its writes share a commit, and two of them may want the same unique value."""
+        items = {key: self._item() for key in self._random.sample(KEYS, 3)}
+        first, second, _ = items.values()
+        name = self._random.choice(UNIQUE)
+        if self._random.random() < 0.5:
+            second[name] = first[name]
+        before = self._items()
+        result = users.batch_put(items, partial=True)
+        self._note("batches", (items, result.errors))
+        after = self._items()
+        for key, item in items.items():
+            if isinstance(error := result.errors.get(key), UniqueViolation):
+                # The value may have been given up or taken by another write of the batch.
+                if any(self._promises.of_violation(key, item, before)):
+                    self._judge(self._promises.of_violation(key, item, after))
+            elif isinstance(error, UsageError):
+                self._judge(self._promises.of_refusal(error))
+            elif error:
+                raise error
+            if after.get(key) != (before.get(key) if error else item):
+                raise Finding(f"a batch has left {key} as {after.get(key)}: {items}, {error!r}")
 
     def _look(self, names: Iterable[str]) -> None:
         """The queries come first, because a reader of the catalog may mend it for them."""

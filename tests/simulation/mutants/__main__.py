@@ -16,6 +16,7 @@ from tests.simulation.mutants.indexes import INDEXES
 from tests.simulation.mutants.key_kinds import KEY_KINDS
 from tests.simulation.mutants.lost_writes import LOST_WRITES
 from tests.simulation.mutants.promises import PROMISES
+from tests.simulation.mutants.shared_commits import SHARED_COMMITS
 from tests.simulation.mutants.split_rings import SPLIT_RINGS
 from tests.simulation.mutants.stale_reads import STALE_READS
 from tests.simulation.mutants.stalled_disks import STALLED_DISKS
@@ -33,6 +34,7 @@ MUTANTS: Final = (
     *TRANSACTION_RULES,
     *TRANSACTIONS,
     *INDEXES,
+    *SHARED_COMMITS,
     *CLASSES,
     *COPIES,
     *BACKUPS,

@@ -6,6 +6,7 @@ from tests.simulation.campaign.application import Application
 from tests.simulation.campaign.applications import (
     atomic_keys,
     backups,
+    bursts,
     cache,
     channels,
     clears,
@@ -51,6 +52,7 @@ _ALL: Final[tuple[type[Application], ...]] = (
     list_append.ListAppend,
     indexes.IndexUsers,
     stored_indexes.StoredIndexUsers,
+    bursts.Bursts,
     backups.Backups,
     cache.CacheUsers,
     crowds.Crowds,

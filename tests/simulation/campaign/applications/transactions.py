@@ -20,6 +20,7 @@ from dynamokv.runtime.process.rate_limits import limit_core
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import RateLimit
 from dynamokv.wire.messages.atomic import Action, AtomicBatch, AtomicDone, AtomicRequest, calls_of
+from tests.simulation import shared_commits
 from tests.simulation.campaign.application import Application, Host
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.tasks import TaskSession, pause
@@ -34,7 +35,15 @@ NOT_APPLIED: Final = (
     *(errors.Unavailable, errors.ReadFailed, errors.Overloaded),
     errors.UniqueViolation,
 )
-LIMITED_BUCKETS: Final = ("accounts", "claims", "lists", "people", "staff", "dynamokv.indexes")
+LIMITED_BUCKETS: Final = (
+    "accounts",
+    "claims",
+    "lists",
+    "people",
+    "seats",
+    "staff",
+    "dynamokv.indexes",
+)
 
 RARE_STATES: Final = (
     *("commits", "commits in a worker", "commits with regions", "commits in a split"),
@@ -46,6 +55,7 @@ RARE_STATES: Final = (
     *("commits that came after an abort", "primaries asked by a waiting call"),
     *("callers that died", "callers that froze", "transactions: no room"),
     *("transactions: RateLimited", "transactions: Indeterminate", "transactions: UniqueViolation"),
+    *shared_commits.RARE_STATES,
 )
 
 TURN_SECONDS: Final = 0.3

@@ -1,0 +1,73 @@
+"""Mutants that let a write suffer from the others in its commit."""
+
+from tests.simulation.mutants.patch import Edit, Mutant
+
+_COMMIT = "dynamokv.api.indexes.shared_commits:SharedCommit."
+_WRITE = "dynamokv.api.indexes.shared_commits:SharedWrite."
+_TEST = "api/indexes/test_shared_commits.py::test_"
+
+SHARED_COMMITS = (
+    Mutant(
+        "the writes of one key in a commit get one version",
+        Edit(
+            _COMMIT + "_commit",
+            "space.version_of(write.item, done.version)",
+            "space.versions[write.item]",
+        ),
+        "transactions",
+    ),
+    Mutant(
+        "a shared commit takes the writes of a key in reverse",
+        Edit(_COMMIT + "_take", ".append(write)\n    return", ".insert(0, write)\n    return"),
+        "transactions",
+    ),
+    Mutant(
+        "a shared commit answers although it has lost",
+        Edit(_COMMIT + "_commit", "(yield from commit.run())", "[(yield from commit.run())]"),
+        _TEST + "writes_go_on_after_a_lost_attempt",
+    ),
+    Mutant(
+        "a write that a unique index refuses is committed with the others",
+        Edit(
+            _COMMIT + "_apply_in_order",
+            "write.goes_alone = True\n            break",
+            "space.writes[write.item] = after",
+        ),
+        "catalogs",
+    ),
+    Mutant(
+        "a write overtakes one that is left out of a shared commit",
+        Edit(_COMMIT + "_apply_in_order", "break", "del writes[0]\n            continue"),
+        _TEST + "no_write_overtakes_a_refused_one_of_its_key",
+    ),
+    Mutant(
+        "replaced values get versions below the one that was read",
+        Edit(_COMMIT + "may_commit", "<= read.version", "<= 0"),
+        _TEST + "versions_rise_while_the_clock_stands_behind_them",
+    ),
+    Mutant(
+        "a missing key takes several values in one commit",
+        Edit(_COMMIT + "_may_follow", "bool(read.content) and ", ""),
+        _TEST + "versions_rise_while_the_clock_stands_behind_them",
+    ),
+    Mutant(
+        "a write is committed after its caller has left",
+        Edit(_COMMIT + "may_commit", "it.has_left", "False"),
+        _TEST + "a_cancelled_write_fails_no_other",
+    ),
+    Mutant(
+        "a shared commit ends with its leader",
+        Edit(_COMMIT + "_drive", "except GeneratorExit:", "except MemoryError:"),
+        _TEST + "a_cancelled_write_fails_no_other",
+    ),
+    Mutant(
+        "the writes of a commit with an unknown outcome are repeated",
+        Edit(_COMMIT + "_attempt", "isinstance(error, errors.Indeterminate)", "False"),
+        _TEST + "an_unknown_outcome_is_reported_to_each_write",
+    ),
+    Mutant(
+        "writes with any timeouts share a commit",
+        Edit(_WRITE + "suits", "self.seconds_left / 2 <= other.seconds_left <=", "0 <="),
+        _TEST + "each_write_keeps_its_timeout",
+    ),
+)
