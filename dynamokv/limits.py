@@ -178,7 +178,8 @@ CALLS_AT_ONCE_BYTES: Final = 4 * MiB
 
 CALLS_WAITING_MAX: Final = 65_536
 CALLS_WAITING_BYTES: Final = 256 * MiB
-"""Calls that wait: as many as a ring serves within the default timeout. More would time out."""
+"""Calls that wait: as many as a ring serves within the default timeout. More would time out. The
+number also limits the tasks of an event loop that are within a call (``waiting_tasks.py``)."""
 
 ANSWER_SMOOTHING: Final = 16
 """A read reserves the average size of about this many earlier answers."""

@@ -33,7 +33,7 @@ def start(number: int, web: list[int], ring: list[int], folder: str) -> subproce
         "DYNAMOKV_DURABILITY": "interval",
     }
     options = ["--log-level=critical", f"--port={web[number]}", f"--app-dir={HERE}"]
-    command = [sys.executable, "-m", "uvicorn", "app:app", *options]
+    command = [sys.executable, "-m", "uvicorn", "app:app", "--limit-concurrency=256", *options]
     return subprocess.Popen(command, env=os.environ | settings)
 
 

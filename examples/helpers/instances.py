@@ -58,7 +58,7 @@ class Instances:
             "DYNAMOKV_DATA_DIR": f"{self.folder}/{page}",
         }
         options = ["--log-level=critical", f"--port={page}", f"--app-dir={self.source}"]
-        command = [sys.executable, "-m", "uvicorn", "app:app", *options]
+        command = [sys.executable, "-m", "uvicorn", "app:app", "--limit-concurrency=256", *options]
         self.running[page] = subprocess.Popen(command, env=os.environ | settings, stderr=self.log)
         self.network.pids[self.ports[page]] = self.running[page].pid
 

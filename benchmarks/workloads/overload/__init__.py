@@ -96,8 +96,8 @@ FIGURES: Final = {
     if not (case.startswith("redis") and name == "memory.growth")
 }
 TARGETS: Final = {
-    "spike.2.quick": Target("new calls go first while a queue stands", at_least=0.7),
-    "spike.2.recovery": Target("the backlog of a spike delays no new call", at_most=0.5),
+    "spike.2.bound.quick": Target("the manual's bound keeps calls quick", at_least=0.7),
+    "spike.2.bound.recovery": Target("a bounded caller has no backlog", at_most=0.5),
     "spike.2.memory.growth": Target("a member's memtables and queues are bounded", at_most=256.0),
 }
 
@@ -132,7 +132,7 @@ class Counts:
 
 
 FULL: Final = Counts()
-SHORT: Final = Counts(times=("2",), cases=("plain",))
+SHORT: Final = Counts(times=("2",), cases=("plain", "bound"))
 QUICK: Final = Counts(finding=0.1, before=0.1, during=0.3, after=0.2, members=1, share=0.02)
 
 Report = tuple[dict[str, float], list[str]]

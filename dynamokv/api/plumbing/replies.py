@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from dynamokv import errors
+from dynamokv.api.plumbing.sessions.waiting_tasks import this_thread
 from dynamokv.api.receipts import Receipt
 from dynamokv.api.serializers.key_names import whole_key
 from dynamokv.wire import messages as m
@@ -47,8 +48,9 @@ def lacks_room(error: Exception) -> bool:
 
 
 def is_shed(error: Exception) -> bool:
-    """Whether a request was refused by a full queue, which drains by itself."""
-    return type(error) is errors.Overloaded and not error.no_room
+    """Whether a request was refused by a full queue, which drains by itself. Never while too many
+    tasks wait, because a call that stayed to try again would be one more."""
+    return type(error) is errors.Overloaded and not (error.no_room or this_thread.tasks.is_full)
 
 
 def error_without_answer(requests: Sequence[Any], detail: str) -> errors.DynamoKVError:

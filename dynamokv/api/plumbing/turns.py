@@ -33,6 +33,8 @@ from typing import Final
 
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.drivers import Wait, settle
+from dynamokv.api.plumbing.sessions.waiting_tasks import TOO_MANY_TASKS, WATCHED_FROM, this_thread
+from dynamokv.errors import Overloaded
 from dynamokv.util import forks, real_time
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.interrupts import ignoring, raise_interrupt
@@ -90,9 +92,10 @@ class Turn:
 
     Attributes:
         wake: set by a caller that waits; any thread calls it when the turn may have come.
+        is_refused: ``enter`` has found that too many tasks wait already.
     """
 
-    __slots__ = ("_is_queued", "_key", "_now", "_number", "_queue", "thread", "wake")
+    __slots__ = ("_is_queued", "_key", "_now", "_number", "_queue", "is_refused", "thread", "wake")
 
     def __init__(
         self, session: object, name: bytes, now: Callable[[], float] = real_time.monotonic
@@ -101,12 +104,21 @@ class Turn:
         self.wake: Callable[[], object] | None = None
         self.thread = get_ident()
         self._is_queued = False  # a search of a long queue by each caller would stall them all
+        self.is_refused = False
         self._number = next_number()
         self._key = session, name
         self._queue = _queues.setdefault(self._key, _Queue())
 
     def enter(self) -> bool:
-        """Go to the end of the queue. Returns whether it was empty."""
+        """Go to the end of the queue. Returns whether it was empty.
+
+        If too many tasks wait already, ``wait`` will raise ``Overloaded``. This caller then stays
+        out of the queue, where another might do its work.
+        """
+        if self._queue and (tasks := this_thread.tasks).count >= WATCHED_FROM:
+            self.is_refused = not tasks.admits()
+            if self.is_refused:
+                return False
         self._is_queued = True
         self._queue.append(self)
         return len(self._queue) == 1
@@ -133,6 +145,9 @@ class Turn:
             capped: shortens the seconds of each wait to a deadline, and raises if that has passed.
             is_renewed: that deadline moves on with ``answered_at``.
         """
+        if self.is_refused:
+            yield _BeforeRefusal()
+            raise Overloaded(TOO_MANY_TASKS.text)
         began = self._now()
         callers_ahead = len(self._queue) - 1  # or fewer, later on
         while (place := self.place) is not None:
@@ -180,6 +195,8 @@ class Turn:
     def leave(self) -> None:
         """Leave the queue, and wake the callers that become first and next in line. It may be
         called again, by any thread."""
+        if self.is_refused:
+            return
         queue = self._queue
         self._is_queued = False
         moving_up = 2 if self in queue[:2] else 1
@@ -200,6 +217,16 @@ class Turn:
         self.leave()
         if (wake := self.wake) is not None:
             wake()
+
+
+class _BeforeRefusal(Wait):
+    """``WaitingTasks.before_refusal``, as the step of a call."""
+
+    def wait(self) -> None:
+        """A thread keeps no task from running."""
+
+    async def wait_async(self) -> None:
+        await this_thread.tasks.before_refusal()
 
 
 class ForTurn(Wait):
@@ -246,7 +273,10 @@ class ForTurn(Wait):
         turn.wake = wake
         if turn.place == self._place:
             timer = real_time.call_at(loop, loop.time() + self._until - real_time.monotonic(), end)
+            waiting = this_thread.tasks
+            waiting.count += 1
             try:
                 await woken
             finally:
+                waiting.count -= 1
                 timer.cancel()

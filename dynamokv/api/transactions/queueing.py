@@ -68,7 +68,7 @@ class TransactionTurn:
     @property
     def is_behind(self) -> bool:
         """Whether it has to ``wait``."""
-        return self._turn is not None and self._turn.ahead is not None
+        return self._turn is not None and (self._turn.is_refused or self._turn.ahead is not None)
 
     @property
     def is_first(self) -> bool:

@@ -11,12 +11,12 @@ on an event loop. Both take the same steps:
 4. Count the requests as one call, in the latencies and in the log of slow calls.
 
 If a round of the loop has lasted past ``serve_at``, a task also handles the frames and deadlines
-that are due, before and after its wait (``runtime/process/long_rounds.py``).
+that are due, before and after its wait (``runtime/process/long_rounds.py``). It is
+refused before step 2 if too many tasks wait already (``waiting_tasks.py``).
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import time
 from asyncio import Future
@@ -29,6 +29,7 @@ from typing import Any, TypeVar, cast
 from dynamokv.api.plumbing.replies import error_without_answer
 from dynamokv.api.plumbing.sessions.application_loop import ApplicationLoop, LoopStopped
 from dynamokv.api.plumbing.sessions.scheduler import Scheduler
+from dynamokv.api.plumbing.sessions.waiting_tasks import TOO_MANY_TASKS, WATCHED_FROM, this_thread
 from dynamokv.api.plumbing.tracing import traced_call
 from dynamokv.errors import ClosedDuringWrite, ClosedError
 from dynamokv.protocol.extensions.leases.replies import READS, reply_from
@@ -40,6 +41,7 @@ from dynamokv.runtime.threads.greenlets import is_patched
 from dynamokv.runtime.threads.thread import LoopThread, ThreadFuture
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.real_time import monotonic
+from dynamokv.wire.messages import Failed
 from dynamokv.wire.schema import is_repeated_write, is_write
 
 T = TypeVar("T")
@@ -138,17 +140,22 @@ async def suspend_task(
 ) -> list[Any]:
     """The replies, for a task. One on the runtime's own loop needs no ``bridge``. For a task of any
     other loop, the bridge posts work to the runtime's loop, and makes thread-safe futures."""
+    waiting = this_thread.tasks
     if runtime.table is not None and (local := _local_replies(runtime, messages)) is not None:
-        await asyncio.sleep(0)  # or a task that keeps reading would starve the others
+        await waiting.let_others_run()  # or a task that keeps reading would starve the others
         if monotonic() > runtime.serve_at:
             runtime.serve_in_round()
         return local
+    if waiting.count >= WATCHED_FROM and not waiting.admits():
+        await waiting.before_refusal()
+        return [Failed.because(0, *runtime.state.overloaded(TOO_MANY_TASKS))] * len(messages)
     if (call := traced_call.get()) and messages:
         call.note_wait()
     # One container: in a spike, the garbage collector visits those of thousands of waiting calls.
     tickets: dict[Future[Any], int] = {}
     if (began := monotonic()) > runtime.serve_at:
         runtime.serve_in_round()
+    waiting.count += 1
     try:
         if bridge is None:
             for message in messages:
@@ -184,6 +191,7 @@ async def suspend_task(
         _raise_outcome(error, messages, [*tickets.values()])
         raise
     finally:
+        waiting.count -= 1
         if messages:
             runtime.latencies.add(messages[0], seconds := monotonic() - began)
             if seconds > SLOW_SECONDS:

@@ -1,0 +1,116 @@
+"""Load shedding: a limit on the tasks of one event loop that wait within a call.
+
+The queues of the runtime count only unanswered calls. In an overloaded loop, most calls have their
+answer, and their tasks wait in the loop's own ready queue. So the waits count themselves here: a
+task adds 1 to ``count`` while it waits for a reply, for its turn at a key, or for the next round.
+Before that, if ``count`` has reached ``WATCHED_FROM``, it asks ``admits``. Counting thus adds no
+function call to a usual request.
+
+Rules:
+    - Beyond ``CALLS_WAITING_MAX``, a new call is refused before anything is sent.
+    - If more tasks exist when a backlog begins, their number is the limit instead. So a larger
+      ``asyncio.gather`` succeeds. Its tasks are in memory already, and a refusal would save little.
+    - A backlog begins only after a *calm* round of the loop, in which no call has found many tasks
+      waiting. In a spike, each round may end the last one's calls before it starts its own.
+    - Nothing is refused earlier, although that would keep calls quick in a spike. A producer that
+      starts a task for each row looks exactly like a spike, and has to succeed whole.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import types
+import weakref
+from collections.abc import Generator
+from contextvars import Context
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.api.plumbing.sessions.application_loop import running_loop
+from dynamokv.protocol.overload.admission import Refusal
+from dynamokv.util import forks
+
+WATCHED_FROM: Final = 4096
+"""So many waiting tasks are a backlog. One round of a spike multiplies them by less than ten, so
+the backlog is noticed before the limit is reached."""
+
+REFUSALS_IN_A_ROW: Final = 8
+"""A single call may ask a few times: a get first for the next round, and then for its request."""
+
+TOO_MANY_TASKS: Final = Refusal(
+    "overloaded_calls",
+    f"{limits.CALLS_WAITING_MAX:,} calls are under way on this event loop: start fewer at once",
+)
+
+
+class WaitingTasks:
+    """Those of one thread, over all its handles."""
+
+    __slots__ = ("_has_calls", "_last_refused", "_limit", "_refusals", "_watched", "count")
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._limit = limits.CALLS_WAITING_MAX
+        self._watched: asyncio.AbstractEventLoop | None = None  # None after a calm round
+        self._has_calls = False  # in this round
+        self._last_refused: weakref.ref[object] | None = None
+        self._refusals = 0  # of that task, in a row
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the limit is reached."""
+        return self.count >= self._limit
+
+    def admits(self) -> bool:
+        """Whether the present task may begin to wait."""
+        loop = running_loop()
+        if loop is None:
+            return True
+        if self._watched is not loop:
+            self._watched = loop
+            if self.count == WATCHED_FROM:
+                self._limit = max(limits.CALLS_WAITING_MAX, len(asyncio.all_tasks(loop)))
+            loop.call_soon(self._on_next_round, loop, context=Context())
+        self._has_calls = True
+        return not self.is_full
+
+    @types.coroutine
+    def let_others_run(self) -> Generator[None, None, None]:
+        """``asyncio.sleep(0)`` for a read from local memory, unless too many tasks wait already."""
+        if self.count >= WATCHED_FROM and not self.admits():
+            yield from self.before_refusal()
+            return
+        self.count += 1
+        try:
+            yield
+        finally:
+            self.count -= 1
+
+    @types.coroutine
+    def before_refusal(self) -> Generator[None, None, None]:
+        """Let the loop run if this task is refused again and again. A task that retries without a
+        pause would otherwise keep the waiting ones from ever ending."""
+        task = asyncio.current_task()
+        if self._last_refused is None or self._last_refused() is not task:
+            self._last_refused = None if task is None else weakref.ref(task)
+            self._refusals = 0
+        self._refusals += 1
+        if self._refusals > REFUSALS_IN_A_ROW:
+            yield
+
+    def _on_next_round(self, loop: asyncio.AbstractEventLoop) -> None:
+        if self._has_calls:
+            self._has_calls = False
+            loop.call_soon(self._on_next_round, loop)
+        else:
+            self._watched = None
+
+
+class _ThisThread(threading.local):
+    def __init__(self) -> None:
+        self.tasks = WaitingTasks()
+
+
+this_thread: Final = _ThisThread()
+forks.in_child(lambda: setattr(this_thread, "tasks", WaitingTasks()))
