@@ -235,6 +235,17 @@ class IndexNotReady(DynamoKVError):
     cannot be indexed, and it and ``drop_index`` if their timeout passes."""
 
 
+class FeedGap(DynamoKVError):
+    """A follower cannot deliver all changes, because its feed is lost, was dropped, or was made
+    again. What was built from the feed has to be emptied, and built again. The text says how.
+
+    Attributes:
+        feed_id: the id of the feed that has the name now, if that can be followed; otherwise None.
+    """
+
+    feed_id: int | None = None
+
+
 class UniqueViolation(DynamoKVError):
     """Another item has the same keys in a unique index. Nothing was written.
 

@@ -19,7 +19,7 @@ import cbor2
 
 from dynamokv.causality.hlc import WALL_MS_MAX
 from dynamokv.records.keys import is_atomic_name, is_atomic_row
-from dynamokv.records.receipts import is_receipt_of_delete
+from dynamokv.records.receipts import is_left_by_delete
 from dynamokv.records.registers import latest
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import U64_MAX
@@ -105,13 +105,13 @@ def without_values(content: bytes) -> bytes:
 
 def grows_only_briefly(key: bytes, record: bytes) -> bool:
     """Whether the room for a row returns by itself. That holds for an intent whose new value is no
-    longer than its old one, at its release, and for the receipt of a delete, at its expiry."""
+    longer than its old one, at its release, and for what a delete leaves behind."""
     with suppress(ValueError):
         register = latest(record) if is_atomic_row(key) else None
         if register and (intent := intent_in(register.content)):
             new = intent.new or b""
-            return len(new) <= len(intent.old) or is_receipt_of_delete(key, new)
-        return register is not None and is_receipt_of_delete(key, register.content)
+            return len(new) <= len(intent.old) or is_left_by_delete(key, new)
+        return register is not None and is_left_by_delete(key, register.content)
     return False
 
 

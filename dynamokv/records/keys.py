@@ -122,8 +122,12 @@ BUILD_BUCKET: Final = b"dynamokv.builds"
 RECEIPT_BUCKET: Final = b"dynamokv.requests"
 """The atomic bucket of the receipts of writes with a ``request`` id."""
 
+FEED_BUCKET: Final = b"dynamokv.feeds"
+"""The atomic bucket with the queues of all feeds."""
+
+_FEEDS: Final = bytes((_ATOMIC + len(FEED_BUCKET),)) + FEED_BUCKET
 _RECEIPTS: Final = bytes((_ATOMIC + len(RECEIPT_BUCKET),)) + RECEIPT_BUCKET
-_TRANSIENT: Final = (_LEASES, _RECEIPTS)
+_TRANSIENT: Final = (_LEASES, _RECEIPTS, _FEEDS)
 
 BARRIER_BUCKET: Final = b"dynamokv.barriers"
 """The bucket of the keys that barriers delete (``protocol/coordinator/lost_write.py``). It holds no
@@ -268,9 +272,14 @@ def is_receipt_row(key: bytes) -> bool:
     return key.startswith(_RECEIPTS, ROW_PREFIX_BYTES)
 
 
+def is_feed_row(key: bytes) -> bool:
+    """Whether this is the key of a row of a feed."""
+    return key.startswith(_FEEDS, ROW_PREFIX_BYTES)
+
+
 def is_transient_name(name: bytes) -> bool:
-    """Whether this is the name of a lock, an election or a receipt. They are no data of the
-    application, so lists of buckets, backups and exports leave them out."""
+    """Whether this is the name of a lock, an election, a receipt or a key of a feed. They are no
+    data of the application, so lists of buckets, backups and exports leave them out."""
     return name.startswith(_TRANSIENT)
 
 

@@ -22,6 +22,8 @@ from dynamokv.util.durations import Duration
 if TYPE_CHECKING:
     from types import EllipsisType
 
+    from dynamokv.api.feeds.backlogs import FeedInfo
+    from dynamokv.api.feeds.followers import Follower
     from dynamokv.api.indexes.index_catalog import StoredIndex
     from dynamokv.api.indexes.index_checks import IndexReport
     from dynamokv.api.indexes.index_definitions import Index
@@ -183,6 +185,82 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         from dynamokv.api.indexes.index_checks import check_index
 
         return self._run(check_index(self._session, self._scope, index, repair, progress))
+
+    def create_feed(
+        self,
+        name: str,
+        *,
+        existing: bool = False,
+        queues: int | None = None,
+        max_backlog: int | None = None,
+        timeout: Duration | None = None,
+    ) -> FeedInfo:
+        """Store a feed of this bucket's changes, which ``changes`` follows. From the return on,
+        every write of any process adds its change to the feed, or is refused.
+
+        The call is safe at the start of many hosts at once, and any caller goes on where one has
+        died. It leaves a lost feed as it is: it logs a warning, and returns the ``state`` "lost".
+
+        Args:
+            existing: also add a copy of each item that the bucket has. Writers may go on meanwhile.
+            queues: the most followers that can read at once, from 1 to 16. A new feed has 4.
+            max_backlog: the bytes of unacknowledged changes beyond which the feed is lost, so that
+                writers go on. A new feed has 1 GiB. A later call may change it.
+            timeout: seconds for the whole call; by default, no limit. It outlasts faults of the
+                ring, and with ``existing`` it waits for any owner that is down.
+
+        Raises:
+            UsageError: the feed was created with other ``queues``, or without ``existing``.
+            UpgradeRequired: the ring's upgrade is not finished.
+            Overloaded: the timeout has passed. Call again to go on.
+        """
+        from dynamokv.api.feeds.lifecycle import create_feed
+
+        options = existing, queues, max_backlog, timeout
+        return self._run(create_feed(self._session, self._scope, name, *options))
+
+    def drop_feed(self, name: str, *, timeout: Duration | None = None) -> bool:
+        """Remove a feed with its backlog, and return whether there was one. Its followers raise
+        ``FeedGap``, and writers go on. It also works in a full ring, and any caller can finish the
+        drop of one that died. ``timeout`` is that of ``create_feed``."""
+        from dynamokv.api.feeds.lifecycle import drop_feed
+
+        return self._run(drop_feed(self._session, self._scope, name, timeout))
+
+    def feeds(self, *, timeout: Duration | None = None) -> list[FeedInfo]:
+        """Return the feeds of this bucket with their states and backlogs, the oldest first.
+        Errors are those of ``get``."""
+        from dynamokv.api.feeds.lifecycle import stored_feeds
+
+        return self._run(stored_feeds(self._scope, timeout))
+
+    def changes(
+        self,
+        name: str,
+        *,
+        feed_id: int | None = None,
+        queues: Iterable[int] | None = None,
+        lease: Duration = 30.0,
+    ) -> Follower[V]:
+        """Return a follower of a feed, which gives its changes in batches. Each committed change
+        arrives at least once, and those of one key first arrive in their order. All followers of
+        a feed share its queues, so each system that needs all changes needs a feed of its own.
+
+        Args:
+            feed_id: the id of the feed from which your copy was built. If the feed has another, the
+                follower raises ``FeedGap``. Without it, only the first feed of this name can be
+                followed, and not one that was made again.
+            queues: the numbers of the only queues to read, from 0. By default, any.
+            lease: seconds after which others take the queues of this follower, if it has died.
+                Handle each batch within three quarters of it.
+
+        Raises:
+            FeedGap: the feed is lost or dropped, or was made again.
+            UsageError: the bucket has never had such a feed.
+        """
+        from dynamokv.api.feeds.followers import Follower
+
+        return Follower(self, name, feed_id, queues, lease)
 
     def estimated_count(self) -> int:
         """Return the number of keys in this bucket. The count is exact up to about 4,000 keys;

@@ -17,7 +17,14 @@ from typing import Any, Final, TypeVar
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.api.plumbing.replies import error_of
-from dynamokv.errors import HandleError, IndexNotReady, Overloaded, QuorumError, RateLimited
+from dynamokv.errors import (
+    DynamoKVError,
+    HandleError,
+    IndexNotReady,
+    Overloaded,
+    QuorumError,
+    RateLimited,
+)
 from dynamokv.util.backoff import Backoff
 from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages import AtomicBatchDone, Failed
@@ -114,17 +121,25 @@ def each_of(
 
 
 class Persistence:
-    """The retries of a call that creates or drops an index, which outlasts faults of the ring.
+    """The retries of a call that creates or drops an index or a feed, which outlasts faults.
 
     Args:
         unfinished: the text that begins its errors and warnings, such as "the index is not ready".
         seconds: its timeout; None for no limit.
+        late: what it raises at the timeout.
 
     Attributes:
         scope: the settings for its requests.
     """
 
-    def __init__(self, scope: Scope, unfinished: str, seconds: float | None) -> None:
+    def __init__(
+        self,
+        scope: Scope,
+        unfinished: str,
+        seconds: float | None,
+        late: type[DynamoKVError] = IndexNotReady,
+    ) -> None:
+        self._late = late
         self._now = scope.clock.monotonic
         self._unfinished = unfinished
         self._seconds = inf if seconds is None else seconds
@@ -133,7 +148,7 @@ class Persistence:
         self.scope = scope._replace(budget_ms=round(budget_ms))
 
     def __call__(self, start: Callable[[], Call[T]]) -> Call[T]:
-        """Repeat a call until it succeeds. Raises ``IndexNotReady`` if there is no time left."""
+        """Repeat a call until it succeeds. Raises ``late`` if there is no time left."""
         backoff = Backoff(PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX)
         warn_at = self._now() + WARNING_SECONDS
         while True:
@@ -152,11 +167,11 @@ class Persistence:
                 yield from self.wait(backoff.take(), str(error))
 
     def wait(self, seconds: float, reason: str) -> Call[None]:
-        """Pause. Raises ``IndexNotReady``, with this reason, if the timeout passes."""
+        """Pause. Raises ``late``, with this reason, if the timeout passes."""
         left = self._until - self._now()
         yield max(0.0, min(seconds, left))
         if left <= seconds:
-            raise IndexNotReady(
+            raise self._late(
                 f"{self._unfinished} after the timeout of {self._seconds:g} s ({reason}): repeat "
                 "the call to go on"
             )

@@ -1,13 +1,15 @@
-"""Raises and lifts the fence of a bucket with stored indexes.
+"""Raises and lifts the fence of a bucket with stored indexes or feeds.
 
 A *fence* is a number in the ring record, which keeps out the writers that do not know the bucket's
-indexes (``protocol/membership/agreeing/fences.py``).
+catalog (``protocol/membership/agreeing/fences.py``).
 """
 
 from __future__ import annotations
 
 from typing import Final
 
+from dynamokv.api.indexes import index_catalog as catalogs
+from dynamokv.api.indexes.index_catalog import IndexCatalog
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.replies import error_of
 from dynamokv.errors import Unavailable
@@ -36,6 +38,39 @@ def lift_fence(scope: Scope, catalog_version: int) -> Call[None]:
     """Let the scope's bucket take plain writes again, unless its fence is above this version. It
     returns and raises like ``raise_fence``."""
     return _change_fence(scope, catalog_version, lifts=True)
+
+
+def lift_if_unused(scope: Scope, catalog: IndexCatalog) -> Call[None]:
+    """Lift the fence if the bucket has had indexes or feeds, and all of them are dropped."""
+    if catalog.version and not catalog.needs_fence:
+        yield from lift_fence(scope, catalog.version)
+
+
+def load_repaired(scope: Scope) -> Call[IndexCatalog]:
+    """The bucket's catalog, after ``_renewed_if_damaged``. A worker's copy of the fences may lag,
+    so before any repair it fetches them, by raising its fence to 0, which changes nothing."""
+    seen = yield from catalogs.load(scope)
+    if _renewed_if_damaged(scope, seen) == seen:
+        return seen
+    yield from raise_fence(scope, catalog_version=0)
+    return (
+        yield from catalogs.change(
+            scope, lambda it: _renewed_if_damaged(scope, it) if it == seen else it
+        )
+    )
+
+
+def _renewed_if_damaged(scope: Scope, catalog: IndexCatalog) -> IndexCatalog:
+    """With all indexes back to building and all feeds lost, if the catalog was lost, or if ready
+    ones lack their fence."""
+    fence = catalogs.fence_of(scope)
+    # A fence is raised to a version of the catalog. So the catalog was lost if it is below the
+    # fence, and an index or a feed lacks its fence if it was created in a version above it.
+    created = [it.created for it in catalog.indexes if it.state == "ready"]
+    created += [it.id for it in catalog.feeds if it.state == "ready"]
+    if catalog.version < fence or max(created, default=0) > fence:
+        return catalog.renewed(catalogs.new_version(scope))
+    return catalog
 
 
 def _change_fence(scope: Scope, version: int, *, lifts: bool) -> Call[None]:

@@ -1,10 +1,9 @@
 """The backfill of a stored index: it adds the entries of the items that existed before the index.
 
 Once the bucket's fence is raised, every writer keeps the index itself. So the build has to see each
-write from before the fence, also a Paxos proposal that has reached only one owner, and may be
-chosen later. It goes through the bucket in steps::
+write from before the fence. It goes through the bucket in steps::
 
-    _take_items       list items from all owners, and settle those on which they disagree
+    SettledItems      list items from all owners, and settle those on which they disagree
     _save_progress    save a checkpoint, from which another caller can go on
     _add              write the missing entries, and list the items again to see which changed
 
@@ -12,11 +11,6 @@ To *examine* an item or an entry is to check and repair it in a transaction, as 
 for ``check_index``. That is slow, so it is kept for the doubtful cases.
 
 Rules:
-    - An owner answers the listing only under a topology with the fence, and so accepts no earlier
-      proposal afterwards. An absent owner delays the build. A value that all owners have needs no
-      read.
-    - Any other key is read, which waits for a transaction, and has the value chosen under a new
-      ballot. A read of a missing key writes nothing, so such a key is held and released.
     - An entry is only a pointer, so it is added without a transaction, if it is missing. An item
       whose entry exists and differs is examined.
     - An item may change before its old entry is added. The second listing finds it, and that entry
@@ -44,8 +38,8 @@ from dynamokv.api.indexes.index_checkpoints import BuildCheckpoint, SharedCheckp
 from dynamokv.api.indexes.index_checks import IndexCheck, IndexReport, Progress, changed_meanwhile
 from dynamokv.api.indexes.index_entries import MARGIN_MS, FoundIndex, UnfinishedIndex
 from dynamokv.api.indexes.index_queries import keys_of
+from dynamokv.api.indexes.settled_items import STEP_ITEMS, SettledItems
 from dynamokv.api.listings.listing import Pages
-from dynamokv.api.listings.read_ahead import ReadAhead
 from dynamokv.api.plumbing.atomic_request import ask
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.held_keys import HeldKeys
@@ -53,21 +47,13 @@ from dynamokv.api.plumbing.key_errors import describe_key
 from dynamokv.api.plumbing.replies import error_of
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.serializers.key_names import whole_key
-from dynamokv.api.transactions.commit import run_step
 from dynamokv.api.transactions.workspace import KeyCopy
-from dynamokv.records import record as records
-from dynamokv.records.intents import INTENT
-from dynamokv.records.keys import ROW_PREFIX_BYTES, partition_of, partition_range
-from dynamokv.records.registers import latest
+from dynamokv.records.keys import ROW_PREFIX_BYTES, partition_of
 from dynamokv.util.backoff import Backoff
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Action
-from dynamokv.wire.messages.pages import Content
 
 T = TypeVar("T")
-
-STEP_ITEMS: Final = 1024
-"""A step takes pages until it has this many items, or ``CALLS_AT_ONCE_BYTES`` of values."""
 
 ADDING_BYTES_MAX: Final = 256 * limits.KiB
 """Of the entries that a checkpoint names. A stale entry beyond them only wastes its room."""
@@ -78,8 +64,6 @@ DUPLICATES_SHOWN: Final = 5
 
 POLL_SECONDS_MAX: Final = 0.5
 """The longest pause of a caller that waits for another one's build."""
-
-_ALL_OWNERS: Final = "a build needs all owners, so start those that are down, or remove them"
 
 
 class IndexBuild(IndexCheck):
@@ -203,9 +187,9 @@ class IndexBuild(IndexCheck):
         """Make the pass over the items. False if this builder has given way."""
         tally = self._tally
         saved = self._checkpoint.position
-        self._list_from(saved or partition_range(0)[0])
-        while not self._pages.over:
-            heads, states, following = yield from self._take_items()
+        items = SettledItems(self._session, self._items, self._persistence, saved)
+        while not items.over:
+            heads, states, following = yield from items.take()
             wanted = self._count_and_list_entries(states)
             names = [entry for entry, _ in wanted]
             # The checkpoint names as many of the entries as it has room for.
@@ -219,77 +203,11 @@ class IndexBuild(IndexCheck):
             tally.duplicates = dict(islice(tally.duplicates.items(), DUPLICATES_MAX))
             if not (tally.duplicates or tally.left_out):
                 self._checkpoint = BuildCheckpoint(following, counts=[*tally.counts.values()])
-            if self._pages.over:
+            if items.over:
                 self._report_progress()
             else:
                 yield from self._end_step()
         return True
-
-    def _list_from(self, start: bytes) -> None:
-        partitions = len(self._session.running().state.ring.owners)
-        self._pages = ReadAhead([(start, partitions)], self._request)
-
-    def _request(self, start: bytes, until: int) -> m.ReadPage:
-        """Asks all owners for a page of rows from ``start`` on, in partitions below ``until``."""
-        items = self._items
-        return m.ReadPage(
-            id=0,
-            version=0,
-            budget_ms=items.budget_ms,
-            start=start,
-            until=until,
-            prefix=items.prefix,
-            content=Content.UNANIMOUS.value,
-        )
-
-    def _next_page(self) -> Call[m.Page]:
-        try:
-            start, page = yield from self._pages.next_page()
-        except (errors.Unavailable, errors.ReadFailed) as error:
-            raise type(error)(error.needed, error.got, error.failed, _ALL_OWNERS) from error
-        if type(page) is not m.Page:  # a member of 0.9.0 may pass on a quorum's page instead
-            self._list_from(start)
-            raise errors.ReadFailed(1, 0, (), "a member has not named its release yet")
-        return page
-
-    def _take_items(self) -> Call[tuple[dict[bytes, bytes], dict[bytes, KeyCopy], bytes]]:
-        """List the items of one step. Returns their *heads*, the records without values, by row;
-        the states of the items that exist; and the position at which the next step begins."""
-        heads = dict[bytes, bytes]()
-        states = dict[bytes, KeyCopy]()
-        size = 0
-        while True:
-            page = yield from self._persist(self._next_page)
-            wall_ms = self._items.clock.wall_ms()
-            unknown = {}
-            for row, record in zip(page.keys, page.records, strict=True):
-                item = row[ROW_PREFIX_BYTES:]
-                value = records.only_value(record)  # None if the owners have different ones
-                heads[row] = records.without_values(record)
-                # ``latest`` gives the version, content and expiry of the atomic key. They count as
-                # listed unless a transaction holds the key (``INTENT``), or it has expired.
-                agreed = value and latest(record)
-                if agreed and agreed.content[:2] != INTENT and not 0 < agreed.expires_ms <= wall_ms:
-                    states[item] = KeyCopy(agreed.version, agreed.content, agreed.expires_ms)
-                    size += len(agreed.content)
-                elif value is None or records.has_value(record):
-                    unknown[item] = partial(self._settle, item, is_disputed=value is None)
-            found = yield from each_of([*unknown.values()], limits.CALLS_AT_ONCE, self._persist)
-            states.update(zip(unknown, found, strict=True))
-            size += sum(len(it.content) for it in found)
-            if self._pages.over or len(heads) >= STEP_ITEMS or size >= limits.CALLS_AT_ONCE_BYTES:
-                return heads, {k: it for k, it in states.items() if it.content}, page.following
-
-    def _settle(self, item: bytes, *, is_disputed: bool) -> Call[KeyCopy]:
-        """The state of an item, which no proposal from before the fence can change any more."""
-        # ``again`` keeps the read from the fast path, and from an owner's copy under a lease.
-        found = yield from ask(self._raw_scope, item, None, Action.READ, again=is_disputed)
-        if found.content or not is_disputed:
-            return KeyCopy.found_by(found)
-        scope = self._raw_scope
-        # A transaction that writes the key as it is, and so only holds and releases it.
-        hold = run_step(scope, scope.budget_ms, lambda it: it.writes.setdefault(item, it[item]))
-        return (yield from hold)
 
     def _count_and_list_entries(self, states: dict[bytes, KeyCopy]) -> list[tuple[bytes, bytes]]:
         """Count these items. Returns their entries, each with its item."""

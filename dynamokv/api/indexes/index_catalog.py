@@ -1,4 +1,4 @@
-"""The catalog of a bucket: the definitions of its stored indexes, in one atomic key.
+"""The catalog of a bucket: the definitions of its stored indexes and feeds, in one atomic key.
 
 Writers, queries and builds ``load`` it. ``create_index`` and ``drop_index`` ``change`` it by
 compare-and-set, with the steps of ``IndexCatalog``. ``docs/formats/indexes.md`` has the format.
@@ -7,6 +7,9 @@ compare-and-set, with the steps of ``IndexCatalog``. ``docs/formats/indexes.md``
 
     with_index -> building -> with_ready -> ready -> with_dropping -> dropping -> with_dropped
                      ^------------ renewed ---'
+
+    with_feed -> building -> ready -> lost -> with_feed_dropping -> dropping -> with_feed_dropped
+
 For the sake of the stored format, the flag ``was_declared`` has a meaning for each state:
 
     building    a unique index that was ready: it takes no new value until all old ones are entered
@@ -23,6 +26,9 @@ Rules:
       after the ring has lost rows, which raises all fences. Entries may be lost too, so whoever
       reads such a catalog first sends its indexes back to building.
     - A dropped name stays until its place is needed, so that its declaration refuses no write.
+    - Whatever sends indexes back to building makes feeds lost, and only a drop ends that state.
+    - A dropped feed is remembered like a dropped index, under ``FEED_MARK`` and its name. So a
+      catalog without feeds keeps format 1, in which the previous release can write its bucket.
     - Each step may be repeated, so any process can finish the work of one that died.
     - What is read is checked. A writer that misread a definition would hide items from queries.
 """
@@ -45,7 +51,8 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
 from dynamokv.wire.messages.atomic import Action
 
-FORMAT: Final = 1
+FORMAT: Final = 2
+"""Of a catalog with a feed. Any other has format 1."""
 
 INDEXES_MAX: Final = 20
 """Stored indexes of one bucket, as in DynamoDB. An insert holds an entry of each."""
@@ -56,9 +63,25 @@ NAME_BYTES_MAX: Final = 128
 PATHS_BYTES_MAX: Final = 1024
 """Of all paths of one index. Each page of a query reads the catalog."""
 
+FEEDS_MAX: Final = 8
+"""Feeds of one bucket. A write adds a record to each."""
+
+QUEUES_MAX: Final = 16
+"""Of one feed, and so the most followers that can read it at once."""
+
+FEED_MARK: Final = "dynamokv.feed:"
+"""With the name of a feed, it makes a name that no index has."""
+
+FEED_NAME_BYTES_MAX: Final = 100
+"""With ``FEED_MARK``, it fits the name of an index."""
+
+BACKLOG_BYTES_MIN: Final = 64 * limits.KiB
+"""The lowest bound of a feed's backlog. Below it, nearly every write would check the bound."""
+
 _VERSION_MAX: Final = 2**63 - 1
 
 IndexState: TypeAlias = Literal["building", "ready", "dropping"]
+FeedState: TypeAlias = Literal["building", "ready", "lost", "dropping"]
 
 
 class StoredIndex(NamedTuple):
@@ -112,11 +135,34 @@ class StoredIndex(NamedTuple):
         )
 
 
+class StoredFeed(NamedTuple):
+    """A feed that is stored in the ring. ``id`` is the catalog's version that has brought it, and
+    the last three are the arguments of ``create_feed``."""
+
+    name: str
+    id: int
+    state: FeedState
+    queues: int
+    existing: bool
+    max_backlog: int
+
+    @property
+    def is_kept(self) -> bool:
+        """Whether writers add their changes to it."""
+        return self.state in ("building", "ready")
+
+
 class IndexCatalog(NamedTuple):
-    """The stored indexes of one bucket. One that never had any has version 0."""
+    """The stored indexes and feeds of one bucket. One that never had any has version 0."""
 
     version: int = 0
     indexes: tuple[StoredIndex, ...] = ()
+    feeds: tuple[StoredFeed, ...] = ()
+
+    @property
+    def needs_fence(self) -> bool:
+        """Whether it has anything but the names of what was dropped."""
+        return bool(self.stored or self.feeds)
 
     def named(self, name: str) -> StoredIndex | None:
         """The index with this name, in any state."""
@@ -202,12 +248,70 @@ class IndexCatalog(NamedTuple):
         return self._with(index._replace(was_declared=True))
 
     def renewed(self, version: int) -> IndexCatalog:
-        """With all indexes as new ones that are building, in at least this version."""
+        """With all indexes as new ones that are building, and all feeds as lost, in at least this
+        version."""
         version = max(self.version + 1, version)
         indexes = tuple(
             it if it.state == "dropping" else it.rebuilding(version) for it in self.indexes
         )
-        return IndexCatalog(version, indexes)
+        feeds = tuple(it._replace(state="lost") if it.is_kept else it for it in self.feeds)
+        return IndexCatalog(version, indexes, feeds)
+
+    def feed(self, name: str) -> StoredFeed | None:
+        """The feed with this name, in any state."""
+        return next((it for it in self.feeds if it.name == name), None)
+
+    def same_feed(self, feed: StoredFeed) -> StoredFeed | None:
+        """This very feed as it is now; None if it is gone."""
+        found = self.feed(feed.name)
+        return found if found and found.id == feed.id else None
+
+    def may_have_had_feed(self, name: str) -> bool:
+        """Whether a feed of this name was dropped, or the catalog may have forgotten one: because
+        it is full, or rows were lost."""
+        is_forgetful = len(self.indexes) == INDEXES_MAX or self.version >= ERA
+        return is_forgetful or self.named(FEED_MARK + name) is not None
+
+    def with_feed(self, feed: StoredFeed, version: int = 0) -> IndexCatalog:
+        """With this feed under a new id, which is at least this version, unless its name is
+        taken."""
+        if self.feed(feed.name):
+            return self
+        version = max(self.version + 1, version)
+        feeds = *self.feeds, feed._replace(id=version)
+        return _within_limits(self._replace(version=version, feeds=feeds))
+
+    def with_feed_state(self, feed: StoredFeed, state: FeedState) -> IndexCatalog:
+        """With this very feed as ready or lost, unless it is lost or dropping."""
+        found = self.same_feed(feed)
+        return self._with_feed(found._replace(state=state)) if found and found.is_kept else self
+
+    def with_feed_bound(self, feed: StoredFeed, max_backlog: int) -> IndexCatalog:
+        """With another bound for this very feed. Writers draw their samples by it."""
+        if (found := self.same_feed(feed)) is None or found.max_backlog == max_backlog:
+            return self
+        return self._with_feed(found._replace(max_backlog=max_backlog), self.version + 1)
+
+    def with_feed_dropping(self, name: str) -> IndexCatalog:
+        """With the feed of this name as dropping."""
+        if (found := self.feed(name)) is None or found.state == "dropping":
+            return self
+        return self._with_feed(found._replace(state="dropping"), self.version + 1)
+
+    def with_feed_dropped(self, feed: StoredFeed) -> IndexCatalog:
+        """With only the memory of this very feed, whose drop has begun."""
+        if self.same_feed(feed) is None:
+            return self
+        return self.without_feed(feed).with_dropping(FEED_MARK + feed.name)
+
+    def without_feed(self, feed: StoredFeed) -> IndexCatalog:
+        """As if this very feed had never been stored."""
+        found = self.same_feed(feed)
+        return self._replace(feeds=tuple(it for it in self.feeds if it != found))
+
+    def _with_feed(self, feed: StoredFeed, version: int = 0) -> IndexCatalog:
+        feeds = tuple(feed if it.name == feed.name else it for it in self.feeds)
+        return IndexCatalog(version or self.version, self.indexes, feeds)
 
     def _with(self, index: StoredIndex, version: int = 0) -> IndexCatalog:
         """With this index in the place of any other of its name. A full catalog forgets the first
@@ -215,12 +319,20 @@ class IndexCatalog(NamedTuple):
         indexes = [*{it.name: it for it in (*self.indexes, index)}.values()]
         if len(indexes) > INDEXES_MAX and (dropped := [it for it in indexes if it.is_dropped]):
             indexes.remove(dropped[0])
-        return _within_limits(IndexCatalog(version or self.version, tuple(indexes)))
+        return _within_limits(IndexCatalog(version or self.version, tuple(indexes), self.feeds))
 
     def as_value(self) -> dict[str, Any]:
         """The value of its key."""
         indexes = [it._asdict() | {"sort_by": [*it.sort_by]} for it in self.indexes]
-        return {"format": FORMAT, "version": self.version, "indexes": indexes}
+        value = {"format": 1, "version": self.version, "indexes": indexes}
+        feeds = [it._asdict() for it in self.feeds]
+        return value | {"format": FORMAT, "feeds": feeds} if feeds else value
+
+
+def is_feed_name(name: object) -> bool:
+    """Whether a feed can have this name."""
+    is_text = type(name) is str and name.isprintable()
+    return is_text and 0 < len(str(name).encode()) <= FEED_NAME_BYTES_MAX
 
 
 def catalogs_of(scope: Scope) -> Scope:
@@ -313,7 +425,8 @@ def catalog_from(value: Any) -> IndexCatalog:
         )
     try:
         indexes = (StoredIndex(**it | {"sort_by": (*it["sort_by"],)}) for it in value["indexes"])
-        catalog = IndexCatalog(value["version"], tuple(indexes))
+        feeds = (StoredFeed(**it) for it in (value["feeds"] if value["format"] > 1 else ()))
+        catalog = IndexCatalog(value["version"], tuple(indexes), tuple(feeds))
         if catalog.as_value() == value and _is_valid(catalog):
             return _within_limits(catalog)
     except (TypeError, LookupError, ValueError):
@@ -322,7 +435,7 @@ def catalog_from(value: Any) -> IndexCatalog:
 
 
 def _is_valid(catalog: IndexCatalog) -> bool:
-    version, indexes = catalog
+    version, indexes, feeds = catalog
     return (
         type(version) is int
         and 0 <= version <= _VERSION_MAX
@@ -336,12 +449,24 @@ def _is_valid(catalog: IndexCatalog) -> bool:
             and (it.definition or not it.sort_by)
             for it in indexes
         )
+        and len({it.name for it in feeds}) == len(feeds)
+        and all(
+            [*map(type, (it.id, it.queues, it.existing, it.max_backlog))] == [int, int, bool, int]
+            and is_feed_name(it.name)
+            and it.state in ("building", "ready", "lost", "dropping")
+            and 0 < it.id <= version
+            and 0 < it.queues <= QUEUES_MAX
+            and BACKLOG_BYTES_MIN <= it.max_backlog <= _VERSION_MAX
+            for it in feeds
+        )
     )
 
 
 def _within_limits(catalog: IndexCatalog) -> IndexCatalog:
     if len(catalog.indexes) > INDEXES_MAX:
         raise errors.UsageError(f"a bucket may have {INDEXES_MAX} stored indexes: drop one first")
+    if len(catalog.feeds) > FEEDS_MAX:
+        raise errors.UsageError(f"a bucket may have {FEEDS_MAX} feeds: drop one first")
     for it in catalog.indexes:
         paths = "".join([it.field or it.each or "", *it.sort_by])
         name_bytes = len(it.name.encode(errors="surrogatepass"))

@@ -1,25 +1,34 @@
-"""A listing of the stored indexes of all buckets, for ``dynamokv index`` and the live page."""
+"""A listing of the catalogs of all buckets, for the commands and the live page."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from dynamokv.api.indexes import index_catalog
+from dynamokv.api.indexes.index_catalog import IndexCatalog
 from dynamokv.api.listings.listing import Pages
 from dynamokv.api.ordered.sort_keys import sort_key_parts
-from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.calls import Call, Key, Scope
 from dynamokv.api.plumbing.sessions.access import Access
 
 
 def stored_indexes(session: Access, scope: Scope) -> Call[list[dict[str, Any]]]:
     """The ``bucket`` and the fields of each ``StoredIndex``, sorted by bucket and name."""
+    return [
+        {"bucket": bucket} | it._asdict()
+        for bucket, catalog in (yield from all_catalogs(session, scope)).items()
+        for it in sorted(catalog.listed)
+    ]
+
+
+def all_catalogs(session: Access, scope: Scope) -> Call[dict[Key, IndexCatalog]]:
+    """The catalog of each bucket that has one, sorted by bucket."""
     pages = Pages(index_catalog.catalogs_of(scope))
-    found = []
+    found = {}
     keys: list[Any] = []
     while not pages.over:
         keys += yield from pages.keys(session)
     for key in sorted(keys):
         bucket = sort_key_parts(key)[0]
-        catalog = yield from index_catalog.load(scope.atomic(bucket, None, None))
-        found += [{"bucket": bucket} | it._asdict() for it in sorted(catalog.listed)]
+        found[bucket] = yield from index_catalog.load(scope.atomic(bucket, None, None))
     return found

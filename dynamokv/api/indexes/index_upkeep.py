@@ -1,6 +1,6 @@
-"""Index maintenance: which indexes a write has to update, or *keep*, along with its item.
+"""Index maintenance: which indexes and feeds a write has to update, or *keep*, with its item.
 
-These are the indexes in the bucket's catalog. A handle caches that catalog, and its writes name the
+These are the ones in the bucket's catalog. A handle caches that catalog, and its writes name the
 cached version. It does not ask in advance, so buckets without an index cost nothing::
 
     write -> the bucket's fence refuses the version -> ``learn`` loads the catalog -> write again
@@ -33,6 +33,7 @@ from typing import Any, Final
 
 from dynamokv import errors
 from dynamokv.api.atomic.pacing import within_rate
+from dynamokv.api.feeds.queues import Feed
 from dynamokv.api.indexes.index_catalog import IndexCatalog, StoredIndex, load
 from dynamokv.api.indexes.index_definitions import Index
 from dynamokv.api.indexes.index_entries import (
@@ -110,6 +111,7 @@ class KnownCatalog:
 
     Attributes:
         by_fields: the entries of the indexes that need no declaration, by name.
+        feeds: those that writers keep.
         due: when to read the catalog again.
         version: what writes name: that of the catalog, or 0 if the bucket has no fence.
     """
@@ -123,6 +125,7 @@ class KnownCatalog:
             for it in catalog.indexes
             if (index := it.definition)
         }
+        self.feeds = [Feed(whole_bucket(scope), it) for it in catalog.feeds if it.is_kept]
         if any(not it.is_complete for it in catalog.stored):
             self.due = scope.clock.monotonic() + REFRESH_SECONDS
 
@@ -176,11 +179,16 @@ class IndexUpkeep:
         for entries, stored, is_complete in self._kept():
             # If the version stays, only the expiry changes. That is allowed for any value.
             if after.content and after.version != space[item].version:
-                if after.content.startswith(_UNFIT):
+                if after.content.startswith(UNFIT):
                     raise _unfit(item, after.content)
                 if stored.was_declared or type(self._scope.serializer) is TypedSerializer:
                     self._check_value(entries, stored, item, space[item].content, after.content)
             changes |= entries.changes(space, item, after, is_complete=is_complete)
+        if feeds := self.known.feeds:
+            # This also reads the old value, which a put without a condition has not needed.
+            if after.version != space[item].version and after.content.startswith(UNFIT):
+                raise _unfit(item, after.content)
+            space.feeds[item] = feeds
         space.writes |= changes
         # The commit names the oldest version that any write of this bucket has used.
         versions = space.catalog_versions
@@ -318,9 +326,9 @@ class IndexUpkeep:
         # then there is no other version to try.
         if self._refusals > REFUSALS_MAX or not (catalog.version or refused_version):
             error = errors.UsageError(
-                f"the bucket {self._scope.bucket!r} has stored indexes whose definitions are lost "
-                "or outdated, so nothing was written: call create_index() for each of them again, "
-                "or drop_index() to do without them"
+                f"the bucket {self._scope.bucket!r} has stored indexes or feeds whose definitions "
+                "are lost or outdated, so nothing was written: call create_index() or "
+                "create_feed() for each of them again, or drop_index() or drop_feed() to do without"
             )
             error.cause = Cause.INDEXED
             raise error
@@ -345,7 +353,7 @@ class IndexUpkeep:
     def note(self, catalog: IndexCatalog) -> bool:
         """Use and cache this catalog, which has just been read. Returns whether it has changed."""
         if is_news := catalog != self.known.catalog:
-            self._remember(catalog, catalog.version if catalog.stored else 0)
+            self._remember(catalog, catalog.version if catalog.needs_fence else 0)
         return is_news
 
     def is_due(self) -> bool:
@@ -388,8 +396,8 @@ def _not_created(index: Index, scope: Scope) -> UnfinishedIndex:
     )
 
 
-_UNFIT: Final = (*HEAD_KINDS, evictable.VALUE)
-"""The first bytes of contents that no index takes: values in parts, and evictable ones."""
+UNFIT: Final = (*HEAD_KINDS, evictable.VALUE)
+"""The first bytes of contents that no index or feed takes: values in parts, and evictable ones."""
 
 
 def _unfit(item: bytes, content: bytes) -> errors.UsageError:
@@ -400,6 +408,6 @@ def _unfit(item: bytes, content: bytes) -> errors.UsageError:
         kind = "is stored in parts"
         cure = "keep values over 1 MiB in another bucket"
     return errors.UsageError(
-        f"a bucket with indexes takes no value that {kind}, so {describe_key(item)} was not "
-        f"written: {cure}, or drop its indexes"
+        f"a bucket with indexes or feeds takes no value that {kind}, so {describe_key(item)} was "
+        f"not written: {cure}, or drop its indexes and feeds"
     )

@@ -25,6 +25,10 @@ _CONDITION: Final = (
     "kv.atomic(name).ordered(partition_key)"
 )
 NO_INDEXES: Final = "a secondary index needs atomic keys: use kv.atomic(name).create_index(...)"
+_FEED: Final = (
+    "a feed needs atomic keys, because only their writes commit, and have an order: keep the items "
+    "in kv.atomic(name), which has create_feed() and changes(). Here, watch(key) follows one key"
+)
 _TRANSACT: Final = "kv.transact(function) changes several keys of atomic buckets, all or nothing"
 
 _ADVICE: Final = {
@@ -34,6 +38,7 @@ _ADVICE: Final = {
     **dict.fromkeys(("scan", "scan_iter", "range", "first", "zadd", "zrange"), _RANGE),
     **dict.fromkeys(("delete_prefix", "delete_range"), _CLEAR),
     "query": f"{_RANGE}; {NO_INDEXES}",
+    **dict.fromkeys(("create_feed", "drop_feed", "feeds", "changes"), _FEED),
     "check_index": NO_INDEXES,
 }
 

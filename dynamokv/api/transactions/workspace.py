@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from dynamokv import errors, limits
 from dynamokv.api.plumbing.atomic_batch import PLAIN
@@ -26,6 +26,9 @@ from dynamokv.records.intents import intent_in
 from dynamokv.records.registers import Register
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action, AtomicDone, AtomicRequest
+
+if TYPE_CHECKING:
+    from dynamokv.api.feeds.queues import Feed
 
 T = TypeVar("T")
 
@@ -63,6 +66,8 @@ class Workspace:
         versions: after the commit, the real version of each new value.
         catalog_versions: by the name of a bucket, the version of the stored indexes that its writes
             keep. Their holds name it, and fail with ``Cause.INDEXED`` unless the fence allows it.
+        feeds: by item, those to which the commit adds its change.
+        makes_copies: the commit adds each of those items as it is, and changes none.
         primary, commit_token: in a write with a ``request`` id, the key whose commit has to decide
             the transaction, and the token of that commit. Otherwise both are empty.
         reservation: the id of the attempt, if it has reserved ``primary`` before reading it.
@@ -79,6 +84,8 @@ class Workspace:
         self.replaced: dict[bytes, list[KeyCopy]] = {}
         self.versions: dict[bytes, int] = {}
         self.catalog_versions: dict[bytes, int] = {}
+        self.feeds: dict[bytes, list[Feed]] = {}
+        self.makes_copies = False
         self.primary = self.commit_token = self.reservation = b""
         self.on_primary_held: Callable[[int], None] | None = None
 

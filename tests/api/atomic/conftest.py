@@ -19,5 +19,5 @@ def store(request, simulated):
 @pytest.fixture
 def small_steps(monkeypatch):
     """Each page is a step of an index's build, and has one partition."""
-    monkeypatch.setattr("dynamokv.api.indexes.index_builds.STEP_ITEMS", 1)
+    monkeypatch.setattr("dynamokv.api.indexes.settled_items.STEP_ITEMS", 1)
     monkeypatch.setattr("dynamokv.protocol.coordinator.scan.PARTITIONS_MAX", 1)

@@ -97,7 +97,7 @@ def test_any_damaged_field_is_noticed():
         with pytest.raises(SerializationError, match=r"'users'.*backup"):
             catalog_in(USERS, calls.encode(USERS, it))
     with pytest.raises(UpgradeRequired):
-        catalog_from(value | {"format": 2})
+        catalog_from(value | {"format": 3})
 
 
 def store_index(bucket, index):

@@ -104,7 +104,7 @@ def play(plan: Plan, watcher: Watcher | None = None) -> Outcome:
         patch("dynamokv.util.gil.urandom", Random(f"{plan.seed} ids").randbytes),
         patch("dynamokv.api.ordered.first_times._done", set()),  # no run knows of earlier ones
         patch("dynamokv.api.plumbing.turns.ForTurn", VirtualForTurn),
-        patch("dynamokv.api.indexes.index_builds.STEP_ITEMS", plan.scan_page_items),
+        patch("dynamokv.api.indexes.settled_items.STEP_ITEMS", plan.scan_page_items),
         patch("dynamokv.api.indexes.index_checkpoints.PATIENCE_MS", 400),  # so builders overlap
         patch.multiple(counters, REST_MIN_MS=shortest_ms, REST_MAX_MS=longest_ms),
         run.world.at_exit,

@@ -1,0 +1,134 @@
+"""Measures the backlogs of feeds: the changes that no follower has acknowledged yet.
+
+The first page of each queue is counted. A longer queue is estimated from its samples, so the cost
+hardly grows with the backlog.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.api.feeds.queues import Feed, FeedQueue, RecordName, RecordPages
+from dynamokv.api.feeds.rosters import live_followers
+from dynamokv.api.indexes import index_catalog as catalogs
+from dynamokv.api.indexes.index_catalog import FeedState
+from dynamokv.api.indexes.index_listing import all_catalogs
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.durations import Duration
+
+COUNTED_RECORDS: Final = limits.RANGE_ROWS_MAX
+"""Records of each queue that are counted one by one."""
+
+
+class FeedInfo(NamedTuple):
+    """A feed with its backlog, as ``create_feed`` and ``feeds`` return it. Above about 1,000 writes
+    for each queue, ``changes`` and the size are estimates. Their error is about 6 % of
+    ``max_backlog`` for a full backlog, and 2 % of it for one of a tenth.
+
+    Attributes:
+        id: tells it from earlier and later feeds of its name. ``changes`` takes it as ``feed_id``.
+        state: "building", "ready", "lost" or "dropping". A lost feed lacks changes.
+        queues, max_backlog: as in ``create_feed``.
+        changes, size_bytes: the number and the size of the changes that are not acknowledged.
+        age: seconds since the oldest of them; 0 if there is none.
+        share: of ``max_backlog``, without the copies of existing items. At 1 the feed is lost.
+        followers: the number of those whose lease has not ended.
+    """
+
+    bucket: str
+    name: str
+    id: int
+    state: FeedState
+    queues: int
+    max_backlog: int
+    changes: int
+    size_bytes: int
+    age: float
+    share: float
+    followers: int
+
+
+class _Amount(NamedTuple):
+    """Of one kind of records in one queue. ``oldest`` is a stamp, or 0."""
+
+    is_copy: bool
+    size_bytes: int
+    changes: float
+    oldest: int
+
+
+def feeds_of(scope: Scope, timeout: Duration | None) -> Call[list[FeedInfo]]:
+    """The feeds of the bucket with these settings, the oldest first."""
+    scope = scope._replace(budget_ms=scope.budget_of(timeout))
+    catalog = yield from catalogs.load(scope)
+    return (yield from together([measure(Feed(scope, it)) for it in catalog.feeds]))
+
+
+def all_feeds(session: Access, scope: Scope) -> Call[list[FeedInfo]]:
+    """The feeds of all buckets, sorted by bucket and name."""
+    found: list[FeedInfo] = []
+    for bucket, catalog in (yield from all_catalogs(session, scope)).items():
+        items = scope.atomic(bucket, None, None)
+        found += yield from together([measure(Feed(items, it)) for it in sorted(catalog.feeds)])
+    return found
+
+
+def measure(feed: Feed) -> Call[FeedInfo]:
+    """The present backlog of a feed."""
+    stored = feed.stored
+    by_queue = yield from together([_amounts_in(feed, it) for it in feed.queues])
+    amounts = [it for found in by_queue for it in found]
+    now_ms = feed.scope.clock.wall_ms()
+    oldest_ms = min([now_ms, *(wall_ms_of(it.oldest) for it in amounts if it.oldest)])
+    return FeedInfo(
+        bucket=feed.items.bucket,
+        name=stored.name,
+        id=stored.id,
+        state=stored.state,
+        queues=stored.queues,
+        max_backlog=stored.max_backlog,
+        changes=round(sum(it.changes for it in amounts)),
+        size_bytes=sum(it.size_bytes for it in amounts),
+        age=(now_ms - oldest_ms) / 1000,
+        share=sum(it.size_bytes for it in amounts if not it.is_copy) / stored.max_backlog,
+        followers=len((yield from live_followers(feed))),
+    )
+
+
+def sampled_bytes(feed: Feed) -> Call[int]:
+    """The size of a backlog without its copies, from the samples alone."""
+
+    def in_queue(queue: FeedQueue) -> Call[int]:
+        start = (yield from feed.position_of(queue)).start
+        return sum(it.sample_weight for it in (yield from _samples(queue.samples, start)))
+
+    return sum((yield from together([*map(in_queue, feed.queues)])))
+
+
+def _amounts_in(feed: Feed, queue: FeedQueue) -> Call[list[_Amount]]:
+    """Those of the changes and of the copies in one queue."""
+    position = yield from feed.position_of(queue)
+    pages = RecordPages(queue.records, position.start, size=COUNTED_RECORDS)
+    done = {*position.done}
+    listed: list[RecordName] = []
+    while not pages.over and len(listed) < COUNTED_RECORDS:
+        listed += [it for it in (yield from pages.names()) if it not in done]
+    amounts = []
+    for is_copy, samples in enumerate((queue.samples, queue.copy_samples)):
+        counted = [it for it in listed if it.is_copy == is_copy]
+        rest = [] if pages.over else (yield from _samples(samples, listed[-1].stamp))
+        rest = [it for it in rest if it > listed[-1]]
+        size = sum(it.weight for it in counted) + sum(it.sample_weight for it in rest)
+        changes = sum(it.changes * it.sample_weight / it.weight for it in rest)
+        changes += sum(it.changes for it in counted)
+        amounts.append(_Amount(bool(is_copy), size, changes, counted[0].stamp if counted else 0))
+    return amounts
+
+
+def _samples(samples: Scope, start: int) -> Call[list[RecordName]]:
+    return RecordPages(samples, start, size=limits.RANGE_ROWS_MAX).rest()

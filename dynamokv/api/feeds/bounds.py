@@ -1,0 +1,94 @@
+"""The bound of a backlog: writers give up a feed before it stops the ring.
+
+A feed that is given up is *lost*, like a replication slot beyond Postgres's
+``max_slot_wal_keep_size``. Its followers get ``FeedGap``, and its records are deleted.
+
+Rules:
+    - A writer leaves out records only after it has read in the catalog that the feed is lost. So no
+      follower misses a change without noticing.
+    - A ring may be smaller than the bound. So a feed is also lost if it has a backlog and no
+      follower when the ring is full. With a follower, the writers are refused until it has made
+      room.
+    - Copies of existing items do not count towards the bound. ``create_feed`` adds them before a
+      follower starts, and the bucket's size bounds them.
+    - No write fails because of a check. The next sample, or the next refusal, repeats it.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from math import inf
+from typing import Final
+
+from dynamokv import errors, limits
+from dynamokv.api.feeds.backlogs import measure, sampled_bytes
+from dynamokv.api.feeds.queues import Feed, RecordPages
+from dynamokv.api.feeds.rosters import assignment, live_followers
+from dynamokv.api.indexes import index_catalog as catalogs
+from dynamokv.api.indexes.index_catalog import BACKLOG_BYTES_MIN
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.util.logs import get_logger
+
+CHECK_MS: Final = 1000
+"""The timeout of the requests of a check, for which the caller of a write waits."""
+
+SWEEP_SECONDS: Final = 2.0
+"""How long a write that a full ring has refused deletes records. The rest goes on behind it."""
+
+_log = get_logger("dynamokv.feeds")
+
+
+def check(kept: Feed) -> Call[None]:
+    """Give up a feed whose backlog is above its bound, and notice if another writer has."""
+    with suppress(errors.DynamoKVError):
+        feed = yield from _reloaded(kept)
+        if feed.is_kept and (yield from sampled_bytes(feed)) > feed.stored.max_backlog:
+            yield from _give_up(feed, f"its backlog is above {feed.stored.max_backlog:,} bytes")
+            kept.in_background(_sweep(kept, inf))
+        kept.is_kept = feed.is_kept
+
+
+def give_up_if_forgotten(kept: Feed) -> Call[None]:
+    """In a full ring, give up a feed that has a backlog, and a queue without a follower."""
+    with suppress(errors.DynamoKVError):
+        feed = yield from _reloaded(kept)
+        if feed.is_kept:
+            readers = assignment((yield from live_followers(feed)), len(feed.queues))
+            if all(readers) or (yield from measure(feed)).size_bytes < BACKLOG_BYTES_MIN:
+                return
+            yield from _give_up(feed, "the ring is full, and nobody follows the feed")
+        kept.is_kept = False
+        try:
+            yield from _sweep(kept, kept.scope.clock.monotonic() + SWEEP_SECONDS)
+        finally:
+            kept.in_background(_sweep(kept, inf))
+
+
+def _reloaded(kept: Feed) -> Call[Feed]:
+    """The same feed as the catalog has it now, with a short timeout."""
+    items = kept.items._replace(budget_ms=CHECK_MS)
+    stored = (yield from catalogs.load(items)).same_feed(kept.stored)
+    # A feed that is gone from the catalog has no followers, as after a drop.
+    return Feed(items, stored or kept.stored._replace(state="dropping"))
+
+
+def _give_up(feed: Feed, reason: str) -> Call[None]:
+    yield from catalogs.change(feed.items, lambda it: it.with_feed_state(feed.stored, "lost"))
+    feed.is_kept = False
+    feed.wake_followers()
+    _log.warning(
+        "the feed %r of the bucket %r is lost, because %s. Writers go on without it: call "
+        "drop_feed(), and create it again with existing=True if it is still needed",
+        feed.stored.name,
+        feed.items.bucket,
+        reason,
+    )
+
+
+def _sweep(feed: Feed, until: float) -> Call[None]:
+    """Delete the records of a lost feed, up to this monotonic time. Its drop deletes the rest."""
+    for queue in feed.queues:
+        start = (yield from feed.position_of(queue)).start
+        pages = RecordPages(queue.records, start, size=limits.CALLS_AT_ONCE)
+        while not pages.over and feed.scope.clock.monotonic() < until:
+            yield from feed.delete(queue, (yield from pages.names()))

@@ -1,0 +1,125 @@
+"""The initial snapshot of a feed: a copy of each item that was written before the feed's fence.
+
+Rules:
+    - An item is held while its copy is added, and only if it is still as it was listed. Otherwise
+      an old copy could follow a newer change. An item that has changed needs no copy, since its
+      writer has added the change.
+    - The listing asks all owners (``indexes/settled_items.py``), so no write from before the fence
+      takes effect afterwards.
+    - Callers share the work by a checkpoint, as those of ``create_index`` do. Two that copy at once
+      only cause repeats.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from dynamokv import errors, limits
+from dynamokv.api.atomic.pacing import PAUSE_SECONDS_MIN, Persistence
+from dynamokv.api.feeds.queues import Feed
+from dynamokv.api.indexes import index_catalog as catalogs
+from dynamokv.api.indexes.index_builds import POLL_SECONDS_MAX
+from dynamokv.api.indexes.index_checkpoints import BuildCheckpoint, SharedCheckpoint
+from dynamokv.api.indexes.index_upkeep import UNFIT
+from dynamokv.api.indexes.settled_items import SettledItems
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.key_errors import describe_key
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.transactions.commit import run_transaction
+from dynamokv.api.transactions.workspace import KeyCopy, Workspace
+from dynamokv.util.backoff import Backoff
+
+COPIES_AT_ONCE: Final = limits.TRANSACTIONS_AT_ONCE
+COPY_BYTES: Final = limits.MiB
+"""The most items of one transaction, and the bytes after which it takes no more. Each lost attempt
+halves the number."""
+
+
+def checkpoint_of(feed: Feed) -> SharedCheckpoint:
+    """The key that says how far the copy is."""
+    shared = SharedCheckpoint(feed.items, catalogs.FEED_MARK + feed.stored.name)
+    shared.tag = [feed.stored.id]
+    return shared
+
+
+class FeedCopy:
+    """One caller's part in copying the items into a feed, after it has raised the fence."""
+
+    def __init__(self, session: Access, feed: Feed, persist: Persistence) -> None:
+        self._session = session
+        self._feed = feed
+        self._persist = persist
+        self._shared = checkpoint_of(feed)
+        self._at_once = COPIES_AT_ONCE
+
+    def run(self) -> Call[None]:
+        """Return once all items are copied, or the feed is no longer building."""
+        backoff = Backoff(PAUSE_SECONDS_MIN, POLL_SECONDS_MAX)
+        while (yield from self._is_building()):
+            found = yield from self._persist(self._shared.read)
+            if self._shared.has_builder(found):
+                yield from self._persist.wait(backoff.take(), "another caller copies the items")
+            elif (yield from self._persist(partial(self._shared.save, found))):
+                return (yield from self._copy_from(found.position))
+
+    def _is_building(self) -> Call[bool]:
+        catalog = yield from self._persist(partial(catalogs.load, self._feed.items))
+        stored = catalog.same_feed(self._feed.stored)
+        return stored is not None and stored.state == "building"
+
+    def _copy_from(self, position: bytes) -> Call[None]:
+        items = SettledItems(self._session, self._feed.items, self._persist, position)
+        while True:
+            _, states, following = yield from items.take()
+            while states:
+                yield from self._persist(partial(self._copy_some, states))
+            if items.over or not (yield from self._is_building()):
+                return
+            yield from self._persist(self._shared.read)
+            yield from self._persist(partial(self._shared.save, BuildCheckpoint(following)))
+            yield from self._persist.wait(0.0, "some items are copied")
+
+    def _copy_some(self, states: dict[bytes, KeyCopy]) -> Call[None]:
+        """Copy the first items in one transaction, and take them out of ``states``."""
+        attempts = 0
+
+        def attempt(space: Workspace) -> Call[tuple[list[bytes], None]]:
+            nonlocal attempts
+            group = _first_group(states, max(1, self._at_once >> attempts))
+            if attempts:  # the last attempt may have lost because an item has changed
+                yield from space.read_all([*group])
+            attempts += 1
+            unchanged = {name: it for name, it in group.items() if space.reads.get(name, it) == it}
+            # A key that is written as it was read is only held, and keeps its version.
+            space.reads = unchanged
+            space.writes = {**unchanged}
+            space.feeds = {name: [self._feed] for name in unchanged}
+            space.makes_copies = True
+            return [*group], None
+
+        scope = self._feed.items
+        try:
+            copied = yield from run_transaction(scope, scope.budget_ms, attempt)
+        except errors.DynamoKVError:
+            self._at_once = max(1, self._at_once // 2)
+            raise
+        self._at_once = min(COPIES_AT_ONCE, self._at_once + 1)
+        for name in copied:
+            del states[name]
+
+
+def _first_group(states: dict[bytes, KeyCopy], most: int) -> dict[bytes, KeyCopy]:
+    group = {}
+    size = 0
+    for name, state in islice(states.items(), most):
+        if state.content.startswith(UNFIT):
+            raise errors.UsageError(
+                f"{describe_key(name)} may be evicted, or is stored in parts, so a feed cannot "
+                "copy it: delete it or write it again as a plain value, and repeat the call"
+            )
+        group[name] = state
+        if (size := size + len(state.content)) >= COPY_BYTES:
+            break
+    return group

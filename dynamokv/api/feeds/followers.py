@@ -1,0 +1,239 @@
+"""Followers of the blocking and the asyncio API: a long poll over a ``FeedConsumer``.
+
+Rules:
+    - An empty batch is returned only after a full poll within the same call. So it says that all
+      earlier changes of the follower's queues were delivered, and that the feed has no gap.
+    - A follower outlasts faults of the ring. It raises their error only at its timeout.
+    - A new loop begins with the batch that is not acknowledged. The last loop may have ended by an
+      exception in the middle of it.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterable
+from functools import partial
+from math import inf
+from typing import Any, Final, Generic, Self, TypeVar
+
+from dynamokv import errors
+from dynamokv.api.atomic.pacing import (
+    PAUSE_SECONDS_MAX,
+    PAUSE_SECONDS_MIN,
+    WARNING_SECONDS,
+    within_rate,
+)
+from dynamokv.api.feeds.changes import Change
+from dynamokv.api.feeds.consumers import FeedConsumer
+from dynamokv.api.feeds.wakeups import EVERYTHING, Wakeups
+from dynamokv.api.generics import V
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.drivers import seconds_to_wait
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.polls.base import AsyncReceiver, BaseReceiver, BlockingReceiver
+from dynamokv.util.backoff import Backoff
+from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import ignoring
+from dynamokv.util.logs import get_logger
+
+T = TypeVar("T")
+
+POLL_SECONDS: Final = 3.0
+"""Time between two full polls. It bounds the delay if a writer dies before it wakes anyone."""
+
+DEAF_POLL_SECONDS: Final = 0.25
+"""The same while the feed's channel does not work."""
+
+_log = get_logger("dynamokv.feeds")
+
+
+class BaseFollower(BaseReceiver, Generic[V]):
+    """What both kinds of follower share. The base class closes its ``Wakeups``, the ``_intake``."""
+
+    _NOUN = "follower"
+    _intake: Wakeups | None
+
+    def __init__(
+        self,
+        store: BaseStore,
+        name: str,
+        feed_id: int | None,
+        queues: Iterable[int] | None,
+        lease: Duration,
+    ) -> None:
+        self._consumer = FeedConsumer(store._scope, name, feed_id, queues, lease)
+        self._store = store
+        self._now = store._scope.clock.monotonic
+        self._polled_at = -inf  # when the last full poll began
+        self._in_use = threading.Lock()
+
+    @property
+    def feed_id(self) -> int:
+        """The id of the feed. Store it with what you build, and pass it to ``changes``."""
+        if self._consumer.feed_id is None:
+            raise errors.UsageError("the follower has not found its feed yet: use `async with`")
+        return self._consumer.feed_id
+
+    @property
+    def queues(self) -> list[int]:
+        """The numbers of the queues that this follower has read last. Empty while it stands by."""
+        return self._consumer.queues
+
+    def _describe(self) -> str:
+        return f"{self._consumer.name!r} of {self._store!r}{', closed' * self._closed}"
+
+    def _alone(self, call: Call[T]) -> Call[T]:
+        """Run a call, unless another one is under way, whose batch it might acknowledge."""
+        self._check_open()
+        if not self._in_use.acquire(blocking=False):
+            raise errors.UsageError(
+                "a follower takes one call at a time: let each thread or task call changes()"
+            )
+        try:
+            return (yield from call)
+        finally:
+            self._in_use.release()
+
+    def _wakeups(self) -> Wakeups:
+        """Those of the present process, which may be a forked child."""
+        scheduler = self._store._session.scheduler()
+        if (wakeups := self._intake) is None or wakeups.scheduler is not scheduler:
+            self._set_intake(wakeups := Wakeups(scheduler, self._consumer.feed.channel, self._now))
+        return wakeups
+
+    def _next(self, timeout: Duration | None) -> Call[list[Change[V]]]:
+        """``get``: repeat ``_batch_by`` through faults."""
+        seconds = seconds_to_wait(timeout)
+        until = inf if seconds is None else self._now() + seconds
+        backoff = Backoff(PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX)
+        warn_at = self._now() + WARNING_SECONDS
+
+        def wait_for_rate(seconds: float, reason: str) -> Call[None]:
+            if self._now() + seconds > until:
+                raise errors.RateLimited(seconds)
+            yield seconds
+
+        while True:
+            try:
+                return (yield from within_rate(self._batch_by(until), wait_for_rate))
+            except (errors.QuorumError, errors.Overloaded) as error:
+                if isinstance(error, errors.HandleError) or self._now() >= until:
+                    raise
+                if self._now() >= warn_at:
+                    warn_at = self._now() + WARNING_SECONDS
+                    _log.warning("%r cannot read its feed, and tries again: %s", self, error)
+            self._polled_at = -inf
+            yield max(0.0, min(backoff.take(), until - self._now()))
+
+    def _batch_by(self, until: float) -> Call[list[Change[Any]]]:
+        """Acknowledge, and poll until there is a batch, or this monotonic time has come."""
+        consumer = self._consumer
+        yield from consumer.open()
+        yield from consumer.acknowledge()
+        has_polled_all = False
+        while True:
+            self._check_open()
+            wakeups = self._wakeups()
+            consumer.note_news(news := wakeups.take())
+            pause = POLL_SECONDS if wakeups.is_reliable else DEAF_POLL_SECONDS
+            began = self._now()
+            if EVERYTHING in news or (began >= until and not has_polled_all):
+                self._polled_at = -inf
+            is_full = began >= self._polled_at + pause
+            batch = yield from consumer.poll(is_full=is_full)
+            if is_full:
+                self._polled_at = began
+                has_polled_all = True
+            if batch or (has_polled_all and self._now() >= until):
+                return batch
+            due = min(until, self._polled_at + pause, consumer.roster.due)
+            if not consumer.has_news and (seconds := due - self._now()) > 0:
+                yield from self._wait(wakeups.scheduler, partial(wakeups.wait, seconds))
+
+
+class Follower(BaseFollower[V], BlockingReceiver[list[Change[V]]]):
+    """Reads a feed, as returned by ``bucket.changes(name)``. Iterate over it for batches of
+    changes, or call ``get``. Asking for a batch acknowledges the one before."""
+
+    def __init__(self, store: BaseStore, *arguments: Any) -> None:
+        super().__init__(store, *arguments)
+        store._run(self._consumer.open())
+
+    def get(self, timeout: Duration | None = None) -> list[Change[V]]:
+        """Acknowledge the last batch, and return the next one. It has up to a few hundred changes
+        of each queue, and those of one key in their order.
+
+        Args:
+            timeout: seconds to wait for a change; None waits without limit. Each request also has
+                the bucket's timeout.
+
+        Returns:
+            The changes. The list is empty if the follower's queues had none until the timeout.
+
+        Raises:
+            FeedGap: the feed is lost or dropped, or was made again.
+            QuorumError, Overloaded: a fault of the ring has lasted until the timeout.
+            HandleError: the follower or its store is closed.
+        """
+        batch: list[Change[V]] = self._store._run(self._alone(self._next(timeout)))
+        return batch
+
+    def acknowledge(self) -> bool:
+        """Acknowledge the last batch now. Returns False if another follower has taken one of its
+        queues, and so gets those changes again. After an error, the batch may come again too."""
+        is_done: bool = self._store._run(self._alone(self._consumer.acknowledge()))
+        return is_done
+
+    def close(self) -> None:
+        """Free the queues for other followers, and end any loop over this one. It acknowledges
+        nothing. Any thread may call this."""
+        super().close()
+        # A forked child leaves its parent's lease alone, and a closed store cannot end it.
+        scheduler = self._intake and self._intake.scheduler
+        if scheduler and not scheduler.is_inherited and scheduler.may_wait():
+            with ignoring(errors.HandleError):
+                self._store._run(self._consumer.leave())
+
+    def __iter__(self) -> Self:
+        self._consumer.forget()
+        return self
+
+
+class AsyncFollower(BaseFollower[V], AsyncReceiver[list[Change[V]]]):
+    """Reads a feed, as returned by ``bucket.changes(name)`` in the asyncio API. It is like
+    ``Follower``, with ``async with`` and ``async for``. A cancelled call loses no change."""
+
+    async def get(self, timeout: Duration | None = None) -> list[Change[V]]:
+        """Acknowledge the last batch, and return the next one, as ``Follower.get`` does."""
+        batch: list[Change[V]] = await self._store._run(self._alone(self._next(timeout)))
+        return batch
+
+    async def acknowledge(self) -> bool:
+        """Acknowledge the last batch now, as ``Follower.acknowledge`` does."""
+        is_done: bool = await self._store._run(self._alone(self._consumer.acknowledge()))
+        return is_done
+
+    def close(self) -> None:
+        """``aclose`` without waiting, for any thread."""
+        super().close()
+        if self._intake and not self._intake.scheduler.is_inherited:
+            self._consumer.feed.in_background(self._consumer.leave())
+
+    async def aclose(self) -> None:
+        """Free the queues for other followers, and end any loop over this one. It acknowledges
+        nothing."""
+        super().close()
+        if self._intake and not self._intake.scheduler.is_inherited:
+            with ignoring(errors.HandleError):
+                await self._store._run(self._consumer.leave())
+
+    def __aiter__(self) -> Self:
+        self._consumer.forget()
+        return self
+
+    async def __aenter__(self) -> Self:
+        await self._store._run(self._alone(self._consumer.open()))
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self.aclose()

@@ -1,0 +1,269 @@
+"""Reads one queue of a feed in batches, with at-least-once delivery. ::
+
+    take the position -> list -> read -> list again -> confirm -> (deliver) -> acknowledge -> delete
+
+Rules:
+    - After reading its records, a reader lists again up to their highest version, and adds the
+      earlier changes of their keys. A listing is no snapshot, and stamps are not in the order of
+      versions, so one listing could deliver a later change first.
+    - One compare-and-set of the position acknowledges a batch, and the deletes come afterwards.
+      Otherwise a follower that dies while deleting could leave an old change without the newer one.
+    - The position is also the fence. A follower that has lost its queue acknowledges nothing, and
+      delivers nothing that it has read since.
+    - A listing begins at ``start``, or it would walk the tombstones of all delivered records. That
+      moves only up to a floor that was raised before the listing. A plain cursor would pass the
+      records of slow writers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+from graphlib import TopologicalSorter
+from itertools import islice
+from typing import Any, Final, TypeAlias
+
+import cbor2
+
+from dynamokv import errors, limits
+from dynamokv.api.atomic import calls
+from dynamokv.api.feeds.changes import Change
+from dynamokv.api.feeds.queues import (
+    BATCH_RECORDS_MAX,
+    NOBODY,
+    Feed,
+    FeedQueue,
+    QueuePosition,
+    RecordName,
+    RecordPages,
+)
+from dynamokv.api.plumbing.atomic_batch import PLAIN, all_done, ask_all
+from dynamokv.api.plumbing.atomic_request import ask
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.causality.hlc import time_at
+from dynamokv.wire.messages.atomic import VALUE, Action, integer, integer_in
+
+BATCH_CHANGES: Final = 256
+BATCH_BYTES: Final = limits.MiB
+"""A queue's part of a batch takes no further record once it has this much."""
+
+FLOOR_LAG: Final = time_at(4000)
+FLOOR_STEP: Final = time_at(1000)
+"""In a busy queue, the floor follows the time at this distance, in these steps. A commit that takes
+longer is repeated."""
+
+QUIET_SECONDS: Final = 0.1
+QUIET_TOMBSTONES: Final = 32
+"""In a queue that has been empty for so long after so many records, the floor passes them all."""
+
+_Records: TypeAlias = dict[RecordName, list[Change[Any]]]
+
+
+class QueueReader:
+    """One follower's side of one queue.
+
+    Attributes:
+        taken: the records that the application has got, and has not acknowledged.
+        has_news: the queue may have records that were not taken yet.
+    """
+
+    def __init__(self, feed: Feed, queue: FeedQueue, token: bytes) -> None:
+        self._feed = feed
+        self._scope = feed.scope
+        self._queue = queue
+        self._token = token
+        self._version = 0  # of the position, while this reader has the queue
+        self._start = self._floor = 0
+        self._undeleted: Collection[RecordName] = ()
+        self._read: _Records = {}  # those that are not acknowledged
+        self._chosen: list[RecordName] = []
+        self._has_more = False
+        self._tombstones = self._last_stamp = 0
+        self._acknowledged_at = 0.0
+        self.taken: list[RecordName] = []
+        self.has_news = True
+
+    @property
+    def has_queue(self) -> bool:
+        """Whether it is the queue's reader, as far as it knows."""
+        return self._version > 0
+
+    def read(self, live: Collection[bytes]) -> Call[bool]:
+        """Choose the next batch, and return whether there is one. ``live`` are the tokens of the
+        followers that may keep the queue."""
+        self.taken = []
+        self._chosen = []
+        self._has_more = False
+        self.has_news = True
+        if self._version or (yield from self._take_queue(live)):
+            yield from self._tidy()
+            if first := (yield from self._first_records()):
+                self._chosen = _first_in_order((yield from self._with_earlier(first)))
+                self._has_more |= len(self._read) > len(self._chosen)
+            else:
+                yield from self._rest()
+        self.has_news = bool(self._chosen)
+        return bool(self._chosen)
+
+    def confirm(self) -> Call[None]:
+        """Forget the chosen batch if another follower has taken the queue."""
+        found = yield from ask(self._scope, self._queue.position, None, Action.READ)
+        if found.version != self._version:
+            self._version = 0
+            self._chosen = []
+
+    def deliver(self) -> list[Change[Any]]:
+        """The changes of the confirmed batch, which the next ``acknowledge`` ends."""
+        self.taken = self._chosen
+        return [change for name in self.taken for change in self._read[name]]
+
+    def acknowledge(self) -> Call[bool]:
+        """Whether the taken records are acknowledged. If not, they are delivered again."""
+        done = self.taken
+        is_saved = self.has_queue and (yield from self._save(self._version, self._token, done))
+        self.taken = []
+        if is_saved:
+            with suppress(errors.QuorumError, errors.Overloaded):  # the next ``read`` tries again
+                yield from self._tidy()
+                self.has_news = self._has_more
+        return is_saved
+
+    def hand_over(self) -> Call[None]:
+        """Let another follower take the queue."""
+        self.taken = []
+        self.has_news = True
+        yield from self._save(self._version, NOBODY, self._undeleted)
+        self._version = 0
+        self._read = {}
+        self._feed.wake_followers([self._queue.number])
+
+    def _take_queue(self, live: Collection[bytes]) -> Call[bool]:
+        self._read = {}
+        found = yield from calls.read(self._scope, self._queue.position, None, None)
+        position = QueuePosition.decode(found.value)
+        # A queue has no position at the start of the feed's creation, and after its drop.
+        if not found.exists or (position.reader != self._token and position.reader in live):
+            return False
+        self._start = position.start
+        return (yield from self._save(found.version, self._token, position.done))
+
+    def _save(self, expected: int, reader: bytes, done: Collection[RecordName]) -> Call[bool]:
+        """Replace the position, if it still has this version."""
+        self._version = 0  # after an error, the position is read again
+        value = QueuePosition(reader, self._start, (*done,)).encode()
+        saved = yield from calls.write(self._scope, self._queue.position, value, version=expected)
+        if saved.applied:
+            self._version = saved.version
+            self._undeleted = done
+            self._acknowledged_at = self._scope.clock.monotonic()
+            self._tombstones += len(done)
+            self._last_stamp = max([self._last_stamp, *(it.stamp for it in done)])
+            for name in done:
+                self._read.pop(name, None)
+        return saved.applied
+
+    def _tidy(self) -> Call[None]:
+        """Delete the acknowledged records, and let the floor follow."""
+        if self._undeleted:
+            yield from self._feed.delete(self._queue, self._undeleted)
+            self._undeleted = ()
+            # The version of the position is the ring's time, whatever this process's clock says.
+            if self._version - FLOOR_LAG > self._floor + FLOOR_STEP:
+                yield from self._raise_floor(self._version - FLOOR_LAG)
+
+    def _rest(self) -> Call[None]:
+        """In an empty queue, spare later listings the tombstones that remain above the floor."""
+        is_quiet = self._scope.clock.monotonic() >= self._acknowledged_at + QUIET_SECONDS
+        if is_quiet and self._tombstones >= QUIET_TOMBSTONES:
+            yield from self._raise_floor(self._last_stamp + 1)
+            self._tombstones = 0
+
+    def _raise_floor(self, wanted: int) -> Call[None]:
+        key = self._queue.floor
+        found = yield from ask(self._scope, key, None, Action.READ)
+        if found.content and (floor := integer_in(found.content)) >= wanted:
+            self._floor = floor
+        elif found.content:
+            write = ask(self._scope, key, None, Action.WRITE, integer(wanted), found.version)
+            self._floor = wanted if (yield from write).applied else self._floor
+
+    def _first_records(self) -> Call[_Records]:
+        """Those with the lowest stamps, as many as a batch takes. It also moves ``_start``."""
+        pages = RecordPages(self._queue.records, self._start, size=BATCH_RECORDS_MAX)
+        listed: list[RecordName] = []
+        found: _Records = {}
+        while not found and (listed or not pages.over):
+            listed = listed or (yield from pages.names())
+            count = _fitting(listed)
+            found = yield from self._existing(listed[:count])
+            del listed[:count]
+        self._has_more = bool(listed) or not pages.over
+        self._start = max(self._start, min([self._floor, *(it.stamp for it in found)]))
+        return found
+
+    def _with_earlier(self, chosen: _Records) -> Call[_Records]:
+        """These records, and all with an earlier change of a key that one of them changes."""
+        latest: dict[bytes, int] = {}
+        added = chosen
+        while added:
+            for changes in added.values():
+                for it in changes:
+                    latest[it._item] = max(it._order[0], latest.get(it._item, 0))
+            stop = max(latest.values()) + 1
+            pages = RecordPages(self._queue.records, self._start, stop, size=limits.RANGE_ROWS_MAX)
+            others = [it for it in (yield from pages.rest()) if it not in chosen]
+            added = {
+                name: changes
+                for name, changes in (yield from self._existing(others)).items()
+                if any(it._order[0] < latest.get(it._item, 0) for it in changes)
+            }
+            chosen = chosen | added
+        return chosen
+
+    def _existing(self, names: list[RecordName]) -> Call[_Records]:
+        """Those of the listed records that are committed. The read of one that is held waits for
+        its transaction. A record never changes, so each is read once."""
+        unread = {it: self._queue.parts_of(it) for it in names if it not in self._read}
+        keys = [key for parts in unread.values() for key in parts]
+        rows: dict[bytes, Any] = {}
+        for at in range(0, len(keys), limits.BATCH_ITEMS_MAX):
+            reads = dict.fromkeys(keys[at : at + limits.BATCH_ITEMS_MAX], PLAIN)
+            found = all_done((yield from ask_all(ask, self._scope, reads, Action.READ, None)))
+            rows |= {
+                key: cbor2.loads(it.content[len(VALUE) :])
+                for key, it in zip(reads, found, strict=True)
+                if it.content
+            }
+        for name, parts in unread.items():
+            if all(it in rows for it in parts):
+                fields = cbor2.loads(b"".join([rows[it][1] for it in parts]))
+                pairs = zip(fields, rows[parts[0]][0], strict=True)
+                self._read[name] = [Change(self._feed.items, *it, name.is_copy) for it in pairs]
+            elif parts[0] in rows:  # it was committed between two reads, or is being deleted
+                raise errors.Overloaded("a record of the feed has changed while it was read")
+        return {it: self._read[it] for it in names if it in self._read}
+
+
+def _fitting(listed: list[RecordName]) -> int:
+    """How many of the first records make a batch."""
+    size = changes = 0
+    for count, it in enumerate(listed):
+        if count == BATCH_RECORDS_MAX or size >= BATCH_BYTES or changes >= BATCH_CHANGES:
+            return count
+        size += it.size
+        changes += it.changes
+    return len(listed)
+
+
+def _first_in_order(records: _Records) -> list[RecordName]:
+    """As many records as a position can name, none without the earlier changes of its keys."""
+    if len(records) <= BATCH_RECORDS_MAX:
+        return [*records]
+    sorter = TopologicalSorter[RecordName](dict.fromkeys(records, ()))
+    last: dict[bytes, RecordName] = {}
+    holds = {(it._order[0], it._item, name) for name, found in records.items() for it in found}
+    for _, item, name in sorted(holds):
+        if item in last:
+            sorter.add(name, last[item])
+        last[item] = name
+    return [*islice(sorter.static_order(), BATCH_RECORDS_MAX)]

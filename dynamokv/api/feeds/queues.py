@@ -1,0 +1,238 @@
+"""The keys of a feed in the atomic bucket ``dynamokv.feeds``, and what they hold.
+
+A feed has several *queues*, and all changes of a key go to the same one. A *record* has the changes
+of one transaction for one queue. Its name begins with a time, its *stamp*, so a queue is an ordered
+bucket. Each queue also has two keys for good:
+
+    floor       no record with a lower stamp may commit any more
+    position    who reads the queue, and what was acknowledged
+
+Rules:
+    - All names contain the feed's id. So no slow caller can touch a later feed of the same name.
+    - A record's name has its size, so a listing measures a backlog, and bounds a batch.
+    - A few records, drawn by their size, have a *sample*: a key of the same name in a second list.
+      That short list gives the size of a long backlog. A counter would be one hot key for all
+      writers, and would drift whenever one dies.
+    - The floor, the position and the roster have a fixed size from the start. A full ring lets no
+      value grow, so following could not free it otherwise.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from struct import Struct
+from typing import Any, Final
+
+from xxhash import xxh3_64_intdigest
+
+from dynamokv import errors, limits
+from dynamokv.api.atomic import calls
+from dynamokv.api.feeds.stamps import StampClock
+from dynamokv.api.indexes.index_catalog import StoredFeed, catalogs_of
+from dynamokv.api.ordered.ranges import RangePages
+from dynamokv.api.ordered.sort_keys import sort_key
+from dynamokv.api.plumbing.atomic_batch import PLAIN, all_done, ask_all
+from dynamokv.api.plumbing.atomic_request import ask
+from dynamokv.api.plumbing.calls import Call, Scope, publish
+from dynamokv.api.plumbing.held_keys import HeldKeys
+from dynamokv.api.plumbing.sessions.scheduler import Task
+from dynamokv.api.serializers.key_names import shown
+from dynamokv.records.keys import FEED_BUCKET, atomic_name, name_of, split_name
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages.atomic import Action
+
+PART_BYTES: Final = 960 * limits.KiB
+"""A longer record has several keys. So it fits two values of the largest size."""
+
+ROW_BYTES: Final = 256
+"""About what a record takes in the ring beside its changes."""
+
+BATCH_RECORDS_MAX: Final = 128
+"""Records of one queue in one batch. The position has room for their names."""
+
+NOBODY: Final = bytes(8)
+"""In place of the token of a follower."""
+
+_NAME: Final = Struct(">Q8sIHB?")
+_POSITION: Final = Struct(">8sQH")
+
+
+class RecordName(NamedTuple):
+    """The sort key of a record.
+
+    Attributes:
+        stamp: a hybrid time, which is not above the version of any of its changes.
+        size, changes: the bytes of its encoded changes, and their number.
+        sample_bits: 0, unless it has a sample. That stands for 2 ** ``sample_bits`` bytes.
+        is_copy: its changes are copies of existing items.
+    """
+
+    stamp: int
+    random: bytes
+    size: int
+    changes: int
+    sample_bits: int
+    is_copy: bool
+
+    @property
+    def weight(self) -> int:
+        """The bytes that it adds to the backlog."""
+        return self.size + ROW_BYTES
+
+    @property
+    def sample_weight(self) -> int:
+        """The bytes of the backlog for which its sample stands."""
+        return max(self.weight, 1 << self.sample_bits)
+
+
+class QueuePosition(NamedTuple):
+    """How far a queue is acknowledged.
+
+    Attributes:
+        reader: the token of the follower that has the queue.
+        start: no record has a lower stamp, or ever will.
+        done: the records of the last acknowledged batch, which may not be deleted yet.
+    """
+
+    reader: bytes = NOBODY
+    start: int = 0
+    done: tuple[RecordName, ...] = ()
+
+    def encode(self) -> bytes:
+        """The value of its key."""
+        names = b"".join([_NAME.pack(*it) for it in self.done])
+        head = _POSITION.pack(self.reader, self.start, len(self.done))
+        return head + names.ljust(BATCH_RECORDS_MAX * _NAME.size, b"\0")
+
+    @classmethod
+    def decode(cls, value: bytes | None) -> QueuePosition:
+        """The inverse of ``encode``. None stands for a missing key."""
+        if value is None:
+            return cls()
+        reader, start, count = _POSITION.unpack_from(value)
+        names = _NAME.iter_unpack(value[_POSITION.size :][: count * _NAME.size])
+        return cls(reader, start, tuple(map(RecordName._make, names)))
+
+
+class RecordPages(RangePages):
+    """A listing of records or samples by their stamps, ``start <= stamp < stop``. It may also name
+    some that are deleted, or whose transaction will be aborted."""
+
+    def __init__(self, scope: Scope, start: int, stop: int | None = None, *, size: int) -> None:
+        end = None if stop is None else f"{max(start, stop):016x}"
+        super().__init__(scope, start=f"{start:016x}", stop=end, limit=size)
+        self.over = stop is not None and stop <= start
+
+    def names(self) -> Call[list[RecordName]]:
+        """The next page. It may be empty."""
+        keys = (yield from self._list(wall_ms=0)).sort_keys
+        return [RecordName._make(_NAME.unpack(bytes.fromhex(it.decode()))) for it in keys]
+
+    def rest(self) -> Call[list[RecordName]]:
+        """All further pages."""
+        found: list[RecordName] = []
+        while not self.over:
+            found += yield from self.names()
+        return found
+
+
+class FeedQueue:
+    """The keys of one queue.
+
+    Attributes:
+        records, samples, copy_samples: the ordered buckets with these.
+        floor, position: storage names.
+    """
+
+    def __init__(self, ordered: Callable[[str], Scope], number: int) -> None:
+        self.number = number
+        self.records, self._parts, self.samples, self.copy_samples, control = (
+            ordered(f"{number:x}{kind}") for kind in "rpsct"
+        )
+        self.floor = control.name("floor")
+        self.position = control.name("position")
+
+    def parts_of(self, record: RecordName) -> list[bytes]:
+        """The storage names of the keys with a record's changes."""
+        key = _key_of(record)
+        further = range(1, (record.size - 1) // PART_BYTES + 1)
+        return [self.records.prefix + key, *(self._parts.prefix + key + b"%x" % n for n in further)]
+
+    def keys_of(self, record: RecordName) -> list[bytes]:
+        """``parts_of``, and then the record's sample if it has one."""
+        samples = self.copy_samples if record.is_copy else self.samples
+        sample = [samples.prefix + _key_of(record)] if record.sample_bits else []
+        return self.parts_of(record) + sample
+
+
+class Feed:
+    """The keys of one feed of the bucket with the settings ``items``.
+
+    Attributes:
+        scope: takes storage names as keys.
+        roster: the storage name of the list of its followers.
+        channel: the name of the channel that wakes them.
+        is_kept: False once a writer has found it lost. Commits then add no records.
+    """
+
+    def __init__(self, items: Scope, stored: StoredFeed) -> None:
+        self.items = items
+        self.stored = stored
+        self.is_kept = stored.is_kept
+        self.stamps = StampClock(items.clock)
+        rows, stem = place_of_feeds(items, stored.name)
+        stem += f"{stored.id:016x}"
+        self.scope = HeldKeys(ask, rows, until=0).scope
+        self.queues = [
+            FeedQueue(lambda it: rows.ordered(stem + it), number) for number in range(stored.queues)
+        ]
+        self.roster = rows.ordered(stem).name("roster")
+        self.channel = name_of(FEED_BUCKET, stem.encode())
+
+    def queue_of(self, item: bytes) -> FeedQueue:
+        """The queue with the changes of the item that has this storage name."""
+        return self.queues[xxh3_64_intdigest(item) % len(self.queues)]
+
+    def position_of(self, queue: FeedQueue) -> Call[QueuePosition]:
+        """Read a queue's position."""
+        return QueuePosition.decode((yield from calls.get(self.scope, queue.position, None, None)))
+
+    def delete(self, queue: FeedQueue, records: Iterable[RecordName]) -> Call[None]:
+        """Delete these records, with all their keys."""
+        return delete_keys(self.scope, [key for it in records for key in queue.keys_of(it)])
+
+    def wake_followers(self, queues: Iterable[int] = ()) -> None:
+        """Tell the followers that these queues have news; without any, that they should look at
+        everything. Nobody waits for that, since a lost message only causes a delay."""
+        self.in_background(publish(self.scope, self.channel, sorted(queues), None))
+
+    def in_background(self, call: Call[Any]) -> None:
+        """Run a call on the process's scheduler, if that is open. It may fail unnoticed."""
+
+        def quietly() -> Call[None]:
+            with suppress(errors.DynamoKVError):
+                yield from call
+
+        with suppress(errors.HandleError):
+            if session := self.scope.catalogs.session():
+                scheduler = session.scheduler(for_view=True)
+                scheduler.post_if_open(Task(scheduler, quietly()).start)
+
+
+def place_of_feeds(items: Scope, name: str) -> tuple[Scope, str]:
+    """The settings of the bucket of all queues, and what the partition keys begin with that belong
+    to feeds of this name. The id follows, as 16 hexadecimal digits."""
+    rows = catalogs_of(items)._replace(prefix=atomic_name(FEED_BUCKET, b""))
+    return rows, sort_key(shown(split_name(items.prefix)[0]), name)
+
+
+def delete_keys(scope: Scope, names: list[bytes]) -> Call[None]:
+    """Delete the keys with these storage names, or raise."""
+    for at in range(0, len(names), limits.BATCH_ITEMS_MAX):
+        part = dict.fromkeys(names[at : at + limits.BATCH_ITEMS_MAX], PLAIN)
+        all_done((yield from ask_all(ask, scope, part, Action.WRITE, None)))
+
+
+def _key_of(record: RecordName) -> bytes:
+    return _NAME.pack(*record).hex().encode()

@@ -1,0 +1,148 @@
+"""The transactional outbox: how a commit adds its changes to the feeds of its buckets. ::
+
+    hold the items -> fill -> hold the records -> are_above_floors -> commit -> announce
+
+Rules:
+    - A record is a held key of its transaction. As a plain write, it would deliver aborted changes.
+    - Records are held after the items, and contain the versions that those holds have returned.
+      Only these give the order of a key's changes. The old version cannot: it is 0 after a delete.
+    - The floor is read after the records are held. So a follower that has raised the floor either
+      lists a record, or that record's transaction loses.
+    - A record of deletes is marked, so that a full ring takes it (``records/receipts.py``). It only
+      takes over the room of the old values.
+"""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from typing import Any, Final
+
+import cbor2
+
+from dynamokv.api.feeds import bounds
+from dynamokv.api.feeds.queues import PART_BYTES, Feed, FeedQueue, RecordName
+from dynamokv.api.plumbing.atomic_batch import PLAIN, all_done
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.held_keys import HeldKeys
+from dynamokv.api.transactions.workspace import KeyCopy, Workspace
+from dynamokv.records.keys import split_name
+from dynamokv.util import gil
+from dynamokv.wire.messages.atomic import VALUE, Action, integer_in
+
+SAMPLES_MIN: Final = 256
+"""Samples in a backlog at its bound, and at most twice as many. They give its size to about 6 %."""
+
+
+class _NewRecord:
+    """The changes of one attempt for one queue."""
+
+    def __init__(self, feed: Feed, queue: FeedQueue) -> None:
+        self.feed = feed
+        self.queue = queue
+        self.items: list[bytes] = []  # of each change
+        self.changes: list[list[Any]] = []
+        self.has_only_deletes = True
+        self.lowest_version = 0
+
+    def add(self, item: bytes, old: bytes, new: KeyCopy, later_writes: int) -> None:
+        """Add a change, which ``later_writes`` of its item follow in the same commit."""
+        self.items.append(item)
+        self.changes.append([split_name(item)[1], old, new.content, new.expires_ms, later_writes])
+        self.has_only_deletes &= not new.content
+
+    def finish(self, *, is_copy: bool) -> list[bytes]:
+        """Name the record, and return the storage names of its keys."""
+        self.data = cbor2.dumps(self.changes)
+        stamp = self.feed.stamps.stamp()
+        name = RecordName(stamp, gil.urandom(8), len(self.data), len(self.changes), 0, is_copy)
+        bits = (self.feed.stored.max_backlog // SAMPLES_MIN).bit_length() - 1
+        has_sample = int.from_bytes(name.random) % (1 << bits) < name.weight
+        self.name = name._replace(sample_bits=bits) if has_sample else name
+        self.keys = self.queue.keys_of(self.name)
+        return self.keys
+
+    def contents(self, versions: list[int]) -> dict[bytes, KeyCopy]:
+        """What its keys get. The first has the versions, and a sample has no data."""
+        mark = [True] if self.has_only_deletes else []
+        contents = {}
+        for at, key in enumerate(self.keys):
+            part = self.data[at * PART_BYTES : (at + 1) * PART_BYTES]
+            contents[key] = KeyCopy(1, VALUE + cbor2.dumps([[] if at else versions, part, *mark]))
+        return contents
+
+
+class CommitRecords:
+    """The records of one attempt. It adds their keys to the workspace's writes.
+
+    Attributes:
+        keys: their storage names. There are none if the attempt changes no item of a feed.
+    """
+
+    def __init__(self, held: HeldKeys, space: Workspace) -> None:
+        self._held = held
+        self._space = space
+        by_queue: dict[bytes, _NewRecord] = {}
+        for item, feeds in space.feeds.items():
+            # An unread item was first written under a catalog without the feed, and the fence
+            # refuses that.
+            if item not in space.writes or item not in space.reads:
+                continue
+            changes = self._changes_of(item)
+            for feed in feeds if changes else ():
+                if feed.is_kept:
+                    queue = feed.queue_of(item)
+                    # Writes of one commit may have loaded the catalog separately, so go by names.
+                    if queue.floor not in by_queue:
+                        by_queue[queue.floor] = _NewRecord(feed, queue)
+                    for change in changes:
+                        by_queue[queue.floor].add(item, *change)
+        self._records = [*by_queue.values()]
+        self._feeds = {it.feed.roster: it.feed for it in self._records}
+        self.keys = {key for it in self._records for key in it.finish(is_copy=space.makes_copies)}
+        space.writes |= dict.fromkeys(self.keys, KeyCopy(version=1))
+
+    def _changes_of(self, item: bytes) -> list[tuple[bytes, KeyCopy, int]]:
+        """The arguments of ``_NewRecord.add`` for each change of an item."""
+        states = self._space.states_of(item)
+        if self._space.makes_copies:
+            return [(b"", states[-1], 0)]
+        return [
+            (old.content, new, states[-1].version - new.version)
+            for old, new in pairwise(states)
+            if new != old and (old.content or new.content)
+        ]
+
+    def fill(self) -> bool:
+        """Give the records their contents, once all items are held. False if a stamp is unfit."""
+        for it in self._records:
+            versions = [self._space.versions[item] for item in it.items]
+            it.lowest_version = min(versions)
+            self._space.writes |= it.contents(versions)
+        verdicts = [it.feed.stamps.admits(it.name.stamp, it.lowest_version) for it in self._records]
+        return all(verdicts)
+
+    def are_above_floors(self) -> Call[bool]:
+        """Whether no follower has passed a record. Ask once the records are held."""
+        reads = dict.fromkeys([it.queue.floor for it in self._records], PLAIN)
+        found = all_done((yield from self._held.send_all(reads, Action.READ)))
+        floors = [integer_in(it.content) if it.content else 0 for it in found]
+        verdicts = [
+            it.feed.stamps.admits(it.name.stamp, it.lowest_version, floor)
+            for it, floor in zip(self._records, floors, strict=True)
+        ]
+        return all(verdicts)
+
+    def announce(self) -> Call[None]:
+        """After the commit, wake the followers, and check the bound if a sample was added."""
+        for roster, feed in self._feeds.items():
+            records = [it for it in self._records if it.feed.roster == roster]
+            feed.wake_followers([it.queue.number for it in records])
+            if any(it.name.sample_bits and not it.name.is_copy for it in records):
+                yield from bounds.check(feed)
+
+    def make_room(self) -> Call[bool]:
+        """After a full ring has refused the attempt, give up its forgotten feeds. Returns whether
+        there was one, so that another attempt may pass."""
+        for it in self._feeds.values():
+            yield from bounds.give_up_if_forgotten(it)
+        return not all(it.is_kept for it in self._feeds.values())

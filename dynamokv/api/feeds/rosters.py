@@ -1,0 +1,155 @@
+"""The consumer group of a feed: its followers share the queues by a list in one key, the *roster*.
+
+Each follower has an entry with a lease, which it renews. All derive the same ``assignment`` from
+the live entries. A follower hands over a queue that is assigned to another, and takes an assigned
+one once its last reader has let go, or has no live entry.
+
+Rules:
+    - The roster only spreads the work. A queue's position fences its readers, so a wrong clock or
+      an outdated roster causes repeats, and loses nothing.
+    - A lease ends by the wall clock, or when another follower has seen no renewal for its length.
+      So a dead follower whose clock was ahead blocks its queues no longer than any other.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection
+from math import inf
+from struct import Struct
+from typing import Final
+
+from dynamokv.api.atomic import calls
+from dynamokv.api.feeds.queues import NOBODY, Feed
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.util import gil
+from dynamokv.util.classes import NamedTuple
+
+FOLLOWERS_MAX: Final = 32
+"""Entries of a roster: two for each of the most queues. Further followers stand by."""
+
+RENEWALS: Final = 4
+"""How often a lease is renewed in its length."""
+
+LEAVE_SECONDS: Final = 1.0
+"""The timeout of the requests of a follower that closes. Its lease ends in any case."""
+
+_ENTRY: Final = Struct(">8sQIH")
+
+
+class RosterEntry(NamedTuple):
+    """One follower. ``queues`` has a bit for each queue that it may read."""
+
+    token: bytes
+    until_ms: int
+    lease_ms: int
+    queues: int
+
+
+def encode_roster(entries: Collection[RosterEntry]) -> bytes:
+    """The value of a roster's key."""
+    return b"".join([_ENTRY.pack(*it) for it in entries]).ljust(FOLLOWERS_MAX * _ENTRY.size, b"\0")
+
+
+def decode_roster(value: bytes) -> list[RosterEntry]:
+    """The inverse of ``encode_roster``."""
+    return [RosterEntry._make(it) for it in _ENTRY.iter_unpack(value) if it[0] != NOBODY]
+
+
+def live_followers(feed: Feed) -> Call[list[RosterEntry]]:
+    """The entries whose lease has not ended by this process's clock."""
+    entries = decode_roster((yield from calls.get(feed.scope, feed.roster, b"", None)))
+    return [it for it in entries if it.until_ms > feed.scope.clock.wall_ms()]
+
+
+def assignment(entries: list[RosterEntry], queues: int) -> list[bytes | None]:
+    """For each queue, the token of its reader: the oldest of those that have the fewest so far."""
+    counts = Counter[bytes | None]()
+    readers = []
+    for number in range(queues):
+        able = [it.token for it in entries if it.queues >> number & 1]
+        readers.append(min(able, key=counts.__getitem__, default=None))
+        counts[readers[-1]] += 1
+    return readers
+
+
+class Roster:
+    """One follower's place in a roster.
+
+    Attributes:
+        live: the tokens of all followers, as last read.
+        assigned: the numbers of the queues that this follower is to read.
+        due: the monotonic time at which a lease has to be renewed, or that of another ends.
+    """
+
+    def __init__(self, feed: Feed, queues: Collection[int], lease_ms: int) -> None:
+        self._feed = feed
+        self._clock = feed.scope.clock
+        self.token = gil.urandom(len(NOBODY))
+        self._own = RosterEntry(self.token, 0, lease_ms, sum(1 << it for it in {*queues}))
+        self._renew_at = self.due = -inf
+        self._ends: dict[RosterEntry, float] = {}  # of the others' leases, on the monotonic clock
+        self._has_entered = self._has_left = False
+        self.live: set[bytes] = set()
+        self.assigned: set[int] = set()
+
+    def refresh(self) -> Call[None]:
+        """Read the roster. Enter it or renew the lease, and remove the dead."""
+        feed = self._feed
+        while True:
+            found = yield from calls.read(feed.scope, feed.roster, b"", None)
+            now = self._clock.monotonic()
+            before = decode_roster(found.value)
+            entries = {it.token: it for it in self._living(before, now)}
+            renews = self.token not in entries or now >= self._renew_at
+            # A feed has no roster at the start of its creation, and after its drop.
+            if renews and found.exists and not self._has_left:
+                until_ms = self._clock.wall_ms() + self._own.lease_ms
+                entries[self.token] = self._own._replace(until_ms=until_ms)
+                self._has_entered = True
+            after = [*entries.values()][:FOLLOWERS_MAX]
+            if after == before or (yield from self._replace(found.version, before, after)):
+                break
+        if renews:
+            self._renew_at = now + self._own.lease_ms / 1000 / RENEWALS
+        self.due = min([self._renew_at, *self._ends.values()])
+        self.live = {it.token for it in after}
+        readers = assignment(after, len(feed.queues))
+        self.assigned = {at for at, token in enumerate(readers) if token == self.token}
+
+    def leave(self) -> Call[None]:
+        """Remove this follower, which frees its queues."""
+        self._has_left = True
+        self.assigned = set()
+        while self._has_entered:
+            found = yield from calls.read(self._feed.scope, self._feed.roster, b"", LEAVE_SECONDS)
+            before = decode_roster(found.value)
+            after = [it for it in before if it.token != self.token]
+            if after == before or (yield from self._replace(found.version, before, after)):
+                self._has_entered = False
+
+    def _living(self, entries: list[RosterEntry], now: float) -> list[RosterEntry]:
+        wall_ms = self._clock.wall_ms()
+        self._ends = {
+            it: end
+            for it in entries
+            if it.token != self.token
+            and (end := self._ends.get(it, now + min(it.until_ms - wall_ms, it.lease_ms) / 1000))
+            > now
+        }
+        return [it for it in entries if it.token == self.token or it in self._ends]
+
+    def _replace(
+        self, version: int, before: list[RosterEntry], after: list[RosterEntry]
+    ) -> Call[bool]:
+        """A compare-and-set. The others are told if it changes who follows."""
+        feed = self._feed
+        timeout = LEAVE_SECONDS if self._has_left else None
+        value = encode_roster(after)
+        done = yield from calls.write(
+            feed.scope, feed.roster, value, version=version, timeout=timeout
+        )
+        others = {it.token for it in after} - {self.token}
+        if done.applied and others and [it.token for it in before] != [it.token for it in after]:
+            feed.wake_followers()
+        return done.applied

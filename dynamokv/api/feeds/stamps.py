@@ -1,0 +1,62 @@
+"""A writer's estimate of the ring's hybrid clock, from which its records get their stamps.
+
+A record needs its name before any key is held, but only the holds give the versions of its changes.
+It may commit only if ``floor <= stamp <= versions``. So a writer with a wrong clock loses one
+attempt, and learns from it.
+
+Rules:
+    - A stamp may not exceed the versions. A follower lists a queue up to a version to find all
+      earlier changes, and would miss those of a writer whose clock is ahead.
+    - A stamp may not lie far below the versions either. The follower would have to read all records
+      in between at once.
+    - After a refusal, stamps are for a while a version that was seen. A hybrid clock stands almost
+      still while it is ahead of the wall clock, so any offset would soon be wrong again.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.causality.hlc import time_at, wall_ms_of
+from dynamokv.ports import Clock
+
+MARGIN_MS: Final = 50
+"""Stamps lie this far in the past, which is more than synchronised clocks differ."""
+
+LAG_MS: Final = 250
+"""A stamp that lies further below its versions shows a clock that is behind."""
+
+PIN_SECONDS: Final = 1.0
+"""How long stamps stay the same after a refusal. The retry begins within that time."""
+
+
+class StampClock:
+    """The stamps of one handle for one feed. Threads may share it, since all of it is a guess."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._offset_ms = 0
+        self._pinned = 0
+        self._pinned_until = -inf
+
+    def stamp(self) -> int:
+        """The stamp of an attempt that begins now."""
+        if self._clock.monotonic() < self._pinned_until:
+            return self._pinned
+        return time_at(max(0, self._clock.wall_ms() + self._offset_ms - MARGIN_MS))
+
+    def admits(self, stamp: int, version: int, floor: int = 0) -> bool:
+        """Whether a record with this stamp and this lowest version may commit."""
+        lag_ms = wall_ms_of(version - stamp)
+        offset_ms = wall_ms_of(version) - self._clock.wall_ms()
+        if stamp > version:
+            self._offset_ms = offset_ms
+        elif lag_ms > LAG_MS:
+            self._offset_ms = max(self._offset_ms, offset_ms)
+        if floor <= stamp <= version and lag_ms <= limits.CLOCK_DRIFT_MAX_MS:
+            return True
+        self._pinned = max(version, floor)
+        self._pinned_until = self._clock.monotonic() + PIN_SECONDS
+        return False

@@ -1,0 +1,107 @@
+"""Wakes a follower when a writer says on the feed's channel that a queue has news.
+
+A channel may lose messages, and a writer may die before it sends one. So this is only a hint, and
+the follower also polls now and then.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from dynamokv.api.channels.subscribed import Channels
+from dynamokv.api.indexes.index_catalog import QUEUES_MAX
+from dynamokv.api.plumbing.drivers import Future, settle
+from dynamokv.api.plumbing.polls.subscriptions import SILENT_SECONDS, PollSubscription
+from dynamokv.api.plumbing.sessions.scheduler import Action, Scheduler, Timer
+from dynamokv.api.serializers.values import CBOR, decode_value
+from dynamokv.errors import DynamoKVError
+from dynamokv.wire.messages.channels import decode_message, is_message
+
+EVERYTHING: Final = -1
+"""In place of the number of a queue: the roster or catalog has changed, or messages are lost."""
+
+
+class Wakeups:
+    """The listener of one follower. ``is_reliable``, ``take``, ``wait`` and ``close`` are for any
+    thread, and the rest runs on the scheduler."""
+
+    def __init__(self, scheduler: Scheduler, channel: bytes, now: Callable[[], float]) -> None:
+        self.scheduler = scheduler
+        self._channel = channel
+        self._now = now
+        self._news: set[int] = set()
+        self._waiting: dict[Future, Timer] = {}
+        self._subscription: PollSubscription | None = None
+        self._is_listening = self._is_closed = False
+        scheduler.post(self._listen)
+
+    @property
+    def is_reliable(self) -> bool:
+        """Whether the ring has lately confirmed the subscription."""
+        subscription = self._subscription
+        return subscription is not None and subscription.silence < SILENT_SECONDS
+
+    def take(self) -> set[int]:
+        """The queues that were named since the last call."""
+        return {self._news.pop() for _ in range(len(self._news))}
+
+    def wait(self, seconds: float, future: Future) -> Action:
+        """Set the future when there is news, or after these seconds. Returns what ends the wait."""
+        self.scheduler.post(partial(self._wait, seconds, future))
+        return partial(self.scheduler.post_if_open, self._wake)
+
+    def close(self) -> None:
+        """End the subscription, and the wait."""
+        self.scheduler.post_if_open(self._close)
+
+    def on_state(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
+        """A message has arrived, or the subscription stands, or it has a gap."""
+        self._subscription = subscription
+        self._news.update(_queues_in(record) or [EVERYTHING])
+        self._wake()
+
+    def on_silence(self, seconds: float, why: str) -> None:
+        """The follower has to poll more often."""
+        self._wake()
+
+    def on_error(self, error: DynamoKVError) -> None:
+        """The subscription has ended. The next wait begins another."""
+        self._is_listening = False
+        self._subscription = None
+
+    def _listen(self) -> None:
+        if not (self._is_listening or self._is_closed or self.scheduler.closed):
+            self._is_listening = True
+            self.scheduler.on_close[self._close] = None
+            Channels.of(self.scheduler, self._now).listen(self._channel, self)
+
+    def _wait(self, seconds: float, future: Future) -> None:
+        self._listen()
+        self._waiting[future] = self.scheduler.call_later(seconds, self._wake)
+        if self._news or self._is_closed or self.scheduler.closed:
+            self._wake()
+
+    def _wake(self) -> None:
+        while self._waiting:
+            future, timer = self._waiting.popitem()
+            timer.cancel()
+            settle(future, None)
+
+    def _close(self) -> None:
+        self._is_closed = True
+        self.scheduler.on_close.pop(self._close, None)
+        if self._is_listening:
+            self._is_listening = False
+            Channels.of(self.scheduler, self._now).unlisten(self._channel, self)
+        self._wake()
+
+
+def _queues_in(record: bytes) -> list[int]:
+    """Those that a message names. Anyone can publish, so it may be anything."""
+    try:
+        named = decode_value(decode_message(record)[3], CBOR) if is_message(record) else None
+    except DynamoKVError:
+        return []
+    return [it for it in range(QUEUES_MAX) if it in named] if type(named) is list else []

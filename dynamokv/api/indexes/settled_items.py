@@ -1,0 +1,125 @@
+"""A listing of a bucket's items that no write from before its fence can change any more.
+
+The backfill of an index, and the copy into a feed, have to see each such write. That includes a
+Paxos proposal which has reached only one owner, and may be chosen later.
+
+Rules:
+    - An owner answers the listing only under a topology with the fence, and so accepts no earlier
+      proposal afterwards. An absent owner delays the build. A value that all owners have needs no
+      read.
+    - Any other key is read, which waits for a transaction, and has the value chosen under a new
+      ballot. A read of a missing key writes nothing, so such a key is held and released.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from dynamokv import errors, limits
+from dynamokv.api.atomic.pacing import Persistence, each_of
+from dynamokv.api.listings.read_ahead import ReadAhead
+from dynamokv.api.plumbing.atomic_request import ask
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.held_keys import HeldKeys
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.transactions.commit import run_step
+from dynamokv.api.transactions.workspace import KeyCopy
+from dynamokv.records import record as records
+from dynamokv.records.intents import INTENT
+from dynamokv.records.keys import ROW_PREFIX_BYTES, partition_range
+from dynamokv.records.registers import latest
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.atomic import Action
+from dynamokv.wire.messages.pages import Content
+
+STEP_ITEMS: Final = 1024
+"""A step takes pages until it has this many items, or ``CALLS_AT_ONCE_BYTES`` of values."""
+
+_ALL_OWNERS: Final = "a build needs all owners, so start those that are down, or remove them"
+
+
+class SettledItems:
+    """The items of the bucket with the settings ``items``, in steps.
+
+    Args:
+        start: the position at which an earlier step has ended; empty for the first.
+    """
+
+    def __init__(self, session: Access, items: Scope, persist: Persistence, start: bytes) -> None:
+        self._session = session
+        self._items = items
+        self._persist = persist
+        self._raw_scope = HeldKeys(ask, items, until=0).scope  # takes storage names as keys
+        self._list_from(start or partition_range(0)[0])
+
+    @property
+    def over(self) -> bool:
+        """Whether no further step follows."""
+        return self._pages.over
+
+    def _list_from(self, start: bytes) -> None:
+        partitions = len(self._session.running().state.ring.owners)
+        self._pages = ReadAhead([(start, partitions)], self._request)
+
+    def _request(self, start: bytes, until: int) -> m.ReadPage:
+        """Asks all owners for a page of rows from ``start`` on, in partitions below ``until``."""
+        items = self._items
+        return m.ReadPage(
+            id=0,
+            version=0,
+            budget_ms=items.budget_ms,
+            start=start,
+            until=until,
+            prefix=items.prefix,
+            content=Content.UNANIMOUS.value,
+        )
+
+    def _next_page(self) -> Call[m.Page]:
+        try:
+            start, page = yield from self._pages.next_page()
+        except (errors.Unavailable, errors.ReadFailed) as error:
+            raise type(error)(error.needed, error.got, error.failed, _ALL_OWNERS) from error
+        if type(page) is not m.Page:  # a member of 0.9.0 may pass on a quorum's page instead
+            self._list_from(start)
+            raise errors.ReadFailed(1, 0, (), "a member has not named its release yet")
+        return page
+
+    def take(self) -> Call[tuple[dict[bytes, bytes], dict[bytes, KeyCopy], bytes]]:
+        """List the items of one step. Returns their *heads*, the records without values, by row;
+        the states of the items that exist; and the position at which the next step begins."""
+        heads = dict[bytes, bytes]()
+        states = dict[bytes, KeyCopy]()
+        size = 0
+        while True:
+            page = yield from self._persist(self._next_page)
+            wall_ms = self._items.clock.wall_ms()
+            unknown = {}
+            for row, record in zip(page.keys, page.records, strict=True):
+                item = row[ROW_PREFIX_BYTES:]
+                value = records.only_value(record)  # None if the owners have different ones
+                heads[row] = records.without_values(record)
+                # ``latest`` gives the version, content and expiry of the atomic key. They count as
+                # listed unless a transaction holds the key (``INTENT``), or it has expired.
+                agreed = value and latest(record)
+                if agreed and agreed.content[:2] != INTENT and not 0 < agreed.expires_ms <= wall_ms:
+                    states[item] = KeyCopy(agreed.version, agreed.content, agreed.expires_ms)
+                    size += len(agreed.content)
+                elif value is None or records.has_value(record):
+                    unknown[item] = partial(self._settle, item, is_disputed=value is None)
+            found = yield from each_of([*unknown.values()], limits.CALLS_AT_ONCE, self._persist)
+            states.update(zip(unknown, found, strict=True))
+            size += sum(len(it.content) for it in found)
+            if self._pages.over or len(heads) >= STEP_ITEMS or size >= limits.CALLS_AT_ONCE_BYTES:
+                return heads, {k: it for k, it in states.items() if it.content}, page.following
+
+    def _settle(self, item: bytes, *, is_disputed: bool) -> Call[KeyCopy]:
+        """The state of an item, which no proposal from before the fence can change any more."""
+        # ``again`` keeps the read from the fast path, and from an owner's copy under a lease.
+        found = yield from ask(self._raw_scope, item, None, Action.READ, again=is_disputed)
+        if found.content or not is_disputed:
+            return KeyCopy.found_by(found)
+        scope = self._raw_scope
+        # A transaction that writes the key as it is, and so only holds and releases it.
+        hold = run_step(scope, scope.budget_ms, lambda it: it.writes.setdefault(item, it[item]))
+        return (yield from hold)
