@@ -18,15 +18,17 @@ _running: Final[ContextVar[list[bool] | None]] = ContextVar("dynamokv_update", d
 
 def apply(function: Callable[[Any], Any], found: Any, default: Any) -> tuple[Any, Any]:
     """Call the function of an update with the value that was found. Returns both values."""
-    outside = _running.set(running := [True])
+    running: list[bool] = []  # still empty if a signal handler raises before the ``try``
+    outside = _running.set(running)
     try:
+        running += [True]
         # ``PLAIN`` types are immutable. ``changeable`` copies any other default, unless it is a
         # sentinel. If the function changes a sentinel, ``apply_to_marker`` restores it.
         if found is default and type(found) not in PLAIN:
             return apply_to_marker(function, default)
         return found, function(found)
     finally:
-        del running[0]
+        del running[:]
         _running.reset(outside)
 
 
