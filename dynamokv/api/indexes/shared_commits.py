@@ -168,6 +168,7 @@ class SharedWrite:
                 if turn is self.bucket_turn:
                     turn.leave()  # the next leader need not wait for this commit
                 yield from commit.follow(self)
+                self._offer_again(commit)  # an interrupted leader may have lost track of it
         except BaseException:
             self.has_left = True
             raise
@@ -183,8 +184,8 @@ class SharedWrite:
     def _company(self, turn: TransactionTurn) -> list[SharedWrite]:
         """The first writes of other keys that may share this one's commit, and the next write of
         its own key."""
-        others = [it for it in turn.offers() if it and it is not self and self.suits(it)]
-        return others + [it for it in self.key_turn.offers_behind()[:1] if it]
+        offers = turn.offers() + self.key_turn.offers_behind()[:1]
+        return [it for it in offers if it and it is not self and self.suits(it)]
 
     @property
     def seconds_left(self) -> float:
@@ -209,17 +210,24 @@ class SharedWrite:
         if self.answer:
             self._owner[None] = None
             self.key_turn.dismiss(is_served=True)
-        elif self._owner.get(None) is commit:
-            self._owner.clear()
+        self._offer_again(commit)
         if self.bucket_turn and self is not commit.leader:
             self.bucket_turn.dismiss(is_served=bool(self.answer))
+
+    def _offer_again(self, commit: SharedCommit) -> None:
+        if not self.answer and self._owner.get(None) is commit:
+            self._owner.clear()
 
 
 class SharedCommit:
     """One attempt to commit several writes. One of their callers at a time sends its requests.
 
     Args:
-        others: the first writes of further keys.
+        others: the writes that it may take, each with those behind it in the queue of its key.
+
+    Attributes:
+        _answers: of the writes that are applied to the workspace, with provisional versions.
+        _may_commit: all keys are held, and the attempt is not known to have lost.
     """
 
     def __init__(self, leader: SharedWrite, others: list[SharedWrite]) -> None:
@@ -227,9 +235,11 @@ class SharedCommit:
         self._now = leader.scope.clock.monotonic
         self._until = self._now() + leader.seconds_left
         self._writes: list[SharedWrite] = []
-        self._firsts = [leader, *(it for it in others if it.item != leader.item)]
+        self._others = others
+        self._firsts: list[SharedWrite] = []  # of each key that it has taken
         self._answers: dict[SharedWrite, AtomicDone] = {}
         self._may_commit = self._is_over = False
+        self._why_unknown: tuple[Any, ...] = 1, 0, (), "the call that made its commit has stopped"
         self._steps = self._attempt()
         self._step: Any = None  # what ``_steps`` has last yielded, and waits for
 
@@ -255,7 +265,7 @@ class SharedCommit:
                     write.has_left = True  # ``may_commit`` looks at this after setting its flag
                     if not self._may_commit:
                         raise
-                    write.answer = write.answer or _unknown()
+                    write.answer = write.answer or errors.Indeterminate(*self._why_unknown)
                     return
                 if turn.is_first:
                     yield from self._drive()
@@ -268,15 +278,23 @@ class SharedCommit:
                 self._step = self._steps.send(reply)
                 reply = yield self._step
         except StopIteration:
-            return
+            self._end()
         except GeneratorExit:
             raise
         except BaseException:  # of a signal handler, after which ``_step`` may be outdated
             self._steps.close()
+            self._end()
             raise
 
+    def _end(self) -> None:
+        """Give the writes back. If this is interrupted, the next caller repeats it."""
+        for write in self._answers if self._may_commit else ():
+            write.answer = write.answer or errors.Indeterminate(*self._why_unknown)
+        for write in reversed(self._writes):  # so that no caller is woken twice
+            write.give_back(self)
+        self._is_over = True
+
     def _attempt(self) -> Call[None]:
-        failure: errors.DynamoKVError | None = None
         try:
             by_key = self._take()
             seconds = min(PREPARE_SECONDS, (self._until - self._now()) / 2)
@@ -286,16 +304,11 @@ class SharedCommit:
             yield from self._apply(by_key)
             yield from self._commit()
         except errors.DynamoKVError as error:
-            failure = error
             self._may_commit &= isinstance(error, errors.Indeterminate)
+            if self._may_commit:
+                self._why_unknown = error.args
             for write in self._firsts:
-                write.goes_alone |= write in self._writes
-        finally:
-            for write in self._answers if self._may_commit else ():
-                write.answer = write.answer or _unknown(failure)
-            for write in reversed(self._writes):  # so that no caller is woken twice
-                write.give_back(self)
-            self._is_over = True
+                write.goes_alone = True
 
     def _take(self) -> dict[bytes, list[SharedWrite]]:
         """Take waiting writes, up to the limits. Returns those of each key, in their order."""
@@ -314,10 +327,11 @@ class SharedCommit:
             size += len(write.request.content)
             return True
 
-        for first in self._firsts:
+        for first in self.leader, *self._others:
             if first.item not in by_key and take(first):
                 by_key[first.item] = [first]
-        for [first] in [*by_key.values()]:
+                self._firsts.append(first)
+        for first in self._firsts:
             for write in takewhile(take, first.key_turn.offers_behind()):
                 write.upkeep.recall()  # the first one may have loaded the catalog meanwhile
                 by_key[first.item].append(write)
@@ -386,13 +400,13 @@ class SharedCommit:
             return
         self._may_commit = False
         for write in self._firsts:
-            write.goes_alone |= write.item == commit.lost_at and write in self._answers
+            write.goes_alone |= write.item == commit.lost_at
 
     def may_commit(self) -> bool:
         """Asked when all keys are held. From then on, the outcome may be unknown."""
         space = self._space
         self._keys.until = self._until
-        self._may_commit = True
+        self._may_commit = True  # first: a caller that leaves from now on cannot know its outcome
         if any(it.has_left for it in self._answers):
             self._may_commit = False
         for write in self._firsts:
@@ -436,10 +450,3 @@ def _to_repeat(step: Any) -> Any:
     if type(step) is m.AtomicBatch:
         return m.AtomicBatchDone(0, [_SEND_AGAIN] * len(step.names))  # type: ignore[list-item]
     return _SEND_AGAIN if isinstance(step, tuple) else None
-
-
-def _unknown(failure: errors.DynamoKVError | None = None) -> errors.Indeterminate:
-    """The error of one write, whose commit may have been applied."""
-    if failure is not None:
-        return errors.Indeterminate(*failure.args)
-    return errors.Indeterminate(1, 0, (), "the call that made its commit has stopped")

@@ -13,7 +13,7 @@ from dynamokv import (
     UsageError,
     ValueTooLarge,
 )
-from dynamokv.api.indexes.shared_commits import SharedCommit
+from dynamokv.api.indexes.shared_commits import SharedCommit, SharedWrite
 from dynamokv.api.transactions.commit import Commit
 from dynamokv.testing import Ring
 from dynamokv.wire.messages.atomic import COMMIT, HOLD, READ, RELEASE, calls_of
@@ -253,6 +253,16 @@ def test_an_interrupted_commit_is_unknown_to_the_others(users, monkeypatch):
     assert [*map(type, found)] == [ZeroDivisionError, Indeterminate]
 
 
+def test_the_others_get_their_answers_if_the_leader_is_interrupted_at_the_end(users, monkeypatch):
+    def interrupt(write, commit):
+        monkeypatch.undo()
+        raise ZeroDivisionError
+
+    monkeypatch.setattr(SharedWrite, "give_back", interrupt)
+    found = results(*(users.incr("n") for _ in range(3)))
+    assert (type(found[0]), found[1:]) == (ZeroDivisionError, [2, 3])
+
+
 def test_each_write_keeps_its_timeout(simulated, users, other, wire):
     """The ring stands still during a commit, for longer than one of the timeouts."""
     wire.before(COMMIT, lambda: [*map(simulated.pause, simulated.nodes)])
@@ -274,6 +284,22 @@ def test_an_unknown_outcome_is_reported_to_each_write(simulated, users, other, w
     simulated.heal()
     assert [*map(type, found)] == [Indeterminate] * 2
     assert other["n"] in (0, 2)
+
+
+def test_a_blocked_loop_holds_up_no_thread(client, key, users, other, wire):
+    """A task leads a commit, and its loop then waits for a thread that writes the same bucket."""
+
+    async def write():
+        wire.before(HOLD, (is_holding := asyncio.Event()).set)
+        tasks = asyncio.gather(users.put("a", user("a")), users.put("b", user("b")))
+        await is_holding.wait()
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(client.atomic(key).put, "c", user("c")).result()
+        client.atomic(key).put("d", user("d"))
+        await tasks
+
+    asyncio.run(write())
+    assert owners_of(other, *"abcd") == [*"abcd"]
 
 
 @pytest.mark.slow
