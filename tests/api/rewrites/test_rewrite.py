@@ -287,3 +287,23 @@ def test_a_value_that_was_stored_as_json_is_read_and_gets_into_its_index(ring):
     orders.create_index(Index("customer", field="customer", sort_by="placed"))
     orders["new"] = order
     assert [it.key for it in orders.query("customer", order.customer)] == ["new", "old"]
+
+
+@pytest.mark.slow
+def test_old_ordinary_values_survive_their_rewrite_beside_the_collection_of_tombstones():
+    """A rewritten version has an earlier time than its write, and owners refuse one that is below
+    their horizon."""
+    with Ring(3, partitions=2, tombstone_grace=2) as ring:
+        plain = ring.client().bucket("users", resolver="latest")
+        fields = {f"f{at}": at for at in range(12)}
+        plain.batch_put(dict.fromkeys("abcd", fields | NEW))
+        for name in fields:
+            plain.put(name, NEW)
+            plain.delete(name)
+            ring.advance(1.3)
+            assert plain.rewrite(drop=[name]) == 4
+        ring.advance(10)
+        assert sum(it.session.process.state.counters["rounds"] for it in ring) > 2
+        for member in ring:
+            users = member.bucket("users")
+            assert [users.read(it, consistency="ONE").values for it in "abcd"] == [[NEW]] * 4
