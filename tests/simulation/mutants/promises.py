@@ -87,7 +87,7 @@ PROMISES = (
     ),
     Mutant(
         "a restore prolongs an atomic key",
-        Edit("dynamokv.bulk.atomic_writes:AtomicWrites._write_key", "max(1, ", "max(1, 2000 + "),
+        Edit("dynamokv.bulk.atomic_writes:AtomicWrites._ttl_ms", "max(1, ", "max(1, 2000 + "),
         _EXPIRY + "restarts_moves_and_restores_keep_the_time_of_an_expiry",
     ),
     Mutant(
