@@ -133,10 +133,7 @@ else:
         with _explained():
             from dynamokv.api import public
 
-        for known in vars(public).keys() & __all__:
-            # A test may have replaced one of these names already.
-            globals().setdefault(known, getattr(public, known))
-        return globals()[name]
+            return globals().setdefault(name, public.load(name))
 
     def __dir__() -> list[str]:
         # ``create_autospec`` uses it to find the names of a module.
@@ -159,7 +156,9 @@ else:
 
         if _sys.flags.dev_mode:
             # In dev mode, asyncio warns of a slow import on an event loop: import the rest now.
-            from dynamokv.api.public import join
+            from dynamokv.api import public as _public
+
+            _public.load("join")
 
 
 __version__ = _VERSION

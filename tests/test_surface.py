@@ -171,6 +171,42 @@ print(*{*sys.modules} - before, "end")
         assert printed(script, kv.address) <= {"end", "ipaddress", "encodings.idna"}
 
 
+OF_A_MEMBER = {"dynamokv.protocol.node_state", "dynamokv.storage.lsm.engine"}
+
+
+@pytest.mark.slow
+def test_no_name_or_adapter_of_a_client_imports_the_member() -> None:
+    """Any lazy name, such as ``sort_key``, loaded the core and the storage engine."""
+    script = """
+import sys, dynamokv
+for name in {*dynamokv.__all__} - {"AsyncNode", "Node", "join", "join_async"}:
+    getattr(dynamokv, name)
+from dynamokv.contrib import asgi, cachelib, celery, channels, django, fastapi, flask
+from dynamokv.contrib import flask_caching, limits, prometheus, wsgi
+dynamokv.from_url("dynamokv://127.0.0.1:1")
+django.DynamoCache("127.0.0.1:1", {})
+print(*sys.modules)
+"""
+    loaded = printed(script)
+    assert "dynamokv.api.locks.blocking" in loaded
+    assert not loaded & OF_A_MEMBER
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("words", ["get RING k", "put RING k 1", "keys RING", "status RING"])
+def test_a_command_imports_only_what_it_needs(words: str) -> None:
+    script = """
+import sys, dynamokv.cli
+assert dynamokv.cli.main(sys.argv[1:]) == 0
+print(*sys.modules)
+"""
+    with dynamokv.join() as kv:
+        kv.put("k", 1)
+        loaded = printed(script, *words.replace("RING", kv.address).split())
+    assert "dynamokv.cli.connection" in loaded
+    assert not loaded & {*OF_A_MEMBER, "dynamokv.backup", "dynamokv.cli.member"}
+
+
 @pytest.mark.slow
 def test_members_come_with_their_names() -> None:
     script = "import sys; from dynamokv import join; print(*sys.modules)"

@@ -1,32 +1,57 @@
-"""Imports the names of this package that ``import dynamokv`` offers, at the first use of one."""
+"""Imports the names that ``import dynamokv`` offers, each at its first use.
 
-# ruff: noqa: F401
+Rules:
+    - A name loads only its own module. So a client never imports a member's core and store.
+    - A name of a member, such as ``join``, loads all others too. A service may lose sight of its
+      code before it joins, as by ``chroot``.
+"""
 
-from dynamokv.api.asynchronous import AsyncBucket, AsyncOrderedBucket, AsyncStore
-from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket, AsyncOrderedAtomicBucket
-from dynamokv.api.atomic.blocking import AtomicBucket, OrderedAtomicBucket
-from dynamokv.api.atomic.calls import AtomicEntry
-from dynamokv.api.blocking import BlockingStore, Bucket, OrderedBucket, Store
-from dynamokv.api.channels.messages import AsyncSubscription, Message, Subscription
-from dynamokv.api.client import AsyncClient, Client, DistributedKVStore, connect
-from dynamokv.api.counters.asynchronous import AsyncCounterBucket
-from dynamokv.api.counters.blocking import CounterBucket
-from dynamokv.api.indexes.index_catalog import StoredIndex
-from dynamokv.api.indexes.index_checks import IndexReport
-from dynamokv.api.indexes.index_definitions import Index
-from dynamokv.api.indexes.index_queries import IndexMatch
-from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
-from dynamokv.api.locks.blocking import Election, Lock
-from dynamokv.api.node import AsyncNode, Node, join, join_async
-from dynamokv.api.ordered.sort_keys import sort_key, sort_key_parts
-from dynamokv.api.receipts import REPLACE_NOTHING, BatchResult, Entry, Receipt
-from dynamokv.api.secrets import new_secret, public_key
-from dynamokv.api.sets.asynchronous import AsyncSetBucket
-from dynamokv.api.sets.blocking import SetBucket
-from dynamokv.api.transactions.transactions import AsyncTransaction, Transaction
-from dynamokv.api.url import from_url
-from dynamokv.api.watches.watch import AsyncWatch, Watch
-from dynamokv.config import ClientConfig, NodeConfig
-from dynamokv.config.keywords import ClientSettings, NodeSettings
-from dynamokv.runtime.commits import store_tasks  # which the start of every member imports
-from dynamokv.storage.files import DirectoryLock
+from __future__ import annotations
+
+from importlib import import_module
+from typing import Final
+
+_MEMBER: Final = "api.node"
+
+_NAMES: Final = {
+    "api.asynchronous": "AsyncBucket AsyncOrderedBucket AsyncStore",
+    "api.atomic.asynchronous": "AsyncAtomicBucket AsyncOrderedAtomicBucket",
+    "api.atomic.blocking": "AtomicBucket OrderedAtomicBucket",
+    "api.atomic.calls": "AtomicEntry",
+    "api.blocking": "BlockingStore Bucket OrderedBucket Store",
+    "api.channels.messages": "AsyncSubscription Message Subscription",
+    "api.client": "AsyncClient Client DistributedKVStore connect",
+    "api.counters.asynchronous": "AsyncCounterBucket",
+    "api.counters.blocking": "CounterBucket",
+    "api.indexes.index_catalog": "StoredIndex",
+    "api.indexes.index_checks": "IndexReport",
+    "api.indexes.index_definitions": "Index",
+    "api.indexes.index_queries": "IndexMatch",
+    "api.locks.asynchronous": "AsyncElection AsyncLock",
+    "api.locks.blocking": "Election Lock",
+    "api.node": "AsyncNode Node join join_async",
+    "api.ordered.sort_keys": "sort_key sort_key_parts",
+    "api.receipts": "REPLACE_NOTHING BatchResult Entry Receipt",
+    "api.secrets": "new_secret public_key",
+    "api.sets.asynchronous": "AsyncSetBucket",
+    "api.sets.blocking": "SetBucket",
+    "api.transactions.transactions": "AsyncTransaction Transaction",
+    "api.url": "from_url",
+    "api.watches.watch": "AsyncWatch Watch",
+    "config": "ClientConfig NodeConfig",
+    "config.keywords": "ClientSettings NodeSettings",
+    "storage.files": "DirectoryLock",
+}
+"""By module. Type checkers read the same list in ``dynamokv/__init__.py``."""
+
+MODULES: Final = {name: module for module, names in _NAMES.items() for name in names.split()}
+
+
+def load(name: str) -> object:
+    """The class, function or constant with this public name."""
+    module = MODULES[name]
+    if module == _MEMBER:
+        # The start of every member imports ``store_tasks``.
+        for other in (*_NAMES, "runtime.commits.store_tasks"):
+            import_module(f"dynamokv.{other}")
+    return getattr(import_module(f"dynamokv.{module}"), name)

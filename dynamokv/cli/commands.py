@@ -4,6 +4,8 @@ Rules:
     - Each error is one line on stderr. The exit status is 2 for arguments and settings, 3 for a key
       that has no value, 4 for an index that lacks items, 5 for a required snapshot that could not
       be taken, 1 for other errors.
+    - Only the module of the chosen command is imported, because imports are most of a command's
+      time.
     - Results go to stdout, which may be a pipe that the reader closes early.
     - Commands act on a ring only through public names of the library, so that an application can do
       the same. The exceptions are ``inspect``, ``abandon`` and ``rescue``, which open a member's
@@ -19,28 +21,10 @@ import sys
 from collections.abc import Callable, Sequence
 from dataclasses import fields
 from functools import cache
+from importlib import import_module
 from typing import Any, Final, NoReturn
 
 from dynamokv import DynamoKVError, NodeConfig, NoSnapshot, UsageError, __version__
-from dynamokv.cli import (
-    backups,
-    bench,
-    data_files,
-    demo,
-    drain,
-    export_import,
-    indexes,
-    inspection,
-    keygen,
-    keys,
-    member,
-    members,
-    query,
-    rescue,
-    restore,
-    status,
-    watch,
-)
 from dynamokv.cli.credentials import why_misplaced, without_credentials
 from dynamokv.cli.text import printable
 from dynamokv.config.guesses import advice_for_guess
@@ -56,98 +40,110 @@ EXIT_INTERRUPTED = 130
 
 
 class Command(NamedTuple):
-    """A subcommand. ``add_json`` is False if it prints no result or defines ``--json`` itself."""
+    """A subcommand.
+
+    Attributes:
+        module: in this folder. It is imported only if the command is used.
+        add_arguments, run: the names of two of its functions. The first takes the command's parser,
+            and the second the parsed arguments, and returns the exit status.
+        add_json: False if the command prints no result, or defines ``--json`` itself.
+    """
 
     name: str
-    add_arguments: Callable[[argparse.ArgumentParser], None]
-    run: Callable[[argparse.Namespace], int]
+    module: str
+    add_arguments: str
+    run: str
     help: str
     add_json: bool = True
 
-    def add_to(self, commands: Any) -> argparse.ArgumentParser:
-        """Add its parser to the subparsers of a program."""
+    def add_to(self, commands: Any, chosen: str | None) -> argparse.ArgumentParser:
+        """Add its parser to the subparsers of a program. If another command is ``chosen``, this one
+        gets only its line in the help."""
         own: argparse.ArgumentParser = commands.add_parser(
             self.name, help=self.help, description=self.help, allow_abbrev=False
         )
-        self.add_arguments(own)
+        if chosen not in (None, self.name):
+            return own
+        module = import_module(f"dynamokv.cli.{self.module}")
+        getattr(module, self.add_arguments)(own)
         if self.add_json:
             own.add_argument("--json", action="store_true", help="print the result as JSON")
-        own.set_defaults(run=self.run)
+        own.set_defaults(run=getattr(module, self.run))
         return own
 
 
 COMMANDS: Final = (
-    Command("demo", demo.add_arguments, demo.run,
+    Command("demo", "demo", "add_arguments", "run",
             "start a three-member ring on this machine, and show how it survives failures",
             add_json=False),
-    Command("bench", bench.add_arguments, bench.run,
+    Command("bench", "bench", "add_arguments", "run",
             "run the YCSB benchmark on a running ring, or without RING on a temporary one"),
-    Command("member", member.add_arguments, member.run,
+    Command("member", "member", "add_arguments", "run",
             "run a ring member in this process until Ctrl-C or SIGTERM", add_json=False),
-    Command("get", keys.get_arguments, keys.get,
+    Command("get", "keys", "get_arguments", "get",
             "print the value of a key; exit with status 3 if the key does not exist",
             add_json=False),
-    Command("watch", watch.add_arguments, watch.run,
+    Command("watch", "watch", "add_arguments", "run",
             "print the value of a key, and then each change, until Ctrl-C", add_json=False),
-    Command("put", keys.put_arguments, keys.put,
+    Command("put", "keys", "put_arguments", "put",
             "store a value under a key", add_json=False),
-    Command("delete", keys.delete_arguments, keys.delete,
+    Command("delete", "keys", "delete_arguments", "delete",
             "delete a key", add_json=False),
-    Command("keys", keys.keys_arguments, keys.keys,
+    Command("keys", "keys", "keys_arguments", "keys",
             "list the keys that start with a prefix, in no particular order"),
-    Command("query", query.add_arguments, query.run,
+    Command("query", "query", "add_arguments", "run",
             "print the items that have a value in a stored index, in the order of that index"),
-    Command("index", indexes.add_arguments, indexes.run,
+    Command("index", "indexes", "add_arguments", "run",
             "list the stored indexes of atomic buckets, or create, check or drop one"),
-    Command("explain", inspection.explain_arguments, inspection.explain,
+    Command("explain", "inspection", "explain_arguments", "explain",
             "show what each owner holds of a key, and whether a read of it is local"),
-    Command("buckets", inspection.buckets_arguments, inspection.buckets,
+    Command("buckets", "inspection", "buckets_arguments", "buckets",
             "show what fills the ring: each bucket's size, and its largest keys and prefixes"),
-    Command("top", inspection.top_arguments, inspection.top,
+    Command("top", "inspection", "top_arguments", "top",
             "show the most read and written keys, and what the latest slow calls waited for"),
-    Command("status", status.status_arguments, status.show_status,
+    Command("status", "status", "status_arguments", "show_status",
             "show the members of a running ring and their health"),
-    Command("page", status.page_arguments, status.serve_page,
+    Command("page", "status", "page_arguments", "serve_page",
             "serve a live status page of a ring on localhost, until Ctrl-C", add_json=False),
-    Command("plan", members.plan_arguments, members.plan,
+    Command("plan", "members", "plan_arguments", "plan",
             "dry run: show what would move if members left or joined, or n changed"),
-    Command("drain", drain.add_arguments, drain.run,
+    Command("drain", "drain", "add_arguments", "run",
             "let this host's member hand over before the host stops, as in preStop or ExecStop"),
-    Command("leave", members.leave_arguments, members.leave,
+    Command("leave", "members", "leave_arguments", "leave",
             "move a running member's data to the other members, then remove it from the ring"),
-    Command("stay", members.stay_arguments, members.stay,
+    Command("stay", "members", "stay_arguments", "stay",
             "call off the leave of a member"),
-    Command("remove", members.remove_arguments, members.remove,
+    Command("remove", "members", "remove_arguments", "remove",
             "remove a permanently failed member, and rebuild its copies from other members"),
-    Command("recover", members.recover_arguments, members.recover,
+    Command("recover", "members", "recover_arguments", "recover",
             "unblock a ring that has permanently lost a majority of its voting members"),
-    Command("drop-region", members.drop_region_arguments, members.drop_region,
+    Command("drop-region", "members", "drop_region_arguments", "drop_region",
             "remove a region with all its members, or give up one that is permanently lost"),
-    Command("regroup", members.regroup_arguments, members.regroup,
+    Command("regroup", "members", "regroup_arguments", "regroup",
             "gather the partitions into few sets of owners now, so that calls cost less"),
-    Command("change-n", members.change_n_arguments, members.change_n,
+    Command("change-n", "members", "change_n_arguments", "change_n",
             "raise or lower the number of copies of each key, while the ring serves"),
-    Command("finish-upgrade", members.finish_upgrade_arguments, members.finish_upgrade,
+    Command("finish-upgrade", "members", "finish_upgrade_arguments", "finish_upgrade",
             "enable all features of this release in an upgraded ring, which then cannot go back"),
-    Command("backup", backups.create_arguments, backups.create,
+    Command("backup", "backups", "create_arguments", "create",
             "make an incremental backup of a running ring"),
-    Command("backups", backups.find_arguments, backups.find,
+    Command("backups", "backups", "find_arguments", "find",
             "list the backups in a directory or an object store"),
-    Command("verify", backups.verify_arguments, backups.verify,
+    Command("verify", "backups", "verify_arguments", "verify",
             "read a whole backup, and check that it can be restored"),
-    Command("restore", restore.add_arguments, restore.run,
+    Command("restore", "restore", "add_arguments", "run",
             "write the keys of a backup into a ring of any size"),
-    Command("export", export_import.export_arguments, export_import.export,
+    Command("export", "export_import", "export_arguments", "export",
             "write a ring's keys to a JSON Lines or CBOR file, or back to Redis", add_json=False),
-    Command("import", export_import.import_arguments, export_import.import_,
+    Command("import", "export_import", "import_arguments", "import_",
             "load JSON, CSV, CBOR, a DynamoDB or Cassandra table, or Redis strings into a ring"),
-    Command("keygen", keygen.add_arguments, keygen.run,
+    Command("keygen", "keygen", "add_arguments", "run",
             "generate a secret that encrypts a ring's traffic and authenticates its peers"),
-    Command("inspect", data_files.inspect_arguments, data_files.inspect,
+    Command("inspect", "data_files", "inspect_arguments", "inspect",
             "print a write-ahead log, SSTable or manifest of a data directory as text"),
-    Command("abandon", data_files.abandon_arguments, data_files.abandon,
+    Command("abandon", "data_files", "abandon_arguments", "abandon",
             "give up a stopped member's damaged rows and lost writes that have no other copy"),
-    Command("rescue", rescue.add_arguments, rescue.run,
+    Command("rescue", "rescue", "add_arguments", "run",
             "back up the keys of a stopped member's directory, also if it was set aside"),
 )  # fmt: skip
 
@@ -200,7 +196,13 @@ class _Parser(argparse.ArgumentParser):
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command. Returns its exit status."""
-    return run_parsed(lambda: _parser().parse_args(argv))
+    words = sys.argv[1:] if argv is None else argv
+    return run_parsed(lambda: _parser(command_in(words)).parse_args(words))
+
+
+def command_in(words: Sequence[str]) -> str:
+    """The word of a command line that names the command; empty if there is none."""
+    return next((word for word in words if not word.startswith("-")), "")
 
 
 def run_parsed(parse: Callable[[], argparse.Namespace]) -> int:
@@ -230,7 +232,7 @@ def run_parsed(parse: Callable[[], argparse.Namespace]) -> int:
 
 
 @cache
-def _parser() -> argparse.ArgumentParser:
+def _parser(chosen: str | None = None) -> argparse.ArgumentParser:
     parser = _Parser(
         prog=PROGRAM,
         description="A key-value store that lives inside Python applications.",
@@ -239,7 +241,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--version", action="version", version=f"{PROGRAM} {__version__}")
     commands = parser.add_subparsers(metavar="COMMAND", required=True, parser_class=_Parser)
     for command in COMMANDS:
-        command.add_to(commands)
+        command.add_to(commands, chosen)
     return parser
 
 

@@ -22,6 +22,7 @@ from typing import Any, BinaryIO, Final, TextIO
 from dynamokv import backup
 from dynamokv.bulk.progress import SHARE
 from dynamokv.cli import connection
+from dynamokv.cli.backup_source import add_backup_name, names_backup
 from dynamokv.cli.backups import (
     add_accept_no_snapshot,
     add_overwrite,
@@ -31,7 +32,6 @@ from dynamokv.cli.backups import (
 )
 from dynamokv.cli.demo.process import exit_on_sigterm
 from dynamokv.cli.export_files import STANDARD, written
-from dynamokv.cli.saved_keys import add_backup_name, names_backup
 from dynamokv.cli.selection_options import add_selection, selection_in
 from dynamokv.cli.text import printable, show
 from dynamokv.errors import UsageError

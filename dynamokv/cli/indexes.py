@@ -32,11 +32,12 @@ from dynamokv.api.indexes.index_entries import UnfinishedIndex
 from dynamokv.api.ordered.sort_keys import is_sort_key, sort_key_parts
 from dynamokv.api.plumbing.calls import Key
 from dynamokv.api.serializers.key_names import shown
+from dynamokv.bulk.bucket_scope import bucket_scope
 from dynamokv.bulk.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
+from dynamokv.cli.index_functions import no_function
 from dynamokv.cli.other_buckets import PAGE_MS, SAMPLE_KEYS
 from dynamokv.cli.text import ProgressBar, printable, quoted, table
-from dynamokv.import_export.entries import bucket_scope
 
 EXIT_INCOMPLETE: Final = 4
 """Exit status for an index that lacks items, so that a script can tell it from an error."""
@@ -207,7 +208,7 @@ def bucket_with_index(client: connection.Store, arguments: argparse.Namespace) -
         )
     # An index by a function has no ``definition``, because the ring does not store the function.
     if stored[arguments.name].definition is None:
-        raise UsageError(_no_function(arguments.name))
+        raise UsageError(no_function(arguments.name))
     return bucket
 
 
@@ -225,31 +226,6 @@ def _bucket(client: connection.Store, arguments: argparse.Namespace) -> AtomicBu
                 file=sys.stderr,
             )
     return client.atomic(name)
-
-
-@contextmanager
-def advice_on_functions(client: connection.Store, arguments: argparse.Namespace) -> Iterator[None]:
-    """If a write is refused, and the bucket has an index by a function, add advice to the error.
-    The error itself says to declare that function, which no command can do."""
-    try:
-        yield
-    except UsageError as error:
-        with suppress(QuorumError, Overloaded):
-            bucket = client.atomic(fsencode(arguments.bucket), timeout=PAGE_MS / 1000)
-            for it in bucket.indexes() if arguments.atomic else ():
-                # An index by a function has no ``definition``, because the function is not stored.
-                if it.definition is None and it.state != "dropping":
-                    error.args = (f"{error}. {_no_function(it.name)}",)
-                    break
-        raise
-
-
-def _no_function(index: str) -> str:
-    """Why a command cannot use an index, and the cure."""
-    return (
-        f"No command has the function of the index {index!r}: do this in the application, or "
-        "replace the index by one with --field"
-    )
 
 
 def index_named(stem: str | bytes) -> str:

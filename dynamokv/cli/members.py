@@ -22,7 +22,7 @@ from dynamokv.cli import connection
 from dynamokv.cli.status import change_text, pace_text
 from dynamokv.cli.text import ProgressBar, show, size, table
 from dynamokv.protocol.membership.leaving.lost_owners import recover_command
-from dynamokv.runtime.reports.regions import region_notices
+from dynamokv.runtime.reports.verdict import region_notices
 from dynamokv.wire.status import Status, StatusOfChange
 
 POLL_SECONDS: Final = 0.5

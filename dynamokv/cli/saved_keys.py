@@ -1,7 +1,6 @@
 """What the commands ``get`` and ``keys`` read from a backup, whose target stands in place of RING.
 
 Rules:
-    - A directory is a target if it has a backup. Any other is the data directory of a member.
     - The command names the backup on standard error, so that nobody takes its keys for live ones.
     - ``get`` finds the kind of its key as it does in a ring (``key_kinds.py``).
 """
@@ -15,7 +14,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from itertools import groupby, islice
 from os import fsencode
-from pathlib import Path
 from typing import Any
 
 from dynamokv.api.ordered.sort_keys import is_sort_key
@@ -23,50 +21,17 @@ from dynamokv.api.plumbing.calls import is_shown
 from dynamokv.api.serializers.key_names import shown
 from dynamokv.api.serializers.values import CBOR
 from dynamokv.api.siblings.resolvers import keep_all
-from dynamokv.backup.catalog import MANIFEST
-from dynamokv.backup.folders import BACKUP_NAME
 from dynamokv.backup.reader import BackupReader, open_backup
 from dynamokv.backup.saved import SavedBucket, SavedRing
+from dynamokv.bulk.bucket_scope import bucket_scope
 from dynamokv.bulk.selection import Selection
-from dynamokv.cli import connection
 from dynamokv.cli.key_kinds import KindOption, choose_kind, named_kind
 from dynamokv.cli.other_buckets import SAMPLE_KEYS, SHOWN_MAX, bucket_options
 from dynamokv.cli.text import printable, quoted
 from dynamokv.errors import SerializationError, UsageError
-from dynamokv.import_export.entries import bucket_scope
 from dynamokv.ports import Serializer
 from dynamokv.records.key_kinds import ITEMS, KeyKind, kind_of, split_item
 from dynamokv.records.keys import atomic_name, is_atomic_name, name_of, split_name
-
-
-def add_backup_name(parser: argparse.ArgumentParser) -> None:
-    """The option that goes with a backup target in place of RING."""
-    parser.add_argument(
-        "--name",
-        metavar="BACKUP",
-        help="RING may also be a backup target: a directory, or s3://BUCKET/PATH. This names the "
-        "backup to read there (default: the latest)",
-    )
-
-
-def names_backup(arguments: argparse.Namespace) -> bool:
-    """Whether RING is a backup target. Raises ``UsageError`` for an option of the other source."""
-    word = arguments.ring
-    if not (word.lower().startswith("s3://") or _has_backup(word)):
-        if arguments.name is not None:
-            raise UsageError(
-                "--name applies to a backup, and the first argument is no target that has one: "
-                "pass a directory with backups, or s3://BUCKET/PATH"
-            )
-        return False
-    if given := connection.options_in(arguments):
-        raise UsageError(f"{given[0]} applies to a ring, not to a backup: omit it")
-    return True
-
-
-def _has_backup(word: str) -> bool:
-    folders = Path(word).glob(f"*/{MANIFEST}") if word and Path(word).is_dir() else ()
-    return any(BACKUP_NAME.fullmatch(it.parent.name) for it in folders)
 
 
 @contextmanager

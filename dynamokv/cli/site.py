@@ -18,7 +18,7 @@ from typing import Any, Final, TypeAlias
 from urllib.parse import quote
 
 from dynamokv.cli import connection
-from dynamokv.cli.commands import COMMANDS, _Parser, run_parsed
+from dynamokv.cli.commands import COMMANDS, _Parser, command_in, run_parsed
 from dynamokv.cli.keys import names_key_kind
 from dynamokv.cli.text import printable, quoted
 from dynamokv.config import ClientConfig, NodeConfig
@@ -69,7 +69,7 @@ def main(argv: Sequence[str], cache_of: CacheOf) -> int:
 
 
 def _parse(argv: Sequence[str], cache_of: CacheOf) -> argparse.Namespace:
-    arguments = _site_parser().parse_args(argv)
+    arguments = _site_parser(command_in(argv)).parse_args(argv)
     cache = cache_of(arguments.cache, arguments.session, arguments.version)
     directory = getattr(cache.config, "data_dir", None)
     # ``-`` is the command line's word for a ring that the settings name.
@@ -114,14 +114,14 @@ def _stored_prefix(cache: SiteCache, prefix: str) -> str:
     return stored
 
 
-def _site_parser() -> argparse.ArgumentParser:
+def _site_parser(chosen: str | None = None) -> argparse.ArgumentParser:
     parser = _Parser(prog="manage.py dynamokv", allow_abbrev=False)
     parser.set_defaults(session=False, version=None)
     commands = parser.add_subparsers(
         dest="command", metavar="COMMAND", required=True, parser_class=_SiteParser
     )
     for command in SITE_COMMANDS:
-        own = command.add_to(commands)
+        own = command.add_to(commands, chosen)
         own.add_argument("--cache", metavar="ALIAS", help="the name of the cache in CACHES")
         own.add_argument("--settings", "--pythonpath", help=argparse.SUPPRESS)  # Django's own
         if command.name in _OF_KEYS:

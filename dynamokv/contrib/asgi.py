@@ -20,12 +20,10 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, context
 from typing import Any, Final, TypeAlias, Unpack
 
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.api.for_adapters.background import (
+from dynamokv.api.for_adapters.any_store import (
     STARTUP_WAIT_SECONDS,
-    BackgroundAsyncNode,
     calls_wait_for_join,
 )
-from dynamokv.api.node import AsyncNode, refresh
 from dynamokv.config.keywords import NodeSettings
 from dynamokv.contrib import web
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
@@ -119,8 +117,11 @@ async def _ask(store: Any, name: str) -> Any:
     """The store's answer to one name of ``web.SHOWN``, without blocking the event loop."""
     if isinstance(store, BlockingStore):
         return await asyncio.to_thread(web.question(store, name))
-    if isinstance(store, AsyncNode):
-        await refresh(store)  # otherwise a shared member would show the last status it fetched
+    if not is_client(store):
+        from dynamokv.api.node import AsyncNode, refresh
+
+        if isinstance(store, AsyncNode):
+            await refresh(store)  # otherwise a shared member would show the last status it fetched
     found = web.question(store, name)()
     return await found if inspect.isawaitable(found) else found
 
@@ -146,6 +147,7 @@ def lifespan(
         ConfigError, JoinError, StorageError: as ``join_async`` does, within ``startup_wait``.
             Later, a ``JoinTimeout`` begins another attempt, and any other error fails ``/livez``.
     """
+    from dynamokv.api.for_adapters.background import BackgroundAsyncNode  # not for a client
 
     @asynccontextmanager
     async def run(app: Any) -> AsyncIterator[None]:

@@ -25,7 +25,7 @@ from typing import Any, Final
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
 from dynamokv.errors import JoinTimeout, Overloaded, QuorumError
 from dynamokv.ring.regions import Stage
-from dynamokv.runtime.reports.status import why_degraded
+from dynamokv.runtime.reports.verdict import why_degraded
 from dynamokv.wire.status import Status
 
 try:

@@ -26,7 +26,7 @@ from importlib.resources import files
 from typing import Any, Final, cast
 from urllib.parse import parse_qs, quote
 
-from dynamokv.api.for_adapters.background import join_error
+from dynamokv.api.for_adapters.any_store import join_error
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.plumbing.handles import BaseStore
 from dynamokv.errors import UsageError

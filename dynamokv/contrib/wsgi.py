@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterable
 from http import HTTPStatus
 from typing import Any, Unpack
 
-from dynamokv.api.for_adapters.background import STARTUP_WAIT_SECONDS, BackgroundNode
-from dynamokv.api.node import Node
+import dynamokv
+from dynamokv.api.for_adapters.any_store import STARTUP_WAIT_SECONDS
 from dynamokv.config.keywords import NodeSettings
 from dynamokv.contrib import web
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
@@ -89,7 +89,7 @@ def join_in_background(
     *,
     startup_wait: Duration | None = STARTUP_WAIT_SECONDS,
     **settings: Unpack[NodeSettings],
-) -> Node:
+) -> dynamokv.Node:
     """Like ``dynamokv.join``, but blocks for at most ``startup_wait`` seconds.
 
     If the member has not joined by then, it keeps joining in the background. Until the join
@@ -103,4 +103,6 @@ def join_in_background(
         ConfigError, JoinError, StorageError: as ``join`` does, within ``startup_wait``. Later, a
             ``JoinTimeout`` begins another attempt, and any other error fails ``/livez``.
     """
+    from dynamokv.api.for_adapters.background import BackgroundNode  # not for a client's Monitor
+
     return BackgroundNode(address, startup_wait, **settings)

@@ -43,11 +43,12 @@ from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.indexes.index_catalog import catalog_name
 from dynamokv.api.large import heads
-from dynamokv.api.plumbing.calls import Key, Scope, milliseconds
+from dynamokv.api.plumbing.calls import Scope, milliseconds
 from dynamokv.api.serializers.key_names import shown
 from dynamokv.api.serializers.values import CBOR, decode_value, encode_value, evictable_value
 from dynamokv.api.sets import stored as stored_sets
 from dynamokv.bulk import counters, definitions, sets
+from dynamokv.bulk.bucket_scope import bucket_scope
 from dynamokv.bulk.plain_values import JSON_TYPES, plain, stored, stored_in, value_of
 from dynamokv.bulk.ring_rows import single_version, split_name
 from dynamokv.bulk.ring_writes import DELETED, check_limits, copied_versions
@@ -56,7 +57,7 @@ from dynamokv.errors import SerializationError, UsageError, ValueTooLarge
 from dynamokv.import_export.advice import NeedsOption
 from dynamokv.records import evictable
 from dynamokv.records.key_kinds import KeyKind, kind_of, own_key, split_item
-from dynamokv.records.keys import INDEX_BUCKET, is_atomic_name
+from dynamokv.records.keys import is_atomic_name
 from dynamokv.records.part_names import PARTS_BUCKET
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.atomic import VALUE
@@ -106,15 +107,6 @@ class Decoded(NamedTuple):
     """A value that has its final types, so that no part of it is a tag."""
 
     value: Any
-
-
-def bucket_scope(scope: Scope, bucket: Key, atomic: bool) -> Scope:
-    """The scope of a bucket; ``""`` for the keys without one. Raises ``UsageError``."""
-    if atomic:
-        scope = scope.atomic(bucket, None, None)
-        # Index entries never use the application's serializer.
-        return scope._replace(serializer=CBOR) if scope.prefix[1:] == INDEX_BUCKET else scope
-    return scope.within(bucket, None, None, None, None) if bucket else scope
 
 
 # --- from the ring --------------------------------------------------------------------------------

@@ -24,6 +24,7 @@ from typing import Any, BinaryIO, Final
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.plumbing.calls import Key, Scope
+from dynamokv.bulk.bucket_scope import bucket_scope
 from dynamokv.bulk.pace import Pacer
 from dynamokv.bulk.plain_values import JSON_TYPES
 from dynamokv.bulk.progress import KEYS_A_REPORT, Progress, Report, Restored
@@ -34,7 +35,6 @@ from dynamokv.import_export.advice import NeedsOption, option
 from dynamokv.import_export.entries import (
     FirstEntry,
     OnFirst,
-    bucket_scope,
     entries_of,
     may_be_atomic,
 )

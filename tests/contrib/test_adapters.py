@@ -98,7 +98,7 @@ def test_a_trespass_is_found(text):
 def test_dynamokv_loads_none_of_the_libraries(tmp_path):
     script = "import sys; from dynamokv import *; print(*sys.modules)"
     loaded = set(run_python("-c", script, cwd=tmp_path).stdout.split())
-    assert "dynamokv.api.public" in loaded
+    assert "dynamokv.api.node" in loaded
     assert not loaded & {*ADAPTERS, "pydantic", "redis"}
 
 

@@ -8,14 +8,13 @@ retry.
 
 from __future__ import annotations
 
-from contextvars import ContextVar
 from typing import Any, Final, Self
 
+from dynamokv.api.for_adapters.any_store import calls_wait_for_join
 from dynamokv.api.max_stale.metrics import with_own_metrics
 from dynamokv.api.node import AsyncNode, Node, RealMember
 from dynamokv.api.plumbing import calls
 from dynamokv.api.plumbing.sessions.connection import RingConnection
-from dynamokv.api.plumbing.sessions.lazy import LazySession
 from dynamokv.api.plumbing.sessions.lifecycle import ConnectionState, Life, StillJoining
 from dynamokv.config import NodeConfig
 from dynamokv.runtime.process.member import MemberRuntime
@@ -24,17 +23,9 @@ from dynamokv.runtime.reports.status import node_status
 from dynamokv.util.durations import Duration
 from dynamokv.wire.status import Status
 
-STARTUP_WAIT_SECONDS: Final = 3.0
-"""How long a start waits for the join. A ring refuses wrong settings sooner, and a liveness probe
-with the defaults of Kubernetes allows ten times as long."""
-
 CHILD_WAIT_SECONDS: Final = 1.0
 """A child that was forked during a background join waits this long for its own join. The member may
 serve by then, and attaching to it takes far less."""
-
-calls_wait_for_join: Final = ContextVar("calls_wait_for_join", default=False)
-"""True in an application's start-up code, and in the tasks that it starts. A server runs request
-handlers in other contexts."""
 
 
 def _checked(startup_wait: Duration | None) -> float | None:
@@ -129,10 +120,3 @@ def _metrics(join: ConnectionState, node: RealMember) -> dict[str, Any]:
     return with_own_metrics(
         metrics.node_metrics(_member(join), node.config), node._session, node._scope
     )
-
-
-def join_error(store: object) -> Exception | None:
-    """What has ended the background join of this store without success, or None."""
-    session = getattr(store, "_session", None)
-    join = session.joining if isinstance(session, (RingConnection, LazySession)) else None
-    return join.error if join is not None and join.life is Life.FAILED else None

@@ -32,6 +32,7 @@ from typing import Any, Final, Literal
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.client import Client
+from dynamokv.api.for_adapters.any_store import MayBeGuest
 from dynamokv.api.node import THREAD_NAME, Node
 from dynamokv.api.plumbing.sessions.connection import RingConnection
 from dynamokv.api.plumbing.sessions.lazy import LazySession
@@ -90,11 +91,6 @@ def member_of_host(config: NodeConfig, timeout: float, *, last_resort: bool = Fa
     return node
 
 
-def actual_handle(store: BlockingStore) -> BlockingStore:
-    """A ``Client`` with the same session for a guest that uses the seeds, or else the store."""
-    return store._client if isinstance(store, HostNode) and store._policy.is_client() else store
-
-
 def is_missed(config: NodeConfig) -> bool:
     """Whether no process runs this member, and starting it would add no unexpected member to a
     ring: it has run before and keeps its place at an exit, or is the only member, or is a seed."""
@@ -116,7 +112,7 @@ def _directory(config: NodeConfig) -> SharedDirectory:
     return SharedDirectory(replace(config, shared="attach"))
 
 
-class HostNode(Node):
+class HostNode(Node, MayBeGuest):
     """A handle whose calls about the member itself first make sure that there is one."""
 
     _policy: HostPolicy
@@ -128,6 +124,9 @@ class HostNode(Node):
         client._scope = self._scope
         client._session = self._session
         return client
+
+    def _actual(self) -> BlockingStore:
+        return self._client if self._policy.is_client() else self
 
     def _running(self) -> Runtime:
         self._policy.need_member()

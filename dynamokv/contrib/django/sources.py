@@ -23,9 +23,7 @@ import dynamokv
 from dynamokv.api import url
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.client import CONNECT_SECONDS, Client
-from dynamokv.api.for_adapters.host import member_of_host
 from dynamokv.api.for_adapters.internals import Internals, LazyOpening, lazy_opening
-from dynamokv.api.node import Node
 from dynamokv.api.plumbing.calls import SYSTEM_CLOCK
 from dynamokv.config import ClientConfig, NodeConfig, client_of
 from dynamokv.config.url import is_url, load, timeout_of, with_one_timeout
@@ -70,7 +68,7 @@ class Source(ABC):
 
     def __init__(self, live_in_tests: bool) -> None:
         self._live_in_tests = live_in_tests
-        self._of_tests: dict[forks.HomeProcess, Node] = {}
+        self._of_tests: dict[forks.HomeProcess, dynamokv.Node] = {}
 
     def start(self) -> None:
         """This process serves requests: begin to open the store, and do not wait for it."""
@@ -92,12 +90,14 @@ class Source(ABC):
 
     def status(self) -> Status:
         """The status of the store, for a probe. Raises why the store is not open."""
-        return cast("Client | Node", self.store(hurried=True)).status()
+        return cast("Client | dynamokv.Node", self.store(hurried=True)).status()
 
     def config(self) -> ClientConfig | NodeConfig:
         """The settings with which a command reaches the ring, as a client or by attaching."""
         handle = self._ring_of_tests() if self._is_isolated() else self._handle()
-        if isinstance(handle, Node) and not handle.config.shared:
+        if isinstance(handle, Client):
+            return handle.config
+        if isinstance(handle, dynamokv.Node) and not handle.config.shared:
             return client_of(replace(handle.config, seeds=(handle.address,)))
         return handle.config
 
@@ -106,7 +106,7 @@ class Source(ABC):
         """The store that the settings name, without opening it. None if that takes an import."""
 
     @abstractmethod
-    def _handle(self) -> Client | Node: ...
+    def _handle(self) -> Client | dynamokv.Node: ...
 
     @abstractmethod
     def _start(self) -> None: ...
@@ -121,7 +121,7 @@ class Source(ABC):
         """Whether this process runs tests, and so gets a private ring."""
         return not self._live_in_tests and process.runs_tests()
 
-    def _ring_of_tests(self) -> Node:
+    def _ring_of_tests(self) -> dynamokv.Node:
         if (here := forks.origin()) not in self._of_tests:
             # A finished configuration takes no seeds and no directory from the environment.
             config = NodeConfig(partitions=TEST_PARTITIONS, engine="memory")
@@ -149,8 +149,8 @@ class Lent(Source):
     def _is_open(self) -> bool:
         return self._was_found  # The first import of its module may join a ring.
 
-    def _handle(self) -> Client | Node:
-        return cast("Client | Node", self._store(hurried=False))
+    def _handle(self) -> Client | dynamokv.Node:
+        return cast("Client | dynamokv.Node", self._store(hurried=False))
 
     def _found(self) -> object:
         return import_string(self._lent) if isinstance(self._lent, str) else self._lent
@@ -183,11 +183,13 @@ class Configured(Source):
         super().__init__(live_in_tests)
         self._timeout = timeout
         self._began = forks.PerProcess(monotonic)  # the time of the first ``get`` in each process
-        self.handle: Client | Node = (
-            member_of_host(config, timeout)
-            if isinstance(config, NodeConfig)
-            else url.lazy_client(config, timeout)
-        )
+        self.handle: Client | dynamokv.Node
+        if isinstance(config, NodeConfig):
+            from dynamokv.api.for_adapters.host import member_of_host  # not for a client
+
+            self.handle = member_of_host(config, timeout)
+        else:
+            self.handle = url.lazy_client(config, timeout)
         self._opening = cast("LazyOpening", lazy_opening(self.handle))
         has_peers = isinstance(config, NodeConfig) and config.shared is True and bool(config.seeds)
         self._lacks_entry = has_peers and process.lacks_entry()
@@ -198,7 +200,7 @@ class Configured(Source):
         """The handle, which opens at its first call."""
         return self.handle
 
-    def _handle(self) -> Client | Node:
+    def _handle(self) -> Client | dynamokv.Node:
         return self.handle
 
     def _start(self) -> None:

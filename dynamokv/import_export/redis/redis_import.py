@@ -15,11 +15,12 @@ from typing import Any, Final
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.plumbing.calls import Key, Scope
+from dynamokv.bulk.bucket_scope import bucket_scope
 from dynamokv.bulk.pace import Pacer
 from dynamokv.bulk.progress import Report
 from dynamokv.bulk.ring_writes import RingWrites
 from dynamokv.errors import InvalidKey, UsageError, ValueTooLarge
-from dynamokv.import_export.entries import FirstEntry, OnFirst, bucket_scope, row_of
+from dynamokv.import_export.entries import FirstEntry, OnFirst, row_of
 from dynamokv.import_export.redis.layouts import adapter_of
 from dynamokv.import_export.redis.left_out import LeftOutKeys
 from dynamokv.import_export.redis.redis_server import INVALID_KEY, TOO_LARGE, Server

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from dynamokv.protocol.membership.health.regions import RegionHealth, region_fault, region_healths
 from dynamokv.ring.regions import Stage
-from dynamokv.wire.status import Status, StatusOfRegion
+from dynamokv.wire.status import StatusOfRegion
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
@@ -44,8 +44,3 @@ def _lag(core: MemberNode, region: RegionHealth) -> float:
     now = core.state.clock.monotonic()
     missing_since = core.life.reach.missing_since
     return max(lag, now - max(missing_since.get(member, now) for member in region.members))
-
-
-def region_notices(status: Status) -> list[str]:
-    """What needs an operator, for each region."""
-    return [it["notice"] for it in status["regions"].values() if it["notice"]]

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import dynamokv
-from dynamokv.api import public  # now: its first use would import it, and open files
+from dynamokv import AsyncNode, DistributedKVStore, join  # now, as their import opens files
 from dynamokv.util import resources
 from tests.shortage import descriptors_left, nothing_left, threads_left
 from tests.support import needs
@@ -42,24 +42,24 @@ def seed() -> Iterator[str]:
 
 
 def join_in_memory(seed: str, folder: Path) -> None:
-    public.join(timeout=SECONDS).close()
+    join(timeout=SECONDS).close()
 
 
 def join_on_disk(seed: str, folder: Path) -> None:
-    public.join(data_dir=folder, timeout=SECONDS).close()
+    join(data_dir=folder, timeout=SECONDS).close()
 
 
 def connect(seed: str, folder: Path) -> None:
-    public.connect([seed], timeout=SECONDS).close()
+    dynamokv.connect([seed], timeout=SECONDS).close()
 
 
 async def _join_async(folder: Path) -> None:
-    async with public.AsyncNode(data_dir=folder, timeout=SECONDS):
+    async with AsyncNode(data_dir=folder, timeout=SECONDS):
         pass
 
 
 async def _connect_async(seed: str) -> None:
-    async with public.DistributedKVStore([seed], timeout=SECONDS):
+    async with DistributedKVStore([seed], timeout=SECONDS):
         pass
 
 

@@ -8,16 +8,19 @@ advice name ``state.contact``, the address of a running member.
 from __future__ import annotations
 
 from collections.abc import Set
+from typing import TYPE_CHECKING
 
 from dynamokv.errors import RECOVER_ADVICE, recover_advice
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.membership.health.regions import region_healths, region_title, why_cut_off
 from dynamokv.protocol.membership.leaving.lost_owners import partitions_at_risk
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingRecord, ids_in_state, undecidable
 from dynamokv.ring.record_plan import voters_of
 from dynamokv.ring.service import GroupService
 from dynamokv.types import Consistency, NodeId
+
+if TYPE_CHECKING:  # clients use the texts of this module, and do not import a member
+    from dynamokv.protocol.node_state import NodeState
 
 
 def why_undecidable(state: ProcessState) -> str:

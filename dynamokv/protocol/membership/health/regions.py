@@ -10,14 +10,17 @@ for a silent region says what giving it up costs in both cases.
 from __future__ import annotations
 
 from shlex import quote
+from typing import TYPE_CHECKING
 
 from dynamokv import limits
 from dynamokv.protocol.membership.leaving.lost_owners import recover_command
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.regions import Stage, stage_of
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
+
+if TYPE_CHECKING:  # clients use the texts of this module, and do not import a member
+    from dynamokv.protocol.node_state import NodeState
 
 
 class RegionHealth(NamedTuple):

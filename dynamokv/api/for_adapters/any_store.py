@@ -1,0 +1,40 @@
+"""What adapters need for a store that may be a member. They import it also for a client, so it does
+not import the member.
+"""
+
+from __future__ import annotations
+
+from contextvars import ContextVar
+from typing import Final
+
+from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.plumbing.sessions.connection import RingConnection
+from dynamokv.api.plumbing.sessions.lazy import LazySession
+from dynamokv.api.plumbing.sessions.lifecycle import Life
+
+STARTUP_WAIT_SECONDS: Final = 3.0
+"""How long a start waits for the join. A ring refuses wrong settings sooner, and a liveness probe
+with the defaults of Kubernetes allows ten times as long."""
+
+calls_wait_for_join: Final = ContextVar("calls_wait_for_join", default=False)
+"""True in an application's start-up code, and in the tasks that it starts. A server runs request
+handlers in other contexts."""
+
+
+def join_error(store: object) -> Exception | None:
+    """What has ended the background join of this store without success, or None."""
+    session = getattr(store, "_session", None)
+    join = session.joining if isinstance(session, (RingConnection, LazySession)) else None
+    return join.error if join is not None and join.life is Life.FAILED else None
+
+
+class MayBeGuest:
+    """A member's handle that may be a client of the seeds instead (``host.py``)."""
+
+    def _actual(self) -> BlockingStore:
+        raise NotImplementedError
+
+
+def actual_handle(store: BlockingStore) -> BlockingStore:
+    """A ``Client`` with the same session for a guest that uses the seeds, or else the store."""
+    return store._actual() if isinstance(store, MayBeGuest) else store
