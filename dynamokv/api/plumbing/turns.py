@@ -64,7 +64,7 @@ class Seen(NamedTuple):
     streak: int
 
 
-class Place(NamedTuple):
+class QueuePlace(NamedTuple):
     """Where a caller waits: whose turn it is, and whether this caller's comes next."""
 
     ahead: Turn
@@ -130,10 +130,10 @@ class Turn:
         return first[0] if first and first[0] is not self and self._is_queued else None
 
     @property
-    def place(self) -> Place | None:
+    def place(self) -> QueuePlace | None:
         """None if this caller need not wait."""
         ahead = self.ahead
-        return None if ahead is None else Place(ahead, self in self._queue[:2])
+        return None if ahead is None else QueuePlace(ahead, self in self._queue[:2])
 
     def wait(
         self, patience: float, capped: Callable[[float], float], *, is_renewed: bool = False
@@ -233,7 +233,7 @@ class ForTurn(Wait):
     """A wait until the caller has moved up from this place, for at most ``seconds`` of real time
     from now. The driver of the call runs it: ``wait`` on a thread, ``wait_async`` in a task."""
 
-    def __init__(self, turn: Turn, place: Place, seconds: float) -> None:
+    def __init__(self, turn: Turn, place: QueuePlace, seconds: float) -> None:
         self._turn = turn
         self._place = place
         self._until = real_time.monotonic() + seconds
