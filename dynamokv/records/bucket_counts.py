@@ -27,7 +27,7 @@ from xxhash import xxh32_intdigest
 
 from dynamokv.records.key_kinds import COUNTERS, ITEMS
 from dynamokv.records.keys import ROW_PREFIX_BYTES, bucket_prefix, row_key
-from dynamokv.records.record import is_passing, last_expiry_ms, lasting_value
+from dynamokv.records.record import is_sole_tombstone, lasting_value
 
 GROUPS_MAX: Final = 256
 """So many groups take about as much memory as the partition's Merkle tree, 25 KB."""
@@ -40,7 +40,7 @@ _ROW: Final = 1
 _UNCERTAIN: Final = 1 << 32
 _ANY_UNCERTAIN: Final = _FIELD * _UNCERTAIN
 _LIVE_SHIFT: Final = 64
-_LIVE: Final = 1 << _LIVE_SHIFT
+_LIVE_ROW: Final = _ROW + (1 << _LIVE_SHIFT)
 _HASH_SHIFT: Final = 96
 
 
@@ -150,6 +150,5 @@ def _weight(key: bytes, record: bytes | None) -> int:
     if record is None:
         return 0
     if lasting_value(record) is not None:
-        return _ROW + _LIVE + (xxh32_intdigest(key) << _HASH_SHIFT)
-    is_tombstone = not record or (is_passing(record) and not last_expiry_ms(record))
-    return _ROW if is_tombstone else _ROW + _UNCERTAIN
+        return _LIVE_ROW | xxh32_intdigest(key) << _HASH_SHIFT
+    return _ROW if not record or is_sole_tombstone(record) else _ROW + _UNCERTAIN

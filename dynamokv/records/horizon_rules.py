@@ -80,6 +80,8 @@ def _versions_below(record: bytes | None, time: int) -> tuple[Version, ...]:
 def collectable_at(record: bytes) -> int | None:
     """The lowest horizon at which the whole record can be deleted; ``None`` if it has a value that
     does not expire. Its head is enough."""
+    if records.is_sole_tombstone(record):
+        return records.latest_time(record) + 1
     # A record is *passing* if each of its versions is a tombstone or has an expiry.
     if not records.is_passing(record):
         return None

@@ -114,6 +114,9 @@ _ONE_VALUE = [Struct(f">5sx{_ENTRY.size * actors}s16sB8xI") for actors in range(
 """The head of a record with one version and a short context, by its number of actors: its start,
 context, dot, flags and length."""
 
+_TIMES = [Struct(f">{_HEAD.size}x" + "8xQ" * actors) for actors in range(SHORT_ENTRIES + 1)]
+"""The times in a short context, by its number of actors."""
+
 _NO_LENGTH = bytes(4)
 
 ABSENT = b""
@@ -241,7 +244,7 @@ def check(record: bytes) -> Context:
 def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     """Recognize the usual replicated write, which can be stored without a merge.
 
-    That is one new value, by another actor than ``own``, which was written directly over ``held``:
+    That is one new version, by another actor than ``own``, which was written directly over ``held``:
     the result of ``encode_over`` or ``with_later_dot``. Such a record is valid, and is its own
     merge with ``held``. Returns its time; 0 for any other bytes, and for a long context.
     """
@@ -252,7 +255,8 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
         return 0
     time: int
     actor, time = _ENTRY.unpack(dot)
-    if start != _FEW_START or flags or layout.size + length != len(record) or actor == own:
+    is_malformed = flags and (flags > TOMBSTONE or length)
+    if start != _FEW_START or is_malformed or layout.size + length != len(record) or actor == own:
         return _time_beside(record, held, own) if held and len(held) == len(record) else 0
     if context == dot:  # The writer is the only actor.
         # An entry is an actor's id and a time. So ``actor < entry < dot`` says that the entry is of
@@ -371,10 +375,16 @@ def is_passing(record: bytes) -> bool:
     return True
 
 
+def is_sole_tombstone(record: bytes) -> bool:
+    """Whether a record, or its head, has one version, and that is a tombstone."""
+    return record[2:5] == _SINGLE and record[_FLAGS_AND_EXPIRY[record[5]].start] == TOMBSTONE
+
+
 def latest_time(record: bytes) -> int:
     """The latest time in the context of a record, or of its head; 0 for an empty context."""
-    if record[4:6] == _ONE:
-        return int.from_bytes(record[_TIME])
+    if _ONE <= record[ENTRY_COUNT] <= SHORT:
+        time: int = max(_TIMES[record[5]].unpack_from(record))
+        return time
     return max(context_of(record).values(), default=0)
 
 

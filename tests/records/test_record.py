@@ -54,18 +54,21 @@ def test_a_write_over_a_record_is_an_update_of_its_state(
         *(held, *version.dot, value), tombstone=tombstone, expires_ms=expires_ms
     )
     assert made == records.encode(update(state, None, version))
-    assert records.time_over(made, held, bytes(8)) == (0 if tombstone else known + 1)
+    assert records.time_over(made, held, bytes(8)) == known + 1
     assert not records.time_over(made, held, actor)
     assert not records.time_over(made, made, bytes(8))
     assert not records.time_over(held or b"", made, bytes(8))
 
 
+@pytest.mark.parametrize("value", [b"value", b""], ids=["value", "tombstone"])
 @pytest.mark.parametrize("writers", ["a", "aa", "ab", "ba", "acb", "abca", "abcb"])
-def test_no_damaged_write_is_taken_without_a_merge_that_would_change_it(writers: str) -> None:
+def test_no_damaged_write_is_taken_without_a_merge_that_would_change_it(
+    writers: str, value: bytes
+) -> None:
     held = made = b""
     for time, writer in enumerate(writers, 1):
         actor, held = writer.encode() * 8, made
-        made = records.encode_over(held, actor, time, b"value", tombstone=False, expires_ms=0)
+        made = records.encode_over(held, actor, time, value, tombstone=not value, expires_ms=0)
     assert records.time_over(made, held, bytes(8))
     damaged = [made + b"\0", *(made[:end] for end in range(len(made)))]
     damaged += [made.replace(time.to_bytes(8), earlier.to_bytes(8)) for earlier in range(time)]

@@ -357,6 +357,9 @@ def pages_to_clear(session: Access, scope: Scope, prefix: Key) -> Call[list[Page
 def _delete_all(session: Access, scope: Scope, pages: Pages) -> Call[int]:
     options = writing(scope.of_any_kind())
     while not pages.over:
-        keys = yield from pages.keys(session)
+        # Several pages make one batch, whose requests are then full, and cost less for each key.
+        keys: list[Key] = []
+        while not pages.over and len(keys) < limits.BATCH_ITEMS_MAX - FULL_PAGE_ROWS:
+            keys += yield from pages.keys(session)
         (yield from batches.batch_delete(session, options, keys, None)).raise_for_errors()
     return pages.shown

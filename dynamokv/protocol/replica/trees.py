@@ -159,28 +159,25 @@ class PartitionTree:
             if len(self._noted) > NOTED_MAX:
                 self.end_notes()
         for key, new in after.items():
-            old = before[key]
-            # ``lasting_digest`` is 0 unless the record is one version that does not expire.
-            if old and new and (was := lasting_digest(old)) and (now := lasting_digest(new)):
-                self._tree.replace(key, was, now)  # The usual write changes no count.
-            else:
-                self.replace(key, old, new)
+            self.replace(key, before[key], new)
         return self._tree
 
     def replace(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
         """Hash a change at once, without the queue."""
-        self._tree.replace(key, records.digest(old), records.digest(new))
+        # ``lasting_digest`` is 0 unless the record is one version that does not expire.
+        was = lasting_digest(old) if old else 0
+        now = lasting_digest(new) if new else 0
+        self._tree.replace(key, was or records.digest(old), now or records.digest(new))
+        if was and now:
+            return  # The usual write changes no count.
+        self.hashed_rows += (new is not None) - (old is not None)
         self._buckets.replace(key, old, new)
-        if old is not None:
-            self.hashed_rows -= 1
-            if records.is_passing(old):
-                self._passing -= 1
-                self._index.remove(key)
-        if new is not None:
-            self.hashed_rows += 1
-            if records.is_passing(new) and (at := collectable_at(new)) is not None:
-                self._passing += 1
-                self._index.add(key, at)
+        if old and not was and records.is_passing(old):
+            self._passing -= 1
+            self._index.remove(key)
+        if new and not now and (at := collectable_at(new)) is not None:
+            self._passing += 1
+            self._index.add(key, at)
 
     def written_so_far(self) -> set[bytes]:
         """The keys that were written since a stream began; none if they are not being noted."""
