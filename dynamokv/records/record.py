@@ -244,9 +244,9 @@ def check(record: bytes) -> Context:
 def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     """Recognize the usual replicated write, which can be stored without a merge.
 
-    That is one new version, by another actor than ``own``, which was written directly over ``held``:
-    the result of ``encode_over`` or ``with_later_dot``. Such a record is valid, and is its own
-    merge with ``held``. Returns its time; 0 for any other bytes, and for a long context.
+    That is one new value or tombstone, by another actor than ``own``, written directly over
+    ``held``: the result of ``encode_over`` or ``with_later_dot``. Such a record is valid, and is
+    its own merge with ``held``. Returns its time; 0 for any other bytes, and for a long context.
     """
     try:
         layout = _ONE_VALUE[record[5]]

@@ -27,6 +27,7 @@ from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.generated import CHECKS, WRITERS, Writers
 from dynamokv.wire.messages import REPAIR, Cause, Failed, Fetch, Message, Refused, Replicate
+from dynamokv.wire.messages.ranges import RangeListed
 from dynamokv.wire.messages.read_leases import LeaseRequest, PartialLeaseRequest, WritesSettled
 from dynamokv.wire.messages.regions import relay_of
 from dynamokv.wire.messages.uses import Reads
@@ -237,6 +238,8 @@ _SHORTER: Final[
     Failed: (_old_failure, _present_failure),
     m.JoinAnswer: (_old_join_answer, _present_join_answer),
     m.PutRequest: (lambda put: put[:-1], lambda put: put),  # without ``keeps_expiry``
+    m.ListRange: (lambda ask: ask[:-1], lambda ask: ask),  # without ``with_records``
+    RangeListed: (lambda page: page[:-1], lambda page: page),  # without ``records``
     m.GetDone: (_old_read, _present_read),
     m.ChangeRequest: (_old_change, _present_change),
 }

@@ -210,7 +210,7 @@ MESSAGES: tuple[Message, ...] = (
     RaiseLevel(1, 2, 3, 15),
     LevelWanted(1, 4),
     ranges.ListRange(1, 2, 3, 0, [b"\0prefix"], b"a", b"z", True, 20, 4),
-    ranges.RangeListed(1, [b"c", b"b"], b"b", [b"c"]),
+    ranges.RangeListed(1, [b"c", b"b"], b"b", [b"c"], [b"record"]),
     ranges.FetchRange(1, 2, 3, ROWS[:1], b"", b"", False, 20, 4),
     ranges.RangeFetched(1, [b"b"], b"", [b"b"]),
     m.WantRegrouping(),

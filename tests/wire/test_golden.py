@@ -19,6 +19,7 @@ from dynamokv.wire import codec, frame
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic, introductions, pages, polls, read_leases, rounds
 from dynamokv.wire.messages.probes import ProbedState
+from dynamokv.wire.messages.ranges import ListRange, RangeListed
 from dynamokv.wire.messages.uses import Reads
 from dynamokv.wire.schema import TAG_OF
 from tests.wire.samples import (
@@ -79,7 +80,9 @@ def test_the_frame_is_made_and_read() -> None:
     assert {type(message) for message in MESSAGES} == set(TAG_OF)
     for message in MESSAGES:
         item = ITEMS[TAG_OF[type(message)]]
-        assert unpack(pack_body([item])) == [message]
+        # The old form of this message has no place for the records of the sample.
+        read = message._replace(records=[]) if type(message) is RangeListed else message
+        assert unpack(pack_body([item])) == [read]
         # Integers and lengths may have any width.
         made = codec.decode(pack_old(message)[frame.HEAD_BYTES :])
         assert made == [item] or type(message) in WRITTEN_OTHERWISE
@@ -97,6 +100,8 @@ def test_the_retired_messages_of_the_frame_are_read_if_0_9_0_sends_them() -> Non
 
 
 LEVEL_20 = {
+    "ListRange": ListRange(1, 2, 3, 0, [b"\0prefix"], b"a", b"z", False, 20, 4, True),
+    "RangeListed": RangeListed(1, [b"b", b"c"], b"c", [], [b"record"]),
     "Replicate": m.Replicate(1, 2, 3000, ROWS[:1], [b"record"], m.REPAIR),
     "Fetch": m.Fetch(1, 2, 56_332, ROWS, [], m.CALL),
     "Refused": m.Refused(1, m.RefusedReason.NOT_READY, "any words", m.Cause.CLOSING),
@@ -276,8 +281,12 @@ TAGS = [
     (149, "GivenUp", "member others"),
     (150, "RaiseLevel", "id version budget_ms level"),
     (151, "LevelWanted", "id epoch"),
-    (152, "ListRange", "id version budget_ms level names start stop reverse limit wall_ms"),
-    (153, "RangeListed", "id sort_keys cursor doubtful"),
+    (
+        152,
+        "ListRange",
+        "id version budget_ms level names start stop reverse limit wall_ms with_records",
+    ),
+    (153, "RangeListed", "id sort_keys cursor doubtful records"),
     (154, "FetchRange", "id version budget_ms keys start stop reverse limit wall_ms"),
     (155, "RangeFetched", "id sort_keys cursor doubtful"),
     (156, "WantRegrouping", ""),

@@ -85,8 +85,10 @@ def batch_get(
     consistency: Level | None,
     timeout: Duration | None,
     value_of: ValueOf = calls.value_of,
+    known: Mapping[Key, bytes] | None = None,
 ) -> Call[BatchResult[Any]]:
-    """Read the values of many keys: from the read table, and the others from the ring."""
+    """Read the values of many keys: from the read table, and the others from the ring. ``known``
+    has the current records of some, without siblings, which are only decoded."""
 
     def value(key: Key, reply: m.GetDone, at: int) -> Any:
         seal = reply.seals[at] if reply.seals else calls.NO_SEAL
@@ -102,7 +104,16 @@ def batch_get(
     small: dict[Key, bytes] = {}
     if len(names) >= JOINED_MIN and scope.kind is not KeyKind.COUNTER:
         value_of = partial(_setting_aside, small, value_of)
-    missed = yield from _collect_copies(session, scope, names, default, result, level, value_of)
+    unread = names
+    if known:
+        unread = {key: name for key, name in names.items() if key not in known}
+        for key, record in known.items():
+            try:
+                result[key] = value_of(scope, record, default, calls.NO_SEAL, key)
+            except Exception as error:  # a serializer of the application may raise anything
+                raise_interrupt(error)
+                result.errors[key] = error
+    missed = yield from _collect_copies(session, scope, unread, default, result, level, value_of)
     if missed:
         # With this resolver, siblings raise a ``SiblingsError``, which has to carry their context.
         sealed = scope.resolver is keep_all

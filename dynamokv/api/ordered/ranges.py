@@ -2,7 +2,8 @@
 
 Rules:
     - A page has two steps. Owners list sort keys, and an ordinary batch then reads those. Without
-      that read, an owner that has missed a delete would bring the item back.
+      that read, an owner that has missed a delete would bring the item back. An owner with a read
+      lease has missed none, and sends the records along, which saves the second step.
     - Pages follow each other until the caller has its ``limit``, or the range ends. So deleted
       items never cause a short result.
 """
@@ -106,9 +107,11 @@ class RangePages(Paged):
 
     def items(self, session: Access) -> Call[list[tuple[Key, Any]]]:
         """The next page of sort keys, with their values."""
-        keys = self._shown((yield from self._list(self._scope.clock.wall_ms())).sort_keys)
+        listed = yield from self._list(self._scope.clock.wall_ms(), with_records=True)
+        keys = self._shown(listed.sort_keys)
+        known = dict(zip(keys, listed.records, strict=False))
         found = yield from batches.batch_get(
-            session, self._scope, keys, GONE, None, None, self.noting_expiries()
+            session, self._scope, keys, GONE, None, None, self.noting_expiries(), known
         )
         return self._take_items(keys, found)
 
@@ -136,7 +139,7 @@ class RangePages(Paged):
         (yield from batches.batch_delete(session, options, keys, None)).raise_for_errors()
         return len(keys)
 
-    def _list(self, wall_ms: int) -> Call[RangeListed]:
+    def _list(self, wall_ms: int, *, with_records: bool = False) -> Call[RangeListed]:
         """Ask the owners for the next page, and move past it. They leave out the keys that have
         expired at ``wall_ms``."""
         request = ListRange(
@@ -150,6 +153,7 @@ class RangePages(Paged):
             reverse=self._reverse,
             limit=min(self._page_items, limits.RANGE_ROWS_MAX),
             wall_ms=wall_ms,
+            with_records=with_records,
         )
         reply = yield request
         if type(reply) is not RangeListed:

@@ -17,6 +17,8 @@ Rules:
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect, Origin, answer
@@ -131,14 +133,22 @@ class RangeOp(GetOp):
         return [answer(self.origin, self.reads.union(self.origin.id))]
 
 
-def list_alone(state: NodeState, origin: Origin, request: ListRange) -> list[Effect]:
+def list_alone(
+    state: NodeState,
+    origin: Origin,
+    request: ListRange,
+    leased: Callable[[Origin, list[bytes]], list[bytes]],
+) -> list[Effect]:
     """Answer from the own copy, which the caller knows to be current, as under a read lease. No
-    effects if it cannot be read."""
+    effects if it cannot be read. ``leased`` returns the records of the first of some rows."""
+    prefix = state.ring.locate(request.names[0])[0]
     try:
-        page = read_range(state, state.ring.locate(request.names[0])[0], request)
+        page = read_range(state, prefix, request)
     except StorageError:
         return []
-    listed = RangeListed(
-        id=origin.id, sort_keys=page.sort_keys, cursor=page.cursor, doubtful=page.doubtful
-    )
+    # The doubtful keys of atomic items are deletes, and those of a current copy are chosen.
+    if is_atomic_row(prefix):
+        return [answer(origin, RangeListed(origin.id, page.sort_keys, page.cursor, doubtful=[]))]
+    found = leased(origin, [prefix + it for it in page.sort_keys]) if request.with_records else []
+    listed = RangeListed(origin.id, page.sort_keys, page.cursor, page.doubtful, records=found)
     return [answer(origin, listed)]

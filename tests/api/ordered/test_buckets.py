@@ -8,6 +8,7 @@ import pytest
 
 import dynamokv
 from dynamokv import Consistency, InvalidKey, KeyTooLarge, UsageError, limits, sort_key
+from dynamokv.api.batches import batches
 from dynamokv.api.listings import listing
 from dynamokv.records.key_kinds import COUNTERS, SEPARATOR, item_key
 from dynamokv.testing import Ring
@@ -278,3 +279,18 @@ def test_through_is_an_included_end(client, kind):
     for bounds in {"stop": "b"}, {"start": "b\0"}, {"through": ""}:
         with pytest.raises(UsageError, match="through"):
             words.keys(**{"through": "b"} | bounds)
+
+
+def test_a_page_under_a_read_lease_takes_one_step(monkeypatch):
+    items = [(f"{number:02}", {"n": number}) for number in range(30)]
+    with Ring(3, read_lease=1) as ring:
+        bucket = ring[0].ordered("p")
+        bucket.batch_put(items)
+        bucket.put("29", {"n": 29}, ttl=3600)
+        for _ in range(100):  # reads make a member ask for leases
+            assert [*bucket.items()] == items
+            ring.advance(0.05)
+        monkeypatch.setattr(batches, "_read", None)
+        monkeypatch.setattr(batches, "SEAL_BYTES", None)  # nor does the read table serve it
+        assert [*bucket.items(start="05", limit=25)] == items[5:]
+        assert [*bucket.items(reverse=True, limit=2)] == items[:27:-1]

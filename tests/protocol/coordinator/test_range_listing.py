@@ -19,7 +19,7 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.ranges import FetchRange, ListRange, RangeFetched, RangeListed
 from tests.protocol.extensions.leases.leasing import TERM, holding
-from tests.protocol.single_node import ELSE, SingleNode, no_reply, only, reply, sent
+from tests.protocol.single_node import ELSE, OTHER, SingleNode, no_reply, only, reply, sent
 from tests.support.records import record
 
 PREFIX = name_of(b"", item_key(b"p"))
@@ -45,7 +45,7 @@ def ask(lone, **fields):
 
 def fetch(lone, **fields):
     ring = lone.state.ring
-    question = FetchRange(9, ring.version, 1000, [ring.locate(PREFIX)[0]], *LISTING[5:])
+    question = FetchRange(9, ring.version, 1000, [ring.locate(PREFIX)[0]], *LISTING[5:10])
     return lone.receive(lone.peers[0], question._replace(**fields))
 
 
@@ -159,6 +159,20 @@ def test_a_lease_holder_lists_alone_only_while_its_copy_is_current(obstacle):
     assert sent(FetchRange, effects)
 
 
+@pytest.mark.parametrize(("obstacle", "count"), [(None, 3), ("siblings", 1), ("unsettled", 1)])
+def test_a_lease_holder_sends_the_records_that_it_may_show(obstacle, count):
+    lone = holding()
+    lone.compare()
+    hold(lone, "abc")
+    if obstacle == "siblings":
+        hold(lone, "b", record(Version(Dot(ELSE, 1), b"v"), Version(Dot(OTHER, 1), b"w")))
+    elif obstacle == "unsettled":
+        lone.state.leases.copies.settled.unsettled[lone.state.ring.locate(PREFIX + b"b")[0]] = 0
+    assert reply(ask(lone, with_records=True)).records == [VALUE] * count
+    request = LISTING._replace(id=9, version=lone.state.ring.version, with_records=True)
+    assert only(RangeListed, lone.receive(lone.peers[0], request)).records == [VALUE] * count
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("level", ["QUORUM", "SLOPPY_QUORUM"])
 def test_a_lone_member_names_the_levels_that_work_only_if_it_is_an_owner(level):
@@ -218,7 +232,16 @@ def test_a_core_without_paxos_knows_no_accepted_delete():
     assert not NodeState.is_accepted_delete(SingleNode().state, b"", TOMBSTONE)
 
 
-def test_a_lease_holder_asks_a_majority_for_atomic_items():
+@pytest.mark.parametrize(("content", "listed"), [(b"", ""), (b"\0v", "a")])
+def test_a_lease_holder_lists_atomic_items_alone_only_if_all_are_settled(content, listed):
     lone = holding()
     lone.compare()
+    done = reply(ask(with_item(lone, content), names=[ATOMIC]))
+    assert done == RangeListed(1, keys(listed), b"", [])
+    row = lone.state.ring.locate(ATOMIC + b"a")[0]
+    settled = lone.state.leases.copies.settled
+    settled.unsettled[row] = 0
     assert sent(FetchRange, ask(lone, names=[ATOMIC]))
+    settled.settle(row)
+    settled.decided[partition_of(row)] = 1
+    assert sent(FetchRange, lone.step(e.Request(2, LISTING._replace(names=[ATOMIC]))))

@@ -62,6 +62,15 @@ KEY_KINDS: Final = (
         "ordered",
     ),
     Mutant(
+        "a holder lists atomic items alone whose writes are not chosen yet",
+        Edit(
+            "dynamokv.protocol.extensions.leases.holder.leased_records:LeasedCopies.are_all_settled",
+            "in self.settled.unsettled",
+            "in ()",
+        ),
+        "protocol/coordinator/test_range_listing.py::test_a_lease_holder_lists_atomic_items_alone_only_if_all_are_settled",
+    ),
+    Mutant(
         "a holder lists alone after its lease",
         Edit(
             "dynamokv.protocol.extensions.leases.holder.reads:LocalReads.may_list_alone",

@@ -38,7 +38,7 @@ Rules:
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence, Set
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from math import inf
 from typing import Final
 
@@ -140,6 +140,22 @@ class LeasedCopies:
             self.settled.was_cached.discard(key)
             self.table.put(name, copy)
         return copy
+
+    def settled_records(self, keys: Iterable[bytes]) -> Iterator[bytes]:
+        """The records of ordinary rows, up to the first that is not settled, is not in memory, or
+        has siblings. A reader of siblings needs their sealed context too."""
+        for key in keys:
+            record = key in self.settled and self._in_memory(key)
+            if not record or record[records.VERSION_COUNT] > records.ONE_VERSION:
+                return
+            self.store_reads += 1
+            yield record
+
+    def are_all_settled(self, prefix: bytes) -> bool:
+        """Whether every atomic key whose row has this prefix is settled, present or not."""
+        self.settle_ended()
+        is_complete = self.settled.is_complete(partition_of(prefix))
+        return is_complete and not any(key.startswith(prefix) for key in self.settled.unsettled)
 
     def _in_memory(self, key: bytes) -> bytes | None:
         """Like ``_visible``, but it starts no read of the disk, and pins no row in memory."""

@@ -21,6 +21,7 @@ from dynamokv.protocol.extensions.leases.holder.leased_records import LeasedCopi
 from dynamokv.protocol.extensions.leases.replies import MISS_CAUSES, READS, may_be_local, reply_from
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.records.keys import is_atomic_row, partition_of
+from dynamokv.records.record import fitting
 from dynamokv.types import MAJORITIES
 from dynamokv.wire.messages.ranges import ListRange
 from dynamokv.wire.messages.read_leases import CopiesDropped, DropCopies, WritesSettled
@@ -130,9 +131,19 @@ class LocalReads:
         if request.level not in MAJORITIES or request.level in ring.regional:
             return False
         prefix = ring.locate(request.names[0])[0]
-        if is_atomic_row(prefix):
+        if is_atomic_row(prefix) and not copies.are_all_settled(prefix):
             return False  # only a majority knows whether a delete is chosen
         return copies.settled.has_every_write(prefix) and copies.seconds_left() > 0
+
+    def items(self, origin: Origin, keys: list[bytes]) -> list[bytes]:
+        """The records of the first of these rows, which ``may_list_alone`` has let this member
+        list. A store that is nearly full leaves them to a get, which eviction sees."""
+        found = [] if self._state.store.note_reads else fitting(self._copies.settled_records(keys))
+        if origin.peer == LOCAL:
+            self.own_reads += len(found)
+        else:
+            self.reads_for_others += len(found)
+        return found
 
     def _on_drop(self, peer: bytes, message: DropCopies) -> list[Effect]:
         """Confirm when the copies are gone, also those that this member has lent."""

@@ -79,7 +79,7 @@ class SettledKeys:
         return branches == ALL_BRANCHES or bool(branches >> branch_of(key, self.seed) & 1)
 
     def has_every_write(self, prefix: bytes) -> bool:
-        """Whether the store has all acknowledged writes of the ordinary rows with this prefix."""
+        """Whether the store has all acknowledged writes of the rows with this prefix."""
         is_current = self.current.get(partition_of(prefix)) == ALL_BRANCHES
         return is_current and not any(key.startswith(prefix) for key in self.missed)
 
