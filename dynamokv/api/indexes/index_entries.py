@@ -83,10 +83,15 @@ class IndexEntries:
         # The settings that decode an item: plain CBOR for an index by fields, and the bucket's own
         # for one by a function, which is ``index.key``.
         self._values = self.scope if index.key is None else self.items
+        self._last_under: tuple[str | None, Scope] = None, self.scope
 
     def under(self, partition_key: SortKeyPart) -> Scope:
         """The settings of the entries with this partition key."""
-        return self.scope.ordered(self.stem + sort_key(partition_key))
+        # The matches of a query share their partition key, so the last settings are kept.
+        encoded = sort_key(partition_key)
+        if (last := self._last_under)[0] != encoded:
+            last = self._last_under = encoded, self.scope.ordered(self.stem + encoded)
+        return last[1]
 
     def entries_of(self, item: bytes, content: bytes) -> set[bytes]:
         """The entries of an item with this content. Raises ``UsageError`` if it is odd."""

@@ -334,6 +334,14 @@ class Scope(NamedTuple):
         """These settings, for keys as they are stored."""
         return self._replace(kind=None)
 
+    def of_all_buckets(self) -> Scope:
+        """These settings, for whole storage names. Their requests go straight to the ring, past a
+        transaction's workspace (``intercept``) and declared indexes."""
+        longest = 1 + limits.BUCKET_NAME_BYTES_MAX + limits.KEY_BYTES_MAX
+        return self._replace(
+            prefix=b"", kind=None, key_bytes_max=longest, intercept=None, indexes=()
+        )
+
     def for_values(self, evict: bool, annotation: object) -> Scope:
         """These settings, with a bucket's options ``evict`` and ``type``."""
         scope = self if evict is False else self.evicting(evict)

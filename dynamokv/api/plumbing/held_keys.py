@@ -25,7 +25,7 @@ from random import Random
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from dynamokv import errors, limits
+from dynamokv import errors
 from dynamokv.api.plumbing.atomic_batch import Answer, Options, all_done, answer_of, ask_all
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import together
@@ -49,7 +49,6 @@ SEEN_MAX: Final = 1024
 """Attempts that a process remembers, so that the waits of short calls add up. With more, all are
 forgotten."""
 
-_NAME_BYTES_MAX: Final = 1 + limits.BUCKET_NAME_BYTES_MAX + limits.KEY_BYTES_MAX
 
 _seen: Final[WeakKeyDictionary[Clock, dict[bytes, float]]] = WeakKeyDictionary()
 """When this process first met each attempt, by its id. There is a table for each clock, because
@@ -75,11 +74,7 @@ class HeldKeys:
     waits_for_rate = True
 
     def __init__(self, ask: Callable[..., Call[AtomicDone]], scope: Scope, until: float) -> None:
-        # Storage names include their bucket's prefix, so this scope adds none. Its requests go
-        # straight to the ring, past a transaction's workspace (``intercept``) and declared indexes.
-        self.scope = scope._replace(
-            prefix=b"", kind=None, key_bytes_max=_NAME_BYTES_MAX, intercept=None, indexes=()
-        )
+        self.scope = scope.of_all_buckets()
         self._ask = ask
         self.until = until
         self.now = scope.clock.monotonic

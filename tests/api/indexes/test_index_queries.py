@@ -208,7 +208,7 @@ def test_a_query_waits_for_a_build(simulated, tagged, key, monkeypatch, declared
 
     monkeypatch.setattr(index_queries, "load", load)
     assert found(bucket, "a") == "a"
-    assert len(looks) == 4
+    assert len(looks) == 3
     assert found(bucket, "b") == "b"
     assert len(looks) == 5, "the next query looks only after its page"
 
