@@ -11,11 +11,8 @@ field that the first class lacks, which tells it from a class that has renamed t
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import date, datetime
-from decimal import Decimal
 from enum import Enum
 from typing import Any, Final
-from uuid import UUID
 
 from dynamokv.api.atomic import calls
 from dynamokv.api.indexes.index_catalog import catalogs_of
@@ -31,15 +28,15 @@ FORMAT: Final = 1
 ANY: Final = "any"
 """The kind of key of a field whose schema does not tell."""
 
-_KINDS: Final[dict[type, str]] = {
-    **dict.fromkeys((bool, int, float, Decimal), "number"),
-    str: "text",
-    bytes: "bytes",
-    UUID: "UUID",
-    datetime: "time",
-    date: "date",
+_KINDS: Final = {
+    **dict.fromkeys(("bool", "int", "float", "decimal"), "number"),
+    "str": "text",
+    "bytes": "bytes",
+    "uuid": "UUID",
+    "datetime": "time",
+    "date": "date",
 }
-_KINDS_BY_SCHEMA: Final = {it.__name__.lower(): kind for it, kind in _KINDS.items()}
+"""By the type of a pydantic schema, which is the name of its class in lower case."""
 
 _UNSORTED: Final = ("timedelta", "fraction", "function-plain")
 """pydantic's schemas whose values are stored as text that sorts in another order. IP addresses are
@@ -108,14 +105,14 @@ def outline_of(schema: Any, index: Index[Any]) -> ClassOutline:
 
 def kind_of(key: object) -> str:
     """The kind of a stored value, as in ``ClassOutline.kinds``."""
-    return _KINDS.get(type(key.value if isinstance(key, Enum) else key), ANY)
+    return _KINDS.get(type(key.value if isinstance(key, Enum) else key).__name__.lower(), ANY)
 
 
 def _kinds_of(schema: Any) -> Iterator[str]:
     if values := schema.get("expected") or schema.get("members"):  # a Literal, or an Enum
         yield from map(kind_of, values)
     else:
-        yield _KINDS_BY_SCHEMA.get(schema["type"], ANY)
+        yield _KINDS.get(schema["type"], ANY)
 
 
 def _fields_of(schema: Any) -> dict[str, Any]:
