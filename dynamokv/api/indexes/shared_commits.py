@@ -10,6 +10,8 @@ Rules:
       commits alone, and so gets an error of its own, or none.
     - A shared commit waits for no key and no rate limit. A write that needs a held key is left
       out, and waits outside the bucket's queue. So does a lone write, from its first pause on.
+    - A slow leader soon loses its turn, and the next commit begins beside it. But a write behind a
+      backlog is more patient. On a busy machine, more commits at once would all time out.
     - If a write is left out, so are the later ones of its key. Otherwise they would overtake it.
     - Each value has its own version, or ``compare_and_set`` would overlook a write. The versions of
       replaced values have to lie between the one that was read and that of the hold. A missing key
@@ -149,9 +151,11 @@ class SharedWrite:
         yield from HeldKeys(ask, self.scope, self.until).wait_for(name, until_free=True)
 
     def _enter_bucket_queue(self) -> TransactionTurn:
-        turn = TransactionTurn(self.scope, self.key_turn.timeout, patience=TURN_SECONDS)
+        turn = TransactionTurn(self.scope, self.key_turn.timeout)
         self.bucket_turn = turn
         turn.enter(self.item[: self.item[0] - TO_PREFIX_BYTES], self.loop)
+        if len(turn.offers()) < limits.TRANSACTIONS_AT_ONCE:
+            turn.patience = TURN_SECONDS
         return turn
 
     def _wait(self, turn: TransactionTurn) -> Call[AtomicDone | None]:

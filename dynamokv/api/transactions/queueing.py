@@ -41,17 +41,15 @@ class _OfferingTurn(Turn):
 class TransactionTurn:
     """The place of a transaction in at most one queue, until the end of a ``with`` block.
 
-    Args:
-        patience: the seconds after which a caller ahead loses its turn; ``inf`` for never.
-
     Attributes:
+        patience: the seconds after which a caller ahead loses its turn; ``inf`` for never.
         timeout: as its caller gave it.
     """
 
     def __init__(
         self, scope: Scope, timeout: Duration | None = None, *, patience: float = TURN_SECONDS_MAX
     ) -> None:
-        self._patience = patience
+        self.patience = patience
         self._handle = scope.pending  # serves only as an identity, of which each handle has one
         self._now = scope.clock.monotonic
         self.timeout = timeout
@@ -110,7 +108,7 @@ class TransactionTurn:
                 )
             return seconds
 
-        patience = inf if self._patience == inf else min(self._patience, left() / 2)
+        patience = inf if self.patience == inf else min(self.patience, left() / 2)
         yield from turn.wait(patience, lambda it: min(it, left()), is_renewed=is_renewed)
         return now() + left()
 

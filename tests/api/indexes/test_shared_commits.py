@@ -218,6 +218,23 @@ def test_a_lone_write_that_waits_leaves_the_queue_of_its_bucket(
     asyncio.run(write())
 
 
+def test_a_backlog_does_not_begin_more_commits_at_once(users, monkeypatch):
+    """Each slow commit let another one begin, and a third of 1,500 puts timed out."""
+    monkeypatch.setattr("dynamokv.limits.TRANSACTIONS_AT_ONCE", 4)
+    monkeypatch.setattr("dynamokv.api.indexes.shared_commits.TURN_SECONDS", 1e-6)
+    lead, running, counts = SharedCommit.lead, [], []
+
+    def counting(commit):
+        running.append(commit)
+        counts.append(len(running))
+        yield from lead(commit)
+        running.remove(commit)
+
+    monkeypatch.setattr(SharedCommit, "lead", counting)
+    assert {*map(type, results(*(users.put(str(n), n) for n in range(32))))} == {int}
+    assert max(counts) <= 2
+
+
 def test_writes_go_on_after_a_lost_attempt(users, other, wire):
     wire.before(HOLD, lambda: other.incr("n", 100))
     found = results(users.put("a", user("a")), users.incr("n"), users.incr("n"))

@@ -66,6 +66,11 @@ SHARED_COMMITS = (
         _TEST + "an_unknown_outcome_is_reported_to_each_write",
     ),
     Mutant(
+        "a backlog begins ever more commits",
+        Edit(_WRITE + "_enter_bucket_queue", "len(turn.offers()) <", "0 <"),
+        _TEST + "a_backlog_does_not_begin_more_commits_at_once",
+    ),
+    Mutant(
         "writes with any timeouts share a commit",
         Edit(_WRITE + "suits", "self.seconds_left / 2 <= other.seconds_left <=", "0 <="),
         _TEST + "each_write_keeps_its_timeout",
