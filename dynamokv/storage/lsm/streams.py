@@ -178,7 +178,7 @@ class Streams:
 def _export_of(view: View, start: bytes, end: bytes, size_bytes: int) -> Export:
     """The job for a block. A worker cannot read the memtables, so the job carries their rows; the
     block ends early if these alone would fill it."""
-    rows = []
+    rows: list[tuple[bytes, bytes | None]] = []
     left = size_bytes
     for key, value in view.memory_rows(start, end):
         if rows and left <= 0:
