@@ -63,7 +63,7 @@ class Caller:
             length = seconds if made >= CALLS_WANTED else seconds * STRETCH
             if made >= most or time.perf_counter() - began >= length:
                 break
-        return made * self._play.count
+        return made * self._play.calls
 
     def end(self) -> Steps[None]:
         return self._scene.close()

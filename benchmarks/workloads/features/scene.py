@@ -33,12 +33,12 @@ class Play(NamedTuple):
     Attributes:
         call: the step that is timed. It gets a number that grows with each call.
         prepare: a step before each turn, which is not timed.
-        count: how many calls ``call`` makes.
+        calls: how many calls ``call`` makes.
     """
 
     call: Callable[[int], Any]
     prepare: Callable[[], Any] | None = None
-    count: int = 1
+    calls: int = 1
 
 
 @dataclass(frozen=True, slots=True)

@@ -168,7 +168,7 @@ def indexed_puts_at_once(scene: Scene) -> Steps[Play]:
 
     return Play(
         lambda number: scene.together(caller(f"k{it}", number) for it in range(THREADS)),
-        count=THREADS * PUTS_IN_A_ROW,
+        calls=THREADS * PUTS_IN_A_ROW,
     )
 
 
