@@ -4,9 +4,9 @@ The ring decides each atomic key by itself, so a batch is no transaction. Every 
 succeeds alone, and a large batch is sent in parts. Without a ``timeout``, each part has its own
 timeout. With one, keys whose part was not sent by then fail without any effect.
 
-A part is one request (``plumbing/atomic_batch.py``), and no later write of its keys overtakes it.
-In a bucket with indexes, each write is a transaction, whose default timeout begins when it leaves
-the queue.
+A part is one request (``plumbing/atomic_batch.py``). The keys of the later parts are reserved
+(``plumbing/pending_writes.py``), so no later write overtakes the batch. In a bucket with indexes,
+each write is a transaction, whose default timeout begins when it leaves the queue.
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ from dynamokv.api.plumbing.calls import Call, Items, Key, Scope, milliseconds
 from dynamokv.api.plumbing.concurrent_calls import NEXT_ROUND_SECONDS
 from dynamokv.api.plumbing.key_errors import raise_for_page
 from dynamokv.api.plumbing.markers import unshared
+from dynamokv.api.plumbing.pending_writes import PendingWrite
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.receipts import BatchResult
 from dynamokv.util.durations import Duration
@@ -204,22 +205,31 @@ def _write(
     names = batches.names_of(scope, keys, result)
     # ``intercept`` is set within a transaction.
     most = limits.TRANSACTIONS_AT_ONCE if scope.intercept else limits.BATCH_ITEMS_MAX
-    for part in _parts(names, options_of, result, most):
-        if scope.clock.monotonic() >= deadline:
-            break
-        writes = dict(zip(map(names.__getitem__, part), part.values(), strict=True))
-        answers = yield from ask_all(
-            ask, scope, writes, Action.WRITE, _seconds_until(scope, deadline)
-        )
-        for key, answer in zip(part, answers, strict=True):
-            if type(answer) is errors.RateLimited:
-                answer = yield from _after_rate_limit(
-                    scope, names[key], part[key], answer, deadline
-                )
-            if isinstance(answer, AtomicDone):
-                result[key] = result_of(answer)
-            else:
-                result.errors[key] = answer
+    latest = scope.pending.latest
+    reserved: dict[bytes, PendingWrite] = {}
+    try:
+        for part in _parts(names, options_of, result, most):
+            if scope.clock.monotonic() >= deadline:
+                break
+            writes = dict(zip(map(names.__getitem__, part), part.values(), strict=True))
+            links = {name: reserved[name] for name in writes} if reserved else None
+            if not reserved and len(part) < len(names) and scope.intercept is None:
+                reserved = scope.pending.reserve(it for it in names.values() if it not in writes)
+            seconds = _seconds_until(scope, deadline)
+            answers = yield from ask_all(ask, scope, writes, Action.WRITE, seconds, reserved=links)
+            for key, answer in zip(part, answers, strict=True):
+                if type(answer) is errors.RateLimited:
+                    answer = yield from _after_rate_limit(
+                        scope, names[key], part[key], answer, deadline
+                    )
+                if isinstance(answer, AtomicDone):
+                    result[key] = result_of(answer)
+                else:
+                    result.errors[key] = answer
+    finally:
+        for name, link in reserved.items():
+            if not link.is_over:
+                link.end(latest, name)
     batches.fail_unsent(names, result)
     return result
 

@@ -48,12 +48,13 @@ def ask_all(
     seconds: float | None,
     *,
     waits: bool = True,
+    reserved: dict[bytes, PendingWrite] | None = None,
 ) -> Call[list[Answer]]:
     """Make one call for each storage name. Returns their outcomes or errors, in the same order.
 
     Without ``seconds``, it has the default timeout once for each ``CALLS_AT_ONCE`` keys, so that it
     succeeds wherever so many single calls do. ``waits`` is as for ``ask``, which is passed
-    in because its module uses this one.
+    in because its module uses this one. ``reserved`` has the links of these writes, if they exist.
     """
 
     def alone(name: bytes, seconds: float | None, *options: Any, **more: Any) -> Call[Answer]:
@@ -71,15 +72,17 @@ def ask_all(
     timeout = seconds
     if seconds is None and not are_transactions:
         timeout = scope.budget_ms / 1000 * (1 + (len(names) - 1) // limits.CALLS_AT_ONCE)
-    if len(names) < 2 or are_transactions or (writes and _follows_indexed_write(scope, names)):
-        return (yield from together([alone(name, timeout) for name in names]))
+    if len(names) < 2 or are_transactions or (writes and _must_queue(scope, names, reserved)):
+        links = reserved or {}
+        singles = [alone(name, timeout, resumed=(None, links.get(name))) for name in names]
+        return (yield from together(singles))
     assert timeout is not None
     now = scope.clock.monotonic
     until = now() + timeout
     tokens = _tokens(scope, action, len(names))
     encoded = atomic.encode_calls(action, *zip(*calls.values(), strict=True), tokens)  # type: ignore[call-arg]
     latest = scope.pending.latest
-    links = _link(latest, names) if writes else {}
+    links = (reserved or scope.pending.link(names)).copy() if writes else {}
     try:
         request = m.AtomicBatch(0, 0, scope.budget_of(timeout), names, encoded)
         outcomes: list[Any] = (yield request).outcomes
@@ -132,9 +135,13 @@ def has_indexes(scope: Scope, names: Sequence[bytes]) -> bool:
     return any(atomic_name(split_name(it)[0], b"") in scope.catalogs for it in names)
 
 
-def _follows_indexed_write(scope: Scope, names: list[bytes]) -> bool:
-    """Whether one of these keys has a write under way that takes turns."""
-    return any(it.is_indexed for it in filter(None, map(scope.pending.latest.get, names)))
+def _must_queue(
+    scope: Scope, names: list[bytes], reserved: dict[bytes, PendingWrite] | None
+) -> bool:
+    """Whether one of these keys has an earlier write under way that takes turns."""
+    latest = scope.pending.latest
+    earlier = [it.ahead for it in reserved.values()] if reserved else map(latest.get, names)
+    return any(it.is_indexed for it in filter(None, earlier))
 
 
 def _reads(names: list[bytes], budget_ms: int) -> m.AtomicBatch:
@@ -148,12 +155,3 @@ def _tokens(scope: Scope, action: Action, count: int) -> list[bytes]:
     date = atomic.dated_token(scope.clock.wall_ms(), b"")
     unique = gil.urandom(UNIQUE_BYTES * count)
     return [date + unique[at : at + UNIQUE_BYTES] for at in range(0, len(unique), UNIQUE_BYTES)]
-
-
-def _link(latest: dict[bytes, PendingWrite], names: list[bytes]) -> dict[bytes, PendingWrite]:
-    """Make these writes the latest ones of their keys, as ``ask`` does."""
-    links = {name: PendingWrite() for name in names}
-    for name in latest.keys() & links:
-        links[name].earlier = latest[name]
-    latest.update(links)
-    return links

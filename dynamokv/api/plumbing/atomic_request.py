@@ -21,7 +21,7 @@ Most arguments of ``ask`` are fields of the request, except:
     ``request``     the application's id for a write, or a ``RetryToken``; its hash is the token
     ``again``       an earlier attempt may have been applied. A read then skips local memory
     ``waits``       if a transaction holds the key, wait for it, and do not fail
-    ``resumed``     the request has failed within a batch: with what, and its link to other writes
+    ``resumed``     within a batch: its failure there, if it was sent, and its link to other writes
 
 Every atomic write passes ``ask``, so it makes few calls: it builds its message by position.
 """
@@ -79,7 +79,7 @@ def ask(
     request: Key | None = None,
     again: bool = False,
     waits: bool = True,
-    resumed: tuple[m.Failed, PendingWrite | None] | None = None,
+    resumed: tuple[m.Failed | None, PendingWrite | None] | None = None,
 ) -> Call[m.AtomicDone]:
     """Send one request, and return its outcome."""
     names = [name := scope.name(key)]
@@ -91,10 +91,12 @@ def ask(
     failed, pending = resumed or (None, None)
     was_refused = False
     try:
-        if action in CHANGES and scope.intercept is None and not resumed:
-            latest, pending = scope.pending.latest, PendingWrite()  # links the writes of each key
-            earlier = pending.earlier = latest[name] if name in latest else None  # noqa: SIM401
-            latest[name] = pending
+        if action in CHANGES and scope.intercept is None and failed is None:
+            if pending is None:
+                latest, pending = scope.pending.latest, PendingWrite()
+                pending.earlier = latest[name] if name in latest else None  # noqa: SIM401
+                latest[name] = pending
+            earlier = pending.ahead if resumed else pending.earlier
             is_known = scope.catalogs and name[: name[0] - TO_PREFIX_BYTES] in scope.catalogs
             has_id = request is not None and type(request) is not RetryToken
             if has_id or scope.indexes or is_known or (earlier and earlier.is_indexed):

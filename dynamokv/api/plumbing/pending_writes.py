@@ -4,6 +4,9 @@ Plain writes keep their order by being sent in it, and writes with indexes by ta
 bucket gets its first index, or loses its last, a key may have writes of both kinds under way. These
 links let ``indexes/indexed_writes.py`` put them all into one queue.
 
+A batch that is sent in parts *reserves* the keys of its later parts when it begins. Each gets its
+link then, and later writes of the key queue behind that link, with or without indexes.
+
 Every atomic write passes here, so ``atomic_request.ask`` makes its link without a function call.
 Calls of different threads have no order, and so no lock is needed.
 """
@@ -11,6 +14,7 @@ Calls of different threads have no order, and so no lock is needed.
 from __future__ import annotations
 
 import threading
+from collections.abc import Iterable
 from typing import Any
 
 
@@ -20,20 +24,34 @@ class PendingWrite:
     Attributes:
         earlier: the write of the same key that was under way when this one began.
         is_indexed: it takes turns, or is about to. Later writes must not be sent past it.
+        is_patient: it is reserved, or queued behind a reserved write. So it waits for its turn
+            until its timeout, however long the writes ahead take.
         is_over: its call has ended, with whatever outcome.
         turn: its ``TransactionTurn``, once it is in the key's queue.
     """
 
     earlier: PendingWrite | None = None
-    is_indexed = is_over = False
+    is_indexed = is_patient = is_over = False
     turn: Any = None
+
+    @property
+    def ahead(self) -> PendingWrite | None:
+        """The last earlier write of its key that is still under way."""
+        write = self.earlier
+        while write is not None and write.is_over:
+            write = write.earlier
+        return write
 
     def end(self, latest: dict[bytes, PendingWrite], name: bytes) -> None:
         """The call has ended. ``latest`` is that of its ``PendingWrites``."""
-        self.earlier = None
+        # A write that was cancelled or has timed out may end before earlier ones.
+        self.earlier = ahead = self.earlier and self.ahead
         self.is_over = True
         if name in latest and latest[name] is self:
-            del latest[name]
+            if ahead is None:
+                del latest[name]
+            else:
+                latest[name] = ahead
         if self.turn is not None:
             self.leave_queue()
 
@@ -52,6 +70,22 @@ class PendingWrites(threading.local):
 
     def __init__(self) -> None:
         self.latest: dict[bytes, PendingWrite] = {}
+
+    def link(self, names: Iterable[bytes]) -> dict[bytes, PendingWrite]:
+        """Begin a write of each of these keys, as ``ask`` does for one."""
+        latest = self.latest
+        links = {name: PendingWrite() for name in names}
+        for name in latest.keys() & links:
+            links[name].earlier = latest[name]
+        latest.update(links)
+        return links
+
+    def reserve(self, names: Iterable[bytes]) -> dict[bytes, PendingWrite]:
+        """``link``, for writes that are sent later."""
+        links = self.link(names)
+        for link in links.values():
+            link.is_indexed = link.is_patient = True
+        return links
 
     def __reduce__(self) -> tuple[Any, ...]:
         """A result keeps the settings of its call, and may be pickled. Its copy writes nothing."""

@@ -7,8 +7,10 @@ import pytest
 import dynamokv
 from dynamokv import limits
 from dynamokv.api.atomic import batches as atomic_batches
+from dynamokv.api.indexes import indexed_writes
 from dynamokv.api.plumbing.atomic_batch import ask_all
 from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.api.plumbing.drivers import Wait
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.testing import Ring
 from tests.api.simulated_stores import FACES, Face, face_of
@@ -67,13 +69,85 @@ def test_later_writes_do_not_overtake_a_batch():
         assert asyncio.run(write(ring.client().asynchronous.atomic())) == (None, "new")
 
 
+@pytest.fixture(params=["plain", "indexed", "indexed by another"])
+def in_parts(request, monkeypatch):
+    """An asyncio bucket whose batches have parts of three keys."""
+    monkeypatch.setattr(limits, "BATCH_ITEMS_MAX", 3)
+    with Ring(1, partitions=4) as ring:
+        client = ring.client()
+        if request.param != "plain":
+            creator = client if request.param == "indexed" else ring[0]
+            creator.atomic("a").create_index(dynamokv.Index("by", field="by"))
+        yield client.asynchronous.atomic("a")
+
+
+def written_by(writer, keys="0123456789"):
+    return {key: {"by": writer} for key in keys}
+
+
+def test_later_writes_do_not_overtake_the_later_parts_of_a_batch(in_parts):
+    async def write(bucket):
+        await asyncio.gather(
+            bucket.put("7", {"by": "earlier put"}),
+            bucket.batch_put(written_by("first")),
+            bucket.put("9", {"by": "put"}),
+            bucket.delete("8"),
+            bucket.batch_put(written_by("second", "65430")),
+            bucket.batch_delete(["0", "4"]),
+        )
+        return {key: value async for key, value in bucket.items()}
+
+    expected = written_by("first", "127") | written_by("second", "356") | written_by("put", "9")
+    assert asyncio.run(write(in_parts)) == expected
+    assert not in_parts._scope.pending.latest
+
+
+def test_a_write_waits_for_a_slow_batch_also_after_another_has_given_up(node, key, monkeypatch):
+    def slow(*arguments, **options):
+        yield Gate()
+        return (yield from ask_all(*arguments, **options))
+
+    class Gate(Wait):
+        is_open = asyncio.Event()
+
+        async def wait_async(self):
+            await self.is_open.wait()
+
+    async def write(bucket):
+        batch = asyncio.ensure_future(bucket.batch_put(written_by("batch")))
+        await asyncio.sleep(0)
+        for _ in range(2):
+            with pytest.raises(dynamokv.Overloaded):
+                await bucket.put("9", {"by": "hasty"}, timeout=0.02)
+        Gate.is_open.set()
+        await asyncio.gather(batch, bucket.put("9", {"by": "put"}))
+        return await bucket.get("9")
+
+    monkeypatch.setattr(atomic_batches, "ask_all", slow)
+    monkeypatch.setattr(indexed_writes, "TURN_SECONDS_MAX", 0.001)
+    monkeypatch.setattr(limits, "BATCH_ITEMS_MAX", 3)
+    assert asyncio.run(write(node.atomic(key).asyncio)) == {"by": "put"}
+
+
+def test_a_cancelled_batch_frees_the_keys_of_its_later_parts(in_parts):
+    async def write(bucket):
+        batch = asyncio.ensure_future(bucket.batch_put(written_by("batch")))
+        put = asyncio.ensure_future(bucket.put("9", {"by": "put"}))
+        await asyncio.sleep(0)
+        batch.cancel()
+        await put
+        return await bucket.get("9")
+
+    assert asyncio.run(write(in_parts)) == {"by": "put"}
+
+
 def test_large_values_are_sent_in_parts(node, key, monkeypatch):
     """A hundred of them at once ended in ``Indeterminate``: no answer in time."""
     parts = []
 
-    def noted(ask, scope, calls, *options):
+    def noted(ask, scope, calls, *options, **more):
         parts.append(len(calls))
-        return ask_all(ask, scope, calls, *options)
+        return ask_all(ask, scope, calls, *options, **more)
 
     monkeypatch.setattr(atomic_batches, "ask_all", noted)
     items = {f"{n}": [bytes([n]) * 1_000_000] for n in range(9)}
