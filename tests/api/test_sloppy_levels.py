@@ -7,7 +7,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.plumbing import calls, drivers
-from dynamokv.api.sets.calls import RETRIES_MAX, Change
+from dynamokv.api.sets.calls import RETRIES_MAX, SetChange
 from dynamokv.testing.ring import Ring
 from dynamokv.wire import messages as m
 from tests.advice.following import refusal, said
@@ -169,7 +169,7 @@ def test_the_read_of_a_set_at_a_lone_owner_is_sloppy_as_that_of_a_value(split, l
 
 
 def change_of(split, key, level, added=(), removed=()):
-    return Change(scope_of(split.kv.sets("b")), key, added, removed, None, level, None)
+    return SetChange(scope_of(split.kv.sets("b")), key, added, removed, None, level, None)
 
 
 def test_an_add_does_not_share_its_write_with_a_refused_discard(apart, level):

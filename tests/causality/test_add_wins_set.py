@@ -101,7 +101,7 @@ class History:
         items = self.random.sample(ITEMS, self.random.randint(1, 2))
         added, removed = self.random.choices([(items, ()), ((), items), ((), None)], [5, 3, 1])[0]
         ttl = self.random.choice([None, None, 1, 3])
-        call = calls.Change(self.scope, "k", added, removed, ttl, None, None).run()
+        call = calls.SetChange(self.scope, "k", added, removed, ttl, None, None).run()
         next(call)
         self.read(Operation(call, set(added), set(ITEMS if removed is None else removed)))
 

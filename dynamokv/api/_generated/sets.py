@@ -91,7 +91,7 @@ class SetBucketMethods(BaseStore):
             ValueTooLarge: the set would exceed 500 KiB. Nothing was added.
             ReadFailed, Unavailable, Overloaded, UsageError: nothing was added.
         """
-        with calls.Change(self._scope, key, items, (), ttl, consistency, timeout) as change:
+        with calls.SetChange(self._scope, key, items, (), ttl, consistency, timeout) as change:
             self._run(change.in_turn(self._session))
 
     def discard(
@@ -108,7 +108,7 @@ class SetBucketMethods(BaseStore):
         At ``SLOPPY_QUORUM`` and ``ANY``, an add that only unreachable members know counts as
         concurrent. Without any owner, an item that ``get`` does not show raises ``Unavailable``.
         """
-        with calls.Change(self._scope, key, (), items, ttl, consistency, timeout) as change:
+        with calls.SetChange(self._scope, key, (), items, ttl, consistency, timeout) as change:
             self._run(change.in_turn(self._session))
 
     def delete(
@@ -117,7 +117,7 @@ class SetBucketMethods(BaseStore):
         """Remove all items from the set ``key``. A missing key is not an error, and items that are
         added concurrently stay. Options and errors are those of ``add``, but at every level it
         raises ``Unavailable`` if no owner of the key is reachable."""
-        with calls.Change(
+        with calls.SetChange(
             self._scope,
             key,
             added=(),

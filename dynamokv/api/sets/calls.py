@@ -261,7 +261,7 @@ class _Put:
         self.request = request
         self.recent = recent
         self.uncertain = 0
-        self.senders: set[Change] = set()
+        self.senders: set[SetChange] = set()
         self.is_done = self.is_refused = False
 
 
@@ -270,11 +270,11 @@ class _Turn(Turn):
 
     __slots__ = ("change",)
 
-    def __init__(self, connection: object, name: bytes, change: Change) -> None:
+    def __init__(self, connection: object, name: bytes, change: SetChange) -> None:
         super().__init__(connection, name)
         self.change = change
 
-    def others(self) -> list[Change]:
+    def others(self) -> list[SetChange]:
         """The other changes in the queue."""
         return [it.change for it in self._queue[:] if isinstance(it, _Turn) and it is not self]
 
@@ -285,7 +285,7 @@ class _Turn(Turn):
                 it.dismiss()
 
 
-class Change:
+class SetChange:
     """One ``add``, ``discard`` or ``delete``, with checked arguments. Run it inside ``with``.
 
     Args:
@@ -348,7 +348,7 @@ class Change:
         finally:
             turn.leave()
 
-    def run(self, waiting: Callable[[], list[Change]] = list) -> Call[None]:
+    def run(self, waiting: Callable[[], list[SetChange]] = list) -> Call[None]:
         """Read and write, again if the key has too many siblings: the next write replaces them.
         ``waiting`` returns other changes of the key, which the write may include."""
         if not self._added and self._removed is not None and not self._removed:
@@ -460,7 +460,7 @@ class Change:
         put = self._put
         return not self._has_ended and (put is None or (put.is_refused and not put.is_done))
 
-    def _prepare(self, read: _SetRead, others: list[Change]) -> None:
+    def _prepare(self, read: _SetRead, others: list[SetChange]) -> None:
         """Make the write of this change, with as many of the others as possible."""
         record = read.record if self._removed is not None else stored.without_malformed(read.record)
         found = _set_to_change(self._scope, record)
@@ -491,13 +491,13 @@ class Change:
         """Whether this change is no delete, and discards nothing but some of these items."""
         return self._removed is not None and items.issuperset(self._removed)
 
-    def _can_include(self, other: Change) -> bool:
+    def _can_include(self, other: SetChange) -> bool:
         ours = self._options
         theirs = other._options
         is_alike = (ours.ttl_ms, ours.level) == (theirs.ttl_ms, theirs.level)
         return is_alike and self._scope.serializer is other._scope.serializer
 
-    def _write(self, found: stored.StoredSet, context: bytes, changes: list[Change]) -> _Put:
+    def _write(self, found: stored.StoredSet, context: bytes, changes: list[SetChange]) -> _Put:
         after = self._applied(found.state, changes)
         value = stored.encode(after)
         options = self._options
@@ -510,7 +510,7 @@ class Change:
         recent = after.recent if grows else []
         return _Put(options.request([self._name], [value], [context]), recent)
 
-    def _applied(self, state: SetState, changes: list[Change]) -> SetState:
+    def _applied(self, state: SetState, changes: list[SetChange]) -> SetState:
         """The state after these changes. They are concurrent, so their adds win."""
         if any(change._removed is None for change in changes):
             state = state._replace(adds={})

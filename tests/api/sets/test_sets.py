@@ -17,7 +17,7 @@ import dynamokv
 from dynamokv.api.plumbing.turns import Turn
 from dynamokv.api.serializers.values import CBOR, decode_value
 from dynamokv.api.sets import stored
-from dynamokv.api.sets.calls import POLL_SECONDS, SET_BYTES_MAX, Change, items_of
+from dynamokv.api.sets.calls import POLL_SECONDS, SET_BYTES_MAX, SetChange, items_of
 from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX
 from dynamokv.causality.vector_clock import Dot, Version
 from dynamokv.testing.ring import Ring
@@ -254,7 +254,7 @@ def test_no_change_outlasts_the_memory_of_a_delete(simulated, carts, key):
         carts.add(key, "tea", timeout=61)
     carts.add(key, "milk", timeout=60)
     patient = simulated[0].sets("carts", timeout=600)
-    change = Change(scope_of(patient), key, ["eggs"], (), None, None, None)
+    change = SetChange(scope_of(patient), key, ["eggs"], (), None, None, None)
     assert next(change.run()).budget_ms == 60_000
     patient.add(key, "eggs")
     assert patient.get(key, timeout=600) == {"milk", "eggs"}
@@ -333,7 +333,7 @@ class SharedWrite:
     def __init__(self, store, key):
         self.session = session_of(store)
         scope = scope_of(store.sets("carts"))
-        self.changes = [Change(scope, key, [item], (), None, None, None) for item in "ab"]
+        self.changes = [SetChange(scope, key, [item], (), None, None, None) for item in "ab"]
         self.first, self.second = [change.in_turn(self.session) for change in self.changes]
         ahead = Turn(self.session.connection, scope.name(key))
         ahead.enter()
@@ -403,7 +403,7 @@ def test_a_refused_change_pauses_until_a_read_shows_more_siblings(simulated, key
     """While they waited for a slow disk, it read and wrote in a busy loop until its timeout."""
     carts, session = simulated[0].sets("carts"), session_of(simulated[0])
     carts.add(key, "a")
-    call = Change(scope_of(carts), key, ["b"], (), None, None, None).run()
+    call = SetChange(scope_of(carts), key, ["b"], (), None, None, None).run()
     call.send(session.call(next(call)))
     read = call.send(PutDone(0, 1, 2, [], False, [], [b""], [PutError.SIBLINGS]))
     if shows_more:

@@ -108,7 +108,7 @@ class SetUsers(Application):
                 adds = added if change._put.recent else ()
                 self._changes.append((message.values[0], Change(0, saw, adds, removed)))
 
-        change = calls.Change(_scope(host.scope), KEY, added, removed, None, level, None)
+        change = calls.SetChange(_scope(host.scope), KEY, added, removed, None, level, None)
         host.run(self._observed(change.run(), on_message), done)
 
     def _get(self, host: Host, level: int) -> None:
