@@ -19,6 +19,7 @@ import pytest
 from dynamokv.limits import PARTITIONS_DEFAULT
 from dynamokv.protocol.repair.range_transfer import streams
 from dynamokv.records.keys import partition_range
+from dynamokv.storage import open_scans
 from dynamokv.storage.lsm.compaction import jobs, run_job
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.memtable import Memtable
@@ -78,7 +79,7 @@ class RowCounter:
         wrap(LSMEngine, "head", self._look_up)
         wrap(block, "decode_blocks", self._read_all)
         wrap(table, "decode_blocks", self._read_all)
-        wrap(Memtable, "between", self._read_all)
+        wrap(open_scans, "_read", self._read_all)
         wrap(Memtable, "walk", self._read_each)
         wrap(TableFile, "block_keys", self._pass_block)
         wrap(Memtable, "apply", self._log)

@@ -210,7 +210,7 @@ def test_a_query_waits_for_a_build(simulated, tagged, key, monkeypatch, declared
     assert found(bucket, "a") == "a"
     assert len(looks) == 3
     assert found(bucket, "b") == "b"
-    assert len(looks) == 5, "the next query looks only after its page"
+    assert len(looks) == 3, "the next query reads the catalog only in the batch of its items"
 
 
 def test_a_declared_index_answers_nothing_while_it_is_stored(simulated, tagged, key):
