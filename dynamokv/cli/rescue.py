@@ -12,6 +12,8 @@ Rules:
     - The temporary ring ends open transactions as any ring does: a held key gets its new value only
       if the primary shows a commit. All other held keys are reported, because a store that was not
       named may have that commit.
+    - A damaged table does not prevent the backup of all readable rows. The command then fails, so
+      that nobody takes that backup for a whole one.
 """
 
 from __future__ import annotations
@@ -31,6 +33,7 @@ from dynamokv.bulk.ring_rows import described
 from dynamokv.cli.backups import TARGET, reporting
 from dynamokv.cli.data_files import open_store
 from dynamokv.cli.text import printable, show
+from dynamokv.errors import CorruptionError
 from dynamokv.ports import Row
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
 from dynamokv.records import keys as row_keys
@@ -64,7 +67,9 @@ def run(arguments: argparse.Namespace) -> int:
     with TemporaryDirectory(prefix="dynamokv-rescue-") as folder:
         with ExitStack() as stack:
             opened = (closing(open_store(it, "rescue")) for it in arguments.directories)
-            config = _found_ring_with([*map(stack.enter_context, opened)], Path(folder))
+            stores = [*map(stack.enter_context, opened)]
+            config = _found_ring_with(stores, Path(folder))
+            damaged = [str(it.directory) for it in stores if it.quarantined()]
         with dynamokv.join(config=config) as member, reporting(sys.stderr) as report:
             # ``share=1.0``: no pauses, since this ring serves nobody else. Nobody writes to it,
             # so it needs no snapshot.
@@ -74,6 +79,11 @@ def run(arguments: argparse.Namespace) -> int:
     show(arguments, f"{made.name}: {made.keys:,} keys", made._asdict())
     for store in _kept_beside(arguments.directories):
         print(f"{store} may have further writes, and was not named: rescue it too", file=sys.stderr)
+    if damaged:
+        raise dynamokv.BackupError(
+            f"the backup {made.name} is kept, but lacks the rows in damaged parts of "
+            f"{', '.join(damaged)}. Only the directories of other members can have those keys"
+        )
     return 0
 
 
@@ -118,7 +128,7 @@ def _found_ring_with(stores: list[LSMEngine], directory: Path) -> dynamokv.NodeC
         batch += [(key, None) for key, _ in copy.scan(row_keys.TREE_ROWS, row_keys.END_OF_TREES)]
         copy.apply(batch, sync=True)
         for store in stores:
-            _merge(store, copy)
+            _merge_readable(store, copy)
         for name, intent in _undecided_in(copy).items():
             warning = _UNDECIDED.format(key=described(name), primary=described(intent.primary))
             print(printable(warning), file=sys.stderr)
@@ -138,6 +148,18 @@ def _undecided_in(store: LSMEngine) -> dict[bytes, WriteIntent]:
     return {name: it for name, it in intents.items() if it.id not in committed}
 
 
+def _merge_readable(store: LSMEngine, copy: LSMEngine) -> None:
+    """``_merge``, and again whenever it finds damage, which the store then quarantines."""
+    while True:
+        known = store.quarantined()
+        try:
+            return _merge(store, copy)
+        except CorruptionError:
+            store.write_stall.work_off()  # without background threads, this runs the due jobs
+            if store.quarantined() == known:
+                raise
+
+
 def _merge(store: LSMEngine, copy: LSMEngine) -> None:
     """Merge the records of a store into the copy by their vector clocks, as a replica would."""
     batch = dict[bytes, bytes]()
@@ -154,11 +176,19 @@ def _merge(store: LSMEngine, copy: LSMEngine) -> None:
 
 def _copies_in(store: LSMEngine) -> Iterator[tuple[bytes, bytes]]:
     """The row keys and records of a store's data and of its hints. A key may come several times."""
-    yield from store.scan(b"", row_keys.END_OF_DATA)
-    for row in store.scan(row_keys.HINTS, row_keys.END_OF_HINTS):
+    yield from _readable_rows(store, b"", row_keys.END_OF_DATA)
+    for row in _readable_rows(store, row_keys.HINTS, row_keys.END_OF_HINTS):
         # A ``REFERENCE`` has only a digest. Its record is among the store's data rows.
         if (hint := StoredHint.read(*row)).kind != HintKind.REFERENCE:
             yield hint.key, hint.content
+
+
+def _readable_rows(store: LSMEngine, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """The rows of a range, without its quarantined parts."""
+    for lost_start, lost_end in (*sorted(store.quarantined()), (end, end)):
+        if start < (stop := min(lost_start, end)):
+            yield from store.scan(start, stop)
+        start = max(start, lost_end)
 
 
 def _record_in(store: LSMEngine) -> RingRecord:

@@ -1,5 +1,6 @@
 """``rescue`` reads the keys of a store whose member has lost its place."""
 
+import random
 import shutil
 from contextlib import closing
 from itertools import count
@@ -17,6 +18,7 @@ from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
 from dynamokv.records import keys as row_keys
 from dynamokv.records import record as records
 from dynamokv.storage.lsm.engine import LSMEngine
+from tests.storage.lsm.sstable.tables import flip
 from tests.support.dead_callers import AFTER, BEFORE, abandon_transfer, balances
 from tests.support.ports import free_addresses
 from tests.waiting import SECONDS, until
@@ -184,3 +186,18 @@ def test_stored_indexes_are_saved(tmp_path):
         backup.restore(new, tmp_path / "saved")
         with pytest.raises(dynamokv.UniqueViolation):
             new.atomic("users")["bob"] = {"email": "a@x"}
+
+
+def test_the_readable_keys_of_a_damaged_store_are_saved(tmp_path, capsys):
+    """One damaged block ended the command, and no key was saved."""
+    values = {str(it): random.Random(it).randbytes(1000) for it in range(200)}
+    for written in (values, {}):  # the second start moves the rows from the log to a table
+        with dynamokv.join(data_dir=tmp_path / "old", partitions=4) as old:
+            old.batch_put(written)
+    flip(max((tmp_path / "old").glob("table-*"), key=lambda it: it.stat().st_size), 50_000 * 8)
+    assert main(["rescue", str(tmp_path / "old"), str(tmp_path / "saved")]) == 1
+    assert "damaged parts" in capsys.readouterr().err
+    with backup.read(tmp_path / "saved") as saved:
+        found = dict(saved.items())
+    assert found.items() < values.items()
+    assert len(found) > 150
