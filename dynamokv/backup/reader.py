@@ -21,6 +21,7 @@ import os
 from collections import OrderedDict, defaultdict
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from pathlib import PurePath
 from typing import Final, TypeAlias
 
 from dynamokv.api.indexes.index_catalog import catalog_name
@@ -28,6 +29,7 @@ from dynamokv.api.large.heads import Head, head_in
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.backup import frames, lists
 from dynamokv.backup.catalog import Catalog, damaged
+from dynamokv.backup.folders import BACKUP_NAME
 from dynamokv.backup.lists import Frame, ListedKey
 from dynamokv.backup.targets import open_target
 from dynamokv.bulk.atomic_writes import PART
@@ -36,7 +38,7 @@ from dynamokv.bulk.definitions import CATALOGS
 from dynamokv.bulk.progress import KEYS_A_REPORT, Progress, Report
 from dynamokv.bulk.selection import Selection
 from dynamokv.causality.vector_clock import KeyState
-from dynamokv.errors import BackupDamaged
+from dynamokv.errors import BackupDamaged, BackupError
 from dynamokv.records import record as records
 from dynamokv.records.keys import (
     ROW_PREFIX_BYTES,
@@ -74,6 +76,11 @@ def open_backup(place: str | os.PathLike[str], name: str | None = None) -> Itera
     """A reader of the backup with this name, by default the latest. Raises ``BackupError``."""
     with closing(open_target(place)) as target:
         catalog = Catalog(target)
+        if not catalog.finished and BACKUP_NAME.fullmatch(folder := PurePath(place).name):
+            raise BackupError(
+                f"the location ends with {folder}, which is the name of one backup: pass the "
+                f"location that contains this folder, and --name {folder}"
+            )
         yield BackupReader(catalog, catalog.chosen(name))
 
 

@@ -43,4 +43,6 @@ def _has_backup(word: str) -> bool:
     from dynamokv.backup.catalog import MANIFEST  # a command for a ring does not load the backups
     from dynamokv.backup.folders import BACKUP_NAME
 
-    return any(BACKUP_NAME.fullmatch(it.parent.name) for it in Path(word).glob(f"*/{MANIFEST}"))
+    # The folder of one backup counts too, so that ``open_backup`` explains that mistake.
+    manifests = [*Path(word).glob(f"*/{MANIFEST}"), *Path(word).glob(MANIFEST)]
+    return any(BACKUP_NAME.fullmatch(it.parent.name) for it in manifests)

@@ -9,12 +9,13 @@ from itertools import count
 
 import pytest
 
-from dynamokv import REPLACE_NOTHING, Index, NoSnapshot, UsageError, backup, limits
+from dynamokv import REPLACE_NOTHING, BackupError, Index, NoSnapshot, UsageError, backup, limits
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.indexes import index_catalog
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.bulk import atomic_writes, ring_writes
 from dynamokv.bulk.snapshot import RingSnapshot, SnapshotLost
+from dynamokv.cli import main
 from dynamokv.records.part_names import PARTS_BUCKET
 from dynamokv.testing import Ring
 
@@ -60,6 +61,15 @@ def test_a_dry_run_counts_what_the_restore_then_does(kv, place, option, left, co
         assert (len(done.examples), done.refusal) == (sum(counts[:3]), "")
     assert contents(kv) == (left, LIVE)
     assert kv.atomic("devices").read("same").version == version
+
+
+def test_the_folder_of_one_backup_is_told_from_a_target(kv, place, capsys):
+    """The error said that there is no backup, and ``get`` waited for a member."""
+    (made,) = backup.find(place)
+    with pytest.raises(BackupError, match=f"--name {made.name}"):
+        backup.restore(kv, place / made.name)
+    assert main(["get", str(place / made.name), "lost"]) == 1
+    assert f"--name {made.name}" in capsys.readouterr().err
 
 
 def test_all_buckets_are_checked_before_any_is_written(kv, place):
@@ -271,6 +281,7 @@ def test_a_large_entry_comes_with_parts_of_its_own(kv, tmp_path):
     live.put("a", old)
     backup.create(kv, tmp_path, share=1)
     assert backup.restore(kv, tmp_path, bucket="files", into="copy").added == 1
+    assert backup.restore(kv, tmp_path, bucket="files", into="copy", exact=True).kept == 0
     assert copy.get("a") == old
     copy.delete("a")
     assert live.get("a") == old
