@@ -51,6 +51,7 @@ def test_each_interface_is_compared_with_its_own_kind_of_redis_client_and_the_wo
 
 
 @pytest.mark.program
+@pytest.mark.timeout(400)
 @pytest.mark.skipif(not HAS_PROC or bool(servers.missing("redis")), reason="needs Linux and Redis")
 def test_a_quick_run_plays_every_case_through_each_of_its_interfaces(tmp_path):
     output = tmp_path / "latest.json"

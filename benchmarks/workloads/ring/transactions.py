@@ -37,6 +37,12 @@ from dynamokv.bench.load import Call
 VALUE_BYTES: Final = 100
 SIZES: Final = ("3", "6")
 LOADS: Final = {"concurrent": "concurrent callers", "lone": "one caller"}
+INDEXES: Final[dict[str, dynamokv.Index[Any]]] = {
+    "kept": dynamokv.Index("size", len),
+    "moved": dynamokv.Index("number", int),
+}
+"""By bucket. A put keeps the entry of the first, and moves that of the second."""
+
 KINDS: Final = {
     "item": ("an item's put", Target("an item is an atomic key", at_most=1.1)),
     "named": ("a put with request=", Target("it changes two keys", at_most=9)),
@@ -128,6 +134,8 @@ async def _compare_cpu(ring: Cluster, counts: Counts, results: Results) -> None:
         return (cpu_seconds() - before) / count
 
     await (kv := await ring.client_here()).regroup()
+    for name, index in INDEXES.items():
+        await kv.atomic(name, indexes=[index]).create_index(index)
     named = calls_of(kv)
     for kind in named:
         await turn(kind, "concurrent")  # The first write of a key costs more.
@@ -146,10 +154,7 @@ def calls_of(kv: DistributedKVStore) -> dict[str, Call]:
     """The atomic put and the ``KINDS``, each as a function of a key."""
     plain, accounts, numbers = kv.atomic("plain"), kv.atomic("accounts"), itertools.count()
     items = functools.cache(kv.atomic("items").ordered)
-    kept = kv.atomic("kept", indexes=[by_size := dynamokv.Index("size", len)])
-    moved = kv.atomic("moved", indexes=[by_number := dynamokv.Index("number", int)])
-    kept.create_index(by_size)
-    moved.create_index(by_number)
+    kept, moved = (kv.atomic(name, indexes=[index]) for name, index in INDEXES.items())
     return {
         "put": lambda key: plain.put(key, _value(next(numbers))),
         "item": lambda key: items(key).put("item", _value(next(numbers))),
