@@ -66,7 +66,7 @@ def test_commands_find_the_ring(ring, tmp_path, capsys):
         ["status", "--all", "--timeout", "1min"],
         ["plan", "--joining", "1"],
         ["backup", place, "--share", "1"],
-        ["restore", place],
+        ["restore", place, "--keep-existing"],
         ["export", file, "--share", "1"],
         ["import", file],
     ):
