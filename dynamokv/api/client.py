@@ -65,6 +65,7 @@ class RealClient(ABC):
             self._set_up(calls.milliseconds("connect_timeout", connect_timeout) / 1000)
         else:
             raise ConfigError(BOTH_TIMEOUTS)
+        self._scope.catalogs.follow(self._session)
 
     @abstractmethod
     def _set_up(self, seconds: float) -> None:
@@ -140,6 +141,7 @@ class Client(RealClient, BlockingClientRole, ThreadHandle):
         client._session = LazySession(
             SharingPolicy(partial(_session, config, seconds), THREAD_NAME, key)
         )
+        client._scope.catalogs.follow(client._session)
         return client
 
     def ring(self) -> dict[str, Any]:

@@ -100,6 +100,7 @@ class RealMember(MemberRole):
             timeout = in_url or timeout
         self._scope = scope_of(self.config)
         self._set_up(calls.milliseconds("timeout", timeout) / 1000)
+        self._scope.catalogs.follow(self._session)
 
     @abstractmethod
     def _set_up(self, seconds: float) -> None:
@@ -246,6 +247,7 @@ class Node(RealMember, BlockingMemberRole, ThreadHandle):
         node._session = LazySession(
             SharingPolicy(lambda: node._new_session(seconds), THREAD_NAME, key)
         )
+        node._scope.catalogs.follow(node._session)
         return node
 
     def _new_session(self, seconds: float) -> RingConnection:

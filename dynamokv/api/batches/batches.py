@@ -411,7 +411,9 @@ def _encoded(
     size = 0
     for key in names:
         try:
-            value = encode_value(given[key], scope.serializer)
+            value = encode_value(
+                given[key], scope.serializer, is_upgrading=scope.catalogs.is_upgrading
+            )
             part[key] = evictable_value(value) if scope.evict else value
         except errors.UsageError as error:
             result.errors[key] = error

@@ -206,8 +206,10 @@ class CacheDecorator:
     def _read_back(self, result: object) -> Any:
         """A result as a hit would return it."""
         serializer = self._scope.serializer
+        is_upgrading = self._scope.catalogs.is_upgrading
         try:
-            return decode_value(encode_value(result, serializer, BYTES_MAX), serializer)
+            data = encode_value(result, serializer, BYTES_MAX, is_upgrading=is_upgrading)
+            return decode_value(data, serializer)
         except ValueTooLarge:
             return result  # it is never cached
 

@@ -230,13 +230,14 @@ class Lookup:
     def _keep(self, result: object) -> Call[None] | None:
         """Take the function's result. Returns the call that stores it, if the caller should wait
         for one."""
+        serializer, is_upgrading = self._scope.serializer, self._scope.catalogs.is_upgrading
         try:
-            data = encode_value(result, self._scope.serializer, heads.BYTES_MAX)
+            data = encode_value(result, serializer, heads.BYTES_MAX, is_upgrading=is_upgrading)
         except ValueTooLarge as error:
             log.warning("the result for %s is not cached: %s", self._key, str(error))
             self._value = result
             return None
-        self._value = decode_value(data, self._scope.serializer)
+        self._value = decode_value(data, serializer)
         # A claim that was not confirmed may take effect late, after an invalidation.
         if self._claim is None or not self._claim.was_taken:
             return None

@@ -88,6 +88,7 @@ def member_of_host(config: NodeConfig, timeout: float, *, last_resort: bool = Fa
     node = HostNode._lazy(config, timeout, None)
     node._policy = HostPolicy(config, timeout, last_resort)
     node._session = LazySession(node._policy)
+    node._scope.catalogs.follow(node._session)
     return node
 
 

@@ -66,7 +66,8 @@ def _content(bucket: LargeBucket, value: Any) -> bytes:
     except ValueTooLarge:
         if not bucket._may_split:
             raise
-    return VALUE + encode_value(value, bucket._scope.serializer, heads.BYTES_MAX)
+    serializer, is_upgrading = bucket._scope.serializer, bucket._scope.catalogs.is_upgrading
+    return VALUE + encode_value(value, serializer, heads.BYTES_MAX, is_upgrading=is_upgrading)
 
 
 class _LargeAttempts(Attempts):

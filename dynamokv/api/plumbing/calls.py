@@ -636,7 +636,7 @@ def put(options: Writing, key: Key, value: Any, context: bytes | None) -> Call[R
 def put_request(options: Writing, key: Key, value: Any, context: bytes | None) -> m.PutRequest:
     scope = options.scope
     name = scope.name(key)
-    data = encode_value(value, scope.serializer)
+    data = encode_value(value, scope.serializer, is_upgrading=scope.catalogs.is_upgrading)
     if scope.evict:
         data = evictable_value(data)
     return _new_put_request(
@@ -723,7 +723,7 @@ def checked_context(context: object, *, delete: bool = False) -> bytes:
 def publish(scope: Scope, channel: Key, value: Any, timeout: Duration | None) -> Call[None]:
     """Pass a value to the subscribers of a channel. The core numbers the message."""
     names = [scope.name(channel)]
-    encoded = encode_value(value, scope.serializer)
+    encoded = encode_value(value, scope.serializer, is_upgrading=scope.catalogs.is_upgrading)
     reply = yield m.Publish(
         id=0,
         version=0,

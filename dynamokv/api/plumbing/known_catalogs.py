@@ -12,6 +12,10 @@ from types import NoneType, SimpleNamespace
 from typing import Any, Final
 from weakref import ref
 
+from dynamokv.errors import DynamoKVError
+from dynamokv.ring.record import BASE_LEVEL
+from dynamokv.util.interrupts import ignoring
+
 _NO_RING: Final = SimpleNamespace(topology=None, fences={})
 
 
@@ -42,6 +46,14 @@ class Catalogs(dict[bytes, Any]):
     def ring(self) -> Any:
         """The ``RingMap`` of the process; an empty stand-in if there is no session."""
         return session.running().state.ring if (session := self.session()) else _NO_RING
+
+    def is_upgrading(self) -> bool:
+        """Whether the ring may still have members of the previous release. False while the handle
+        is not open."""
+        with ignoring(DynamoKVError):
+            record = self.ring().topology
+            return record is not None and bool(record.level <= BASE_LEVEL)
+        return False
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Catalogs, ()

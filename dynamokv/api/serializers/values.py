@@ -184,14 +184,15 @@ class _Survey:
         known: the larger parts that were checked, by id: their depth, shape and size. Each is kept
             too, so that no other object gets its id.
         is_plain: the value has only dicts, lists and ``PLAIN`` types.
-        has_details: an atom has more than CBOR holds.
+        keeps_details: what CBOR does not hold of an atom is stored, or else the value is refused.
+        has_details: an atom has such a detail.
         converted: the atoms that some reader gets with another class or time zone.
     """
 
     bytes_max: float
     shape: bytearray
     known: dict[int, tuple[int, bytearray, int, object]]
-    is_plain = True
+    keeps_details = is_plain = True
     has_details = False
     converted = 0
 
@@ -220,7 +221,9 @@ def _load_large(data: bytes) -> Any:
 class CborSerializer:
     """The default ``serializer``."""
 
-    def dumps(self, value: object, bytes_max: float = math.inf, /) -> bytes:
+    def dumps(
+        self, value: object, bytes_max: float = math.inf, /, *, keeps_details: bool = True
+    ) -> bytes:
         """Encode. Raises ``ValueError`` or ``TypeError`` for a value that would not come back as it
         is. One that certainly exceeds ``bytes_max`` is refused before any copy."""
         if type(value) is bytes:
@@ -234,6 +237,7 @@ class CborSerializer:
         else:
             found = _Survey()
             found.bytes_max, found.shape, found.known = bytes_max, bytearray(), {}
+            found.keeps_details = keeps_details
             if (size := _check(value, 0, found)) > bytes_max:
                 raise _Oversized(size)
             if found.is_plain and not (found.shape and _LISTS_NEED_TABLE):
@@ -345,9 +349,14 @@ class TypedSerializer:
 
 
 def encode_value(
-    value: object, serializer: Serializer, bytes_max: float = limits.VALUE_BYTES_MAX
+    value: object,
+    serializer: Serializer,
+    bytes_max: float = limits.VALUE_BYTES_MAX,
+    *,
+    is_upgrading: Callable[[], bool] = bool,
 ) -> bytes:
-    """The stored form of a value.
+    """The stored form of a value. While its ring ``is_upgrading``, no value is refused for its
+    details. It is then stored without them, as the ring's older processes store it.
 
     Raises:
         SerializationError: the serializer does not support it.
@@ -355,7 +364,12 @@ def encode_value(
     """
     try:
         if serializer is CBOR:
-            data = CBOR.dumps(value, bytes_max)
+            try:
+                data = CBOR.dumps(value, bytes_max)
+            except ValueError:
+                if not is_upgrading():
+                    raise
+                data = CBOR.dumps(value, bytes_max, keeps_details=False)
         elif type(serializer) is TypedSerializer:
             return serializer.dumps(value, bytes_max)
         else:
@@ -385,6 +399,8 @@ def encode_value(
         raise SerializationError(f"serializer.dumps() must return bytes, not {_type_name(data)}")
     if serializer is not CBOR and len(data) <= _MARKED_BYTES_MAX:
         return _OWN + data
+    if len(data) > bytes_max and serializer is CBOR and is_upgrading():
+        data = CBOR.dumps(value, keeps_details=False)
     if len(data) > bytes_max:
         raise too_large(len(data), bytes_max)
     return data
@@ -622,7 +638,7 @@ def _check_atom(value: object, found: _Survey) -> int:
         _ENCODERS[type(value)] = atoms.encode_as_base
         value = atoms.as_base(value)
     size: int = atoms.check(value)
-    if atoms.detail_of(value):
+    if found.keeps_details and atoms.detail_of(value):
         found.has_details = True
         found.converted += 1
     return size

@@ -9,8 +9,11 @@ import cbor2
 import pytest
 from dateutil import tz
 
+from dynamokv import limits
 from dynamokv.api.serializers.values import CBOR, decode_value, encode_value
-from dynamokv.errors import SerializationError
+from dynamokv.errors import SerializationError, ValueTooLarge
+from dynamokv.testing import Ring
+from tests.support.upgraded import founded_earlier
 
 BERLIN = ZoneInfo("Europe/Berlin")
 MORNING = datetime(2027, 3, 22, 9, tzinfo=BERLIN)
@@ -140,3 +143,23 @@ def test_a_decimal_keeps_any_exponent(text):
 def test_a_malformed_decimal_is_refused(parts):
     with pytest.raises(SerializationError):
         decode_value(cbor2.dumps(cbor2.CBORTag(4, parts)), CBOR)
+
+
+def test_no_put_is_refused_for_its_details_until_the_upgrade_is_finished():
+    unnamed = MORNING.replace(tzinfo=tz.tzstr("CET-1CEST"))
+    padding = limits.VALUE_BYTES_MAX - len(encode_value([MORNING.astimezone(UTC), b""], CBOR)) - 12
+    values = {"unnamed": unnamed, "full": [MORNING, bytes(padding)]}
+    with founded_earlier(), Ring(1, partitions=4) as ring:
+        for bucket in (ring[0].bucket("b", resolver="latest"), ring.client().atomic()):
+            bucket.batch_put(values)
+            bucket.put("named", MORNING)
+            bucket.put("put", unnamed)
+            bucket.update("put", lambda it: [it, unnamed])
+            assert bucket.batch_get([*values, "put"]) == values | {"put": [unnamed] * 2}
+            assert bucket["named"].tzinfo is BERLIN
+        assert ring[0].cached(ttl=5, name="now")(lambda: unnamed)() == unnamed
+    with Ring(1, partitions=4) as ring:
+        with pytest.raises(SerializationError, match="astimezone"):
+            ring[0].put("unnamed", unnamed)
+        with pytest.raises(ValueTooLarge):
+            ring[0].put("full", values["full"])
