@@ -28,7 +28,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import closing
 from itertools import takewhile
-from math import inf
 from threading import get_ident
 from typing import Any, Final, TypeVar
 
@@ -250,7 +249,7 @@ class SharedCommit:
     def lead(self) -> Call[None]:
         """Take the writes, and commit them."""
         with TransactionTurn(self.leader.scope) as turn:
-            turn.enter(b"", self)
+            turn.enter_to_finish(self)
             try:
                 yield from self._drive()
             except BaseException:
@@ -261,8 +260,8 @@ class SharedCommit:
         """Wait until the commit has ended, and take it over from a caller that has left."""
         while not self._is_over:
             seconds = max(self._until - self._now(), 0) + GRACE_SECONDS
-            with TransactionTurn(write.scope, seconds, patience=inf) as turn:
-                turn.enter(b"", self)
+            with TransactionTurn(write.scope, seconds) as turn:
+                turn.enter_to_finish(self)
                 try:
                     yield from turn.wait(write.scope, self._now() + seconds)
                 except errors.Overloaded:

@@ -37,6 +37,12 @@ class _OfferingTurn(Turn):
         """The first places of its queue, as many as one commit can serve."""
         return self._queue[: limits.TRANSACTIONS_AT_ONCE]
 
+    def admit(self) -> None:
+        """Go to the end of the queue, however many tasks wait."""
+        self.is_refused = False
+        self._is_queued = True
+        self._queue.append(self)
+
 
 class TransactionTurn:
     """The place of a transaction in at most one queue, until the end of a ``with`` block.
@@ -62,6 +68,13 @@ class TransactionTurn:
             return False
         self._turn = _OfferingTurn((self._handle, among), name, self._now)
         return not self._turn.enter()
+
+    def enter_to_finish(self, work: object) -> None:
+        """Join the queue of the callers that may finish some work. That has begun, so no spike
+        refuses them, and none loses its turn."""
+        self.patience = inf
+        self._turn = _OfferingTurn(work, b"", self._now)
+        self._turn.admit()
 
     @property
     def is_behind(self) -> bool:

@@ -3,6 +3,7 @@
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
+from types import SimpleNamespace
 
 import pytest
 
@@ -256,6 +257,22 @@ def test_a_cancelled_write_fails_no_other(simulated, users, other, wire, step, c
     assert (found, other["n"]) == ([1, 1, 2], 2)
     assert ("xy"[cancelled] in other) == (step in (COMMIT, RELEASE))
     assert simulated.seconds - began < 0.5, "no key was left held"
+
+
+def test_a_spike_refuses_no_write_that_a_commit_has_taken(users, wire, monkeypatch):
+    """The followers tire of the slow leader, and wait for its commit while the spike begins."""
+    monkeypatch.setattr("dynamokv.api.indexes.shared_commits.TURN_SECONDS", 1e-6)
+    tasks = SimpleNamespace(count=0, admits=lambda: False)
+    monkeypatch.setattr("dynamokv.api.plumbing.turns.this_thread", SimpleNamespace(tasks=tasks))
+    follow = SharedCommit.follow
+
+    def in_a_spike(commit, write):
+        tasks.count = 10**6
+        return follow(commit, write)
+
+    monkeypatch.setattr(SharedCommit, "follow", in_a_spike)
+    assert results(*(users.incr(it) for it in "abc")) == [1, 1, 1]
+    assert tasks.count
 
 
 def test_an_interrupted_commit_is_unknown_to_the_others(users, monkeypatch):
