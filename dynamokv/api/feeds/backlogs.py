@@ -104,8 +104,9 @@ def sampled_bytes(feed: Feed) -> Call[int]:
     """The size of a backlog without its copies, from the samples alone."""
 
     def in_queue(queue: FeedQueue) -> Call[int]:
-        start = (yield from feed.position_of(queue)).start
-        return sum(it.sample_weight for it in (yield from _samples(queue.samples, start)))
+        position = yield from feed.position_of(queue)
+        samples = yield from _samples(queue.samples, position.start)
+        return sum(it.sample_weight for it in {*samples}.difference(position.done))
 
     return sum((yield from together([*map(in_queue, feed.queues)])))
 

@@ -12,7 +12,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from operator import attrgetter
 from typing import Any, Final
@@ -21,7 +21,7 @@ from dynamokv import errors
 from dynamokv.api.feeds.changes import Change
 from dynamokv.api.feeds.lifecycle import check_bucket, check_name
 from dynamokv.api.feeds.queue_readers import QueueReader
-from dynamokv.api.feeds.queues import Feed
+from dynamokv.api.feeds.queues import Feed, RecordName
 from dynamokv.api.feeds.rosters import Roster
 from dynamokv.api.indexes import index_catalog as catalogs
 from dynamokv.api.indexes.fences import load_repaired
@@ -103,10 +103,10 @@ class FeedConsumer:
         self.roster = Roster(self.feed, wanted, self._lease_ms)
         self._readers = [QueueReader(self.feed, it, self.roster.token) for it in self.feed.queues]
 
-    def note_news(self, queues: Collection[int]) -> None:
-        """Have the next poll look at these queues."""
-        for number, reader in enumerate(self._readers):
-            reader.has_news |= number in queues
+    def note_record(self, queue: int, name: RecordName) -> None:
+        """Have the next poll read a record that its writer has named."""
+        if queue in self.roster.assigned:
+            self._readers[queue].named.add(name)
 
     def poll(self, *, is_full: bool = True) -> Call[list[Change[Any]]]:
         """The next batch, which may be empty. A batch that was not acknowledged comes again. Unless
@@ -118,7 +118,9 @@ class FeedConsumer:
             yield from self._rebalance()
             is_full = True
         readers = [self._readers[it] for it in sorted(roster.assigned)]
-        readers = [it for it in readers if is_full or it.has_news]
+        for reader in readers:
+            reader.is_behind |= is_full
+        readers = [it for it in readers if it.has_news]
         failures: list[errors.DynamoKVError] = []
 
         def read(reader: QueueReader) -> Call[bool]:
@@ -153,6 +155,7 @@ class FeedConsumer:
         if self.is_open:
             with suppress(errors.DynamoKVError):
                 yield from self.roster.leave()
+                yield from together([it.tidy() for it in self._readers])
 
     def _rebalance(self) -> Call[None]:
         yield from self.roster.refresh()

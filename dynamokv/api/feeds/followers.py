@@ -25,7 +25,7 @@ from dynamokv.api.atomic.pacing import (
 )
 from dynamokv.api.feeds.changes import Change
 from dynamokv.api.feeds.consumers import FeedConsumer
-from dynamokv.api.feeds.wakeups import EVERYTHING, Wakeups
+from dynamokv.api.feeds.wakeups import Wakeups
 from dynamokv.api.generics import V
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.drivers import seconds_to_wait
@@ -38,7 +38,7 @@ from dynamokv.util.logs import get_logger
 
 T = TypeVar("T")
 
-POLL_SECONDS: Final = 3.0
+POLL_SECONDS: Final = 5.0
 """Time between two full polls. It bounds the delay if a writer dies before it wakes anyone."""
 
 DEAF_POLL_SECONDS: Final = 0.25
@@ -134,10 +134,12 @@ class BaseFollower(BaseReceiver, Generic[V]):
         while True:
             self._check_open()
             wakeups = self._wakeups()
-            consumer.note_news(news := wakeups.take())
+            news = wakeups.take()
+            for queue, name in filter(None, news):
+                consumer.note_record(queue, name)
             pause = POLL_SECONDS if wakeups.is_reliable else DEAF_POLL_SECONDS
             began = self._now()
-            if EVERYTHING in news or (began >= until and not has_polled_all):
+            if None in news or (began >= until and not has_polled_all):
                 self._polled_at = -inf
             is_full = began >= self._polled_at + pause
             batch = yield from consumer.poll(is_full=is_full)

@@ -13,6 +13,9 @@ Rules:
     - A listing begins at ``start``, or it would walk the tombstones of all delivered records. That
       moves only up to a floor that was raised before the listing. A plain cursor would pass the
       records of slow writers.
+    - A reader that is not behind skips the first listing for records that their writers have named.
+      The second listing still finds all that came before them. It also deletes in the background,
+      so each poll and acknowledgement costs few round trips.
 """
 
 from __future__ import annotations
@@ -52,6 +55,9 @@ FLOOR_STEP: Final = time_at(1000)
 """In a busy queue, the floor follows the time at this distance, in these steps. A commit that takes
 longer is repeated."""
 
+UNDELETED_RECORDS: Final = 16
+"""A reader that is not behind deletes acknowledged records once it has this many, or is idle."""
+
 QUIET_SECONDS: Final = 0.1
 QUIET_TOMBSTONES: Final = 32
 """In a queue that has been empty for so long after so many records, the floor passes them all."""
@@ -64,7 +70,8 @@ class QueueReader:
 
     Attributes:
         taken: the records that the application has got, and has not acknowledged.
-        has_news: the queue may have records that were not taken yet.
+        is_behind: the queue may have records of which this reader knows nothing.
+        named: those that their writers have named, and that were not read yet.
     """
 
     def __init__(self, feed: Feed, queue: FeedQueue, token: bytes) -> None:
@@ -74,14 +81,20 @@ class QueueReader:
         self._token = token
         self._version = 0  # of the position, while this reader has the queue
         self._start = self._floor = 0
-        self._undeleted: Collection[RecordName] = ()
+        self._undeleted: set[RecordName] = set()  # the scheduler's thread removes from it
         self._read: _Records = {}  # those that are not acknowledged
         self._chosen: list[RecordName] = []
         self._has_more = False
         self._tombstones = self._last_stamp = 0
         self._acknowledged_at = 0.0
         self.taken: list[RecordName] = []
-        self.has_news = True
+        self.is_behind = True
+        self.named: set[RecordName] = set()
+
+    @property
+    def has_news(self) -> bool:
+        """Whether a ``read`` may find records."""
+        return self.is_behind or bool(self.named or self._read)
 
     @property
     def has_queue(self) -> bool:
@@ -91,18 +104,29 @@ class QueueReader:
     def read(self, live: Collection[bytes]) -> Call[bool]:
         """Choose the next batch, and return whether there is one. ``live`` are the tokens of the
         followers that may keep the queue."""
+        has_to_list = self.is_behind or not self._version
+        known = sorted(self.named | self._read.keys())
         self.taken = []
         self._chosen = []
+        self.named = set()
         self._has_more = False
-        self.has_news = True
+        self.is_behind = True  # if this call fails
         if self._version or (yield from self._take_queue(live)):
-            yield from self._tidy()
-            if first := (yield from self._first_records()):
-                self._chosen = _first_in_order((yield from self._with_earlier(first)))
-                self._has_more |= len(self._read) > len(self._chosen)
+            floor = self._floor
+            if has_to_list:
+                first = yield from self._first_records()
             else:
+                first = yield from self._existing(known[: (count := _fitting(known))])
+                self._has_more = count < len(known)
+            if first:
+                self._chosen = _first_in_order((yield from self._with_earlier(first)))
+            if first or has_to_list:
+                # All records below ``floor`` were listed, or lie above one that was read.
+                stamps = [it.stamp for it in (*self._read, *self._undeleted.copy())]
+                self._start = max(self._start, min([floor, *stamps]))
+            if has_to_list and not first:
                 yield from self._rest()
-        self.has_news = bool(self._chosen)
+        self.is_behind = self._has_more
         return bool(self._chosen)
 
     def confirm(self) -> Call[None]:
@@ -111,6 +135,7 @@ class QueueReader:
         if found.version != self._version:
             self._version = 0
             self._chosen = []
+            self._read = {}
 
     def deliver(self) -> list[Change[Any]]:
         """The changes of the confirmed batch, which the next ``acknowledge`` ends."""
@@ -119,23 +144,34 @@ class QueueReader:
 
     def acknowledge(self) -> Call[bool]:
         """Whether the taken records are acknowledged. If not, they are delivered again."""
-        done = self.taken
-        is_saved = self.has_queue and (yield from self._save(self._version, self._token, done))
+        if len(self._undeleted) + len(self.taken) > BATCH_RECORDS_MAX:
+            yield from self.tidy()
+        is_saved = self.has_queue and (
+            yield from self._save(self._version, self._token, self.taken)
+        )
         self.taken = []
-        if is_saved:
-            with suppress(errors.QuorumError, errors.Overloaded):  # the next ``read`` tries again
-                yield from self._tidy()
-                self.has_news = self._has_more
+        if is_saved and self.is_behind:
+            with suppress(errors.QuorumError, errors.Overloaded):  # a later call tries again
+                yield from self.tidy()
+        elif is_saved and len(self._undeleted) >= UNDELETED_RECORDS:
+            self._feed.in_background(self.tidy())
         return is_saved
+
+    def tidy(self) -> Call[None]:
+        """Delete the acknowledged records, and let the floor follow."""
+        if done := sorted(self._undeleted.copy()):
+            yield from self._feed.delete(self._queue, done)
+            self._undeleted.difference_update(done)
+            # The version of the position is the ring's time, whatever this process's clock says.
+            if self._version - FLOOR_LAG > self._floor + FLOOR_STEP:
+                yield from self._raise_floor(self._version - FLOOR_LAG)
 
     def hand_over(self) -> Call[None]:
         """Let another follower take the queue."""
         self.taken = []
-        self.has_news = True
-        yield from self._save(self._version, NOBODY, self._undeleted)
+        yield from self._save(self._version, NOBODY, ())
         self._version = 0
-        self._read = {}
-        self._feed.wake_followers([self._queue.number])
+        self._feed.wake_followers()
 
     def _take_queue(self, live: Collection[bytes]) -> Call[bool]:
         self._read = {}
@@ -145,16 +181,19 @@ class QueueReader:
         if not found.exists or (position.reader != self._token and position.reader in live):
             return False
         self._start = position.start
+        self._undeleted = set()
         return (yield from self._save(found.version, self._token, position.done))
 
     def _save(self, expected: int, reader: bytes, done: Collection[RecordName]) -> Call[bool]:
-        """Replace the position, if it still has this version."""
+        """Replace the position, if it still has this version. That acknowledges ``done``."""
         self._version = 0  # after an error, the position is read again
-        value = QueuePosition(reader, self._start, (*done,)).encode()
+        was_behind, self.is_behind = self.is_behind, True
+        value = QueuePosition(reader, self._start, (*sorted(self._undeleted.union(done)),)).encode()
         saved = yield from calls.write(self._scope, self._queue.position, value, version=expected)
         if saved.applied:
             self._version = saved.version
-            self._undeleted = done
+            self.is_behind = was_behind
+            self._undeleted.update(done)
             self._acknowledged_at = self._scope.clock.monotonic()
             self._tombstones += len(done)
             self._last_stamp = max([self._last_stamp, *(it.stamp for it in done)])
@@ -162,17 +201,9 @@ class QueueReader:
                 self._read.pop(name, None)
         return saved.applied
 
-    def _tidy(self) -> Call[None]:
-        """Delete the acknowledged records, and let the floor follow."""
-        if self._undeleted:
-            yield from self._feed.delete(self._queue, self._undeleted)
-            self._undeleted = ()
-            # The version of the position is the ring's time, whatever this process's clock says.
-            if self._version - FLOOR_LAG > self._floor + FLOOR_STEP:
-                yield from self._raise_floor(self._version - FLOOR_LAG)
-
     def _rest(self) -> Call[None]:
         """In an empty queue, spare later listings the tombstones that remain above the floor."""
+        yield from self.tidy()
         is_quiet = self._scope.clock.monotonic() >= self._acknowledged_at + QUIET_SECONDS
         if is_quiet and self._tombstones >= QUIET_TOMBSTONES:
             yield from self._raise_floor(self._last_stamp + 1)
@@ -188,17 +219,16 @@ class QueueReader:
             self._floor = wanted if (yield from write).applied else self._floor
 
     def _first_records(self) -> Call[_Records]:
-        """Those with the lowest stamps, as many as a batch takes. It also moves ``_start``."""
+        """Those with the lowest stamps, as many as a batch takes."""
         pages = RecordPages(self._queue.records, self._start, size=BATCH_RECORDS_MAX)
         listed: list[RecordName] = []
         found: _Records = {}
         while not found and (listed or not pages.over):
-            listed = listed or (yield from pages.names())
+            listed = listed or self._unacknowledged((yield from pages.names()))
             count = _fitting(listed)
             found = yield from self._existing(listed[:count])
             del listed[:count]
         self._has_more = bool(listed) or not pages.over
-        self._start = max(self._start, min([self._floor, *(it.stamp for it in found)]))
         return found
 
     def _with_earlier(self, chosen: _Records) -> Call[_Records]:
@@ -220,9 +250,13 @@ class QueueReader:
             chosen = chosen | added
         return chosen
 
+    def _unacknowledged(self, names: list[RecordName]) -> list[RecordName]:
+        return [it for it in names if it not in self._undeleted]
+
     def _existing(self, names: list[RecordName]) -> Call[_Records]:
         """Those of the listed records that are committed. The read of one that is held waits for
         its transaction. A record never changes, so each is read once."""
+        names = self._unacknowledged(names)
         unread = {it: self._queue.parts_of(it) for it in names if it not in self._read}
         keys = [key for parts in unread.values() for key in parts]
         rows: dict[bytes, Any] = {}

@@ -75,6 +75,15 @@ class RecordName(NamedTuple):
     sample_bits: int
     is_copy: bool
 
+    def encode(self) -> bytes:
+        """Its bytes. The sort key has them as hexadecimal digits."""
+        return _NAME.pack(*self)
+
+    @classmethod
+    def decode(cls, data: bytes) -> RecordName:
+        """The inverse of ``encode``. Raises ``struct.error``."""
+        return cls._make(_NAME.unpack(data))
+
     @property
     def weight(self) -> int:
         """The bytes that it adds to the backlog."""
@@ -101,7 +110,7 @@ class QueuePosition(NamedTuple):
 
     def encode(self) -> bytes:
         """The value of its key."""
-        names = b"".join([_NAME.pack(*it) for it in self.done])
+        names = b"".join([it.encode() for it in self.done])
         head = _POSITION.pack(self.reader, self.start, len(self.done))
         return head + names.ljust(BATCH_RECORDS_MAX * _NAME.size, b"\0")
 
@@ -127,7 +136,7 @@ class RecordPages(RangePages):
     def names(self) -> Call[list[RecordName]]:
         """The next page. It may be empty."""
         keys = (yield from self._list(wall_ms=0)).sort_keys
-        return [RecordName._make(_NAME.unpack(bytes.fromhex(it.decode()))) for it in keys]
+        return [RecordName.decode(bytes.fromhex(it.decode())) for it in keys]
 
     def rest(self) -> Call[list[RecordName]]:
         """All further pages."""
@@ -202,10 +211,11 @@ class Feed:
         """Delete these records, with all their keys."""
         return delete_keys(self.scope, [key for it in records for key in queue.keys_of(it)])
 
-    def wake_followers(self, queues: Iterable[int] = ()) -> None:
-        """Tell the followers that these queues have news; without any, that they should look at
+    def wake_followers(self, records: Iterable[tuple[int, RecordName]] = ()) -> None:
+        """Name new records to the followers, each with its queue. Without any, they look at
         everything. Nobody waits for that, since a lost message only causes a delay."""
-        self.in_background(publish(self.scope, self.channel, sorted(queues), None))
+        news = [[number, name.encode()] for number, name in records]
+        self.in_background(publish(self.scope, self.channel, news, None))
 
     def in_background(self, call: Call[Any]) -> None:
         """Run a call on the process's scheduler, if that is open. It may fail unnoticed."""
@@ -235,4 +245,4 @@ def delete_keys(scope: Scope, names: list[bytes]) -> Call[None]:
 
 
 def _key_of(record: RecordName) -> bytes:
-    return _NAME.pack(*record).hex().encode()
+    return record.encode().hex().encode()

@@ -136,7 +136,7 @@ class CommitRecords:
         """After the commit, wake the followers, and check the bound if a sample was added."""
         for roster, feed in self._feeds.items():
             records = [it for it in self._records if it.feed.roster == roster]
-            feed.wake_followers([it.queue.number for it in records])
+            feed.wake_followers([(it.queue.number, it.name) for it in records])
             if any(it.name.sample_bits and not it.name.is_copy for it in records):
                 yield from bounds.check(feed)
 

@@ -1,4 +1,4 @@
-"""Wakes a follower when a writer says on the feed's channel that a queue has news.
+"""Wakes a follower when a writer says on the feed's channel that it has added records.
 
 A channel may lose messages, and a writer may die before it sends one. So this is only a hint, and
 the follower also polls now and then.
@@ -6,12 +6,15 @@ the follower also polls now and then.
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
-from typing import Final
+from operator import index
+from typing import Final, TypeAlias
 
 from dynamokv.api.channels.subscribed import Channels
-from dynamokv.api.indexes.index_catalog import QUEUES_MAX
+from dynamokv.api.feeds.queues import RecordName
 from dynamokv.api.plumbing.drivers import Future, settle
 from dynamokv.api.plumbing.polls.subscriptions import SILENT_SECONDS, PollSubscription
 from dynamokv.api.plumbing.sessions.scheduler import Action, Scheduler, Timer
@@ -19,8 +22,11 @@ from dynamokv.api.serializers.values import CBOR, decode_value
 from dynamokv.errors import DynamoKVError
 from dynamokv.wire.messages.channels import decode_message, is_message
 
-EVERYTHING: Final = -1
-"""In place of the number of a queue: the roster or catalog has changed, or messages are lost."""
+News: TypeAlias = tuple[int, RecordName] | None
+"""A record with the number of its queue. None says that anything may have changed."""
+
+NEWS_MAX: Final = 256
+"""Named records that wait for the follower. With more, it lists its queues."""
 
 
 class Wakeups:
@@ -31,7 +37,7 @@ class Wakeups:
         self.scheduler = scheduler
         self._channel = channel
         self._now = now
-        self._news: set[int] = set()
+        self._news: set[News] = set()
         self._waiting: dict[Future, Timer] = {}
         self._subscription: PollSubscription | None = None
         self._is_listening = self._is_closed = False
@@ -43,8 +49,8 @@ class Wakeups:
         subscription = self._subscription
         return subscription is not None and subscription.silence < SILENT_SECONDS
 
-    def take(self) -> set[int]:
-        """The queues that were named since the last call."""
+    def take(self) -> set[News]:
+        """What has arrived since the last call."""
         return {self._news.pop() for _ in range(len(self._news))}
 
     def wait(self, seconds: float, future: Future) -> Action:
@@ -59,7 +65,8 @@ class Wakeups:
     def on_state(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
         """A message has arrived, or the subscription stands, or it has a gap."""
         self._subscription = subscription
-        self._news.update(_queues_in(record) or [EVERYTHING])
+        news = _news_in(record) if len(self._news) < NEWS_MAX else []
+        self._news.update(news or [None])
         self._wake()
 
     def on_silence(self, seconds: float, why: str) -> None:
@@ -98,10 +105,9 @@ class Wakeups:
         self._wake()
 
 
-def _queues_in(record: bytes) -> list[int]:
-    """Those that a message names. Anyone can publish, so it may be anything."""
-    try:
-        named = decode_value(decode_message(record)[3], CBOR) if is_message(record) else None
-    except DynamoKVError:
-        return []
-    return [it for it in range(QUEUES_MAX) if it in named] if type(named) is list else []
+def _news_in(record: bytes) -> list[News]:
+    """The records that a message names. Anyone can publish, so it may be anything."""
+    with suppress(DynamoKVError, TypeError, ValueError, struct.error):
+        named = decode_value(decode_message(record)[3], CBOR) if is_message(record) else ()
+        return [(index(number), RecordName.decode(name)) for number, name in named]
+    return []
