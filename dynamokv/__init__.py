@@ -46,6 +46,7 @@ from dynamokv.errors import (
     DataDirLocked,
     DiskFull,
     DynamoKVError,
+    FeedGap,
     ForkedError,
     HandleError,
     Indeterminate,
@@ -106,6 +107,9 @@ if _typing.TYPE_CHECKING:
     from dynamokv.api.client import AsyncClient, Client, DistributedKVStore, connect
     from dynamokv.api.counters.asynchronous import AsyncCounterBucket
     from dynamokv.api.counters.blocking import CounterBucket
+    from dynamokv.api.feeds.backlogs import FeedInfo
+    from dynamokv.api.feeds.changes import Change
+    from dynamokv.api.feeds.followers import AsyncFollower, Follower
     from dynamokv.api.indexes.index_catalog import StoredIndex
     from dynamokv.api.indexes.index_checks import IndexReport
     from dynamokv.api.indexes.index_definitions import Index
@@ -212,6 +216,11 @@ __all__ = [  # noqa: RUF022  # In the order of ``sorted``, also the constant.
     "DynamoKVError",
     "Election",
     "Entry",
+    "AsyncFollower",
+    "Change",
+    "FeedGap",
+    "FeedInfo",
+    "Follower",
     "ForkedError",
     "HandleError",
     "Indeterminate",

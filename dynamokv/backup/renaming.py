@@ -1,7 +1,8 @@
 """Gives the rows of one bucket the name of another, for a restore beside the live bucket.
 
 Rules:
-    - The catalog of its indexes is renamed too. Their entries are built from the items.
+    - The catalog of its indexes is renamed too. Their entries are built from the items. Its feeds
+      stay behind, since their followers have copies of the live bucket.
     - A large entry gets parts of its own, under a new token. With shared parts, deleting the copy
       would destroy the live entry.
     - The new token follows from the old one, so a repeated restore writes the same rows.
@@ -20,7 +21,7 @@ from dynamokv.api.plumbing.calls import Scope
 from dynamokv.backup.reader import Row, head_of, token_in
 from dynamokv.bulk.atomic_writes import PART
 from dynamokv.bulk.changes import PARTS
-from dynamokv.bulk.definitions import CATALOGS
+from dynamokv.bulk.definitions import CATALOGS, without_feeds
 from dynamokv.records import record as records
 from dynamokv.records.keys import atomic_name, is_atomic_name, name_of, split_name
 
@@ -30,7 +31,7 @@ def renamed(rows: Iterable[Row], bucket: bytes, store: Internals) -> Iterator[Ro
     items = Internals(store.adapter_bucket(bucket))
     for name, record in rows:
         if name.startswith(CATALOGS):
-            yield catalog_name(items.scope), record
+            yield catalog_name(items.scope), without_feeds(name, record)
         elif name.startswith(PARTS):
             old = bytes.fromhex(token_in(name).decode())
             new = _token_for(old, bucket)

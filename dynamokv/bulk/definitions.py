@@ -8,7 +8,7 @@ entry with the definitions alone, which an import turns into such a row::
 Rules:
     - Only definitions count, and the names of dropped indexes. Other states and the versions mean
       nothing in another ring, or later.
-    - An export has no form for a drop, so it leaves those names out.
+    - An export has no form for a drop, so it leaves those names out. It has no feeds either.
 """
 
 from __future__ import annotations
@@ -16,10 +16,17 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dynamokv.api.atomic import calls as atomic_calls
-from dynamokv.api.indexes.index_catalog import IndexCatalog, StoredIndex, catalog_from, catalogs_of
+from dynamokv.api.indexes.index_catalog import (
+    FEED_MARK,
+    IndexCatalog,
+    StoredIndex,
+    catalog_from,
+    catalogs_of,
+)
 from dynamokv.api.indexes.index_definitions import Index
 from dynamokv.api.ordered.sort_keys import sort_key_parts
 from dynamokv.api.plumbing.calls import Key, Scope
+from dynamokv.bulk.ring_rows import single_version
 from dynamokv.errors import UsageError
 from dynamokv.records import record as records
 from dynamokv.records.keys import CATALOG_BUCKET, atomic_name
@@ -46,6 +53,17 @@ def definitions_in(name: bytes, record: bytes) -> tuple[Key, IndexCatalog]:
         case [str() | bytes() as bucket] if not str(bucket).startswith("dynamokv."):
             return bucket, catalog
     raise UsageError("the key of a catalog of indexes must name a bucket that is not reserved")
+
+
+def without_feeds(name: bytes, record: bytes) -> bytes:
+    """The record of a catalog's row for another bucket, which has never had its feeds."""
+    try:
+        catalog = definitions_in(name, record)[1]
+    except UsageError:
+        return record  # its restore says what is wrong
+    indexes = tuple(it for it in catalog.indexes if not it.name.startswith(FEED_MARK))
+    value = atomic_calls.encode(_SCOPE, IndexCatalog(catalog.version, indexes).as_value())
+    return single_version(time=1, value=value, expires_ms=0)
 
 
 def exported(index: StoredIndex) -> dict[str, Any]:

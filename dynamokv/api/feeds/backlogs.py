@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.api.feeds.queues import Feed, FeedQueue, RecordName, RecordPages
+from dynamokv.api.feeds.queues import Feed, FeedQueue, RecordList, RecordName, RecordPages
 from dynamokv.api.feeds.rosters import live_followers
 from dynamokv.api.indexes import index_catalog as catalogs
 from dynamokv.api.indexes.index_catalog import FeedState
@@ -131,5 +131,5 @@ def _amounts_in(feed: Feed, queue: FeedQueue) -> Call[list[_Amount]]:
     return amounts
 
 
-def _samples(samples: Scope, start: int) -> Call[list[RecordName]]:
+def _samples(samples: RecordList, start: int) -> Call[list[RecordName]]:
     return RecordPages(samples, start, size=limits.RANGE_ROWS_MAX).rest()

@@ -1,8 +1,8 @@
 """The keys of a feed in the atomic bucket ``dynamokv.feeds``, and what they hold.
 
 A feed has several *queues*, and all changes of a key go to the same one. A *record* has the changes
-of one transaction for one queue. Its name begins with a time, its *stamp*, so a queue is an ordered
-bucket. Each queue also has two keys for good:
+of one transaction for one queue. Its name begins with a time, its *stamp*, so a queue is a range
+of an ordered bucket. Each queue also has two keys for good:
 
     floor       no record with a lower stamp may commit any more
     position    who reads the queue, and what was acknowledged
@@ -19,7 +19,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from struct import Struct
 from typing import Any, Final
@@ -50,6 +50,10 @@ ROW_BYTES: Final = 256
 
 BATCH_RECORDS_MAX: Final = 128
 """Records of one queue in one batch. The position has room for their names."""
+
+QUEUES_TOGETHER: Final = 4
+"""Queues under one partition key. They have the same owners, so a commit holds their records in one
+request. A feed with more queues spreads over more members."""
 
 NOBODY: Final = bytes(8)
 """In place of the token of a follower."""
@@ -124,19 +128,30 @@ class QueuePosition(NamedTuple):
         return cls(reader, start, tuple(map(RecordName._make, names)))
 
 
+class RecordList(NamedTuple):
+    """The keys of an ordered bucket that consist of ``prefix`` and the name of a record."""
+
+    scope: Scope
+    prefix: str
+
+    def key_of(self, record: RecordName) -> bytes:
+        """The storage name."""
+        return self.scope.prefix + (self.prefix + record.encode().hex()).encode()
+
+
 class RecordPages(RangePages):
     """A listing of records or samples by their stamps, ``start <= stamp < stop``. It may also name
     some that are deleted, or whose transaction will be aborted."""
 
-    def __init__(self, scope: Scope, start: int, stop: int | None = None, *, size: int) -> None:
-        end = None if stop is None else f"{max(start, stop):016x}"
-        super().__init__(scope, start=f"{start:016x}", stop=end, limit=size)
-        self.over = stop is not None and stop <= start
+    def __init__(self, keys: RecordList, start: int, stop: int | None = None, *, size: int) -> None:
+        end = None if stop is None else f"{keys.prefix}{max(start, stop):016x}"
+        super().__init__(keys.scope, keys.prefix, f"{keys.prefix}{start:016x}", end, limit=size)
+        self._skipped = len(keys.prefix)
 
     def names(self) -> Call[list[RecordName]]:
         """The next page. It may be empty."""
         keys = (yield from self._list(wall_ms=0)).sort_keys
-        return [RecordName.decode(bytes.fromhex(it.decode())) for it in keys]
+        return [RecordName.decode(bytes.fromhex(it[self._skipped :].decode())) for it in keys]
 
     def rest(self) -> Call[list[RecordName]]:
         """All further pages."""
@@ -150,28 +165,30 @@ class FeedQueue:
     """The keys of one queue.
 
     Attributes:
-        records, samples, copy_samples: the ordered buckets with these.
+        records, samples, copy_samples: the lists of these.
         floor, position: storage names.
     """
 
-    def __init__(self, ordered: Callable[[str], Scope], number: int) -> None:
+    def __init__(self, scope: Scope, number: int) -> None:
         self.number = number
-        self.records, self._parts, self.samples, self.copy_samples, control = (
-            ordered(f"{number:x}{kind}") for kind in "rpsct"
+        self.records, self._parts, self.samples, self.copy_samples = (
+            RecordList(scope, f"{number:x}{kind}") for kind in "rpsc"
         )
-        self.floor = control.name("floor")
-        self.position = control.name("position")
+        self.floor = scope.name(f"{number:x}-floor")
+        self.position = scope.name(f"{number:x}-position")
 
     def parts_of(self, record: RecordName) -> list[bytes]:
         """The storage names of the keys with a record's changes."""
-        key = _key_of(record)
         further = range(1, (record.size - 1) // PART_BYTES + 1)
-        return [self.records.prefix + key, *(self._parts.prefix + key + b"%x" % n for n in further)]
+        return [
+            self.records.key_of(record),
+            *(self._parts.key_of(record) + b"%x" % it for it in further),
+        ]
 
     def keys_of(self, record: RecordName) -> list[bytes]:
         """``parts_of``, and then the record's sample if it has one."""
         samples = self.copy_samples if record.is_copy else self.samples
-        sample = [samples.prefix + _key_of(record)] if record.sample_bits else []
+        sample = [samples.key_of(record)] if record.sample_bits else []
         return self.parts_of(record) + sample
 
 
@@ -194,9 +211,10 @@ class Feed:
         stem += f"{stored.id:016x}"
         self.scope = HeldKeys(ask, rows, until=0).scope
         self.queues = [
-            FeedQueue(lambda it: rows.ordered(stem + it), number) for number in range(stored.queues)
+            FeedQueue(rows.ordered(f"{stem}{number // QUEUES_TOGETHER}"), number)
+            for number in range(stored.queues)
         ]
-        self.roster = rows.ordered(stem).name("roster")
+        self.roster = rows.ordered(f"{stem}0").name("roster")
         self.channel = name_of(FEED_BUCKET, stem.encode())
 
     def queue_of(self, item: bytes) -> FeedQueue:
@@ -242,7 +260,3 @@ def delete_keys(scope: Scope, names: list[bytes]) -> Call[None]:
     for at in range(0, len(names), limits.BATCH_ITEMS_MAX):
         part = dict.fromkeys(names[at : at + limits.BATCH_ITEMS_MAX], PLAIN)
         all_done((yield from ask_all(ask, scope, part, Action.WRITE, None)))
-
-
-def _key_of(record: RecordName) -> bytes:
-    return record.encode().hex().encode()
