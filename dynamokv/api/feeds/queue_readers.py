@@ -22,8 +22,6 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from contextlib import suppress
-from graphlib import TopologicalSorter
-from itertools import islice
 from typing import Any, Final, TypeAlias
 
 import cbor2
@@ -293,11 +291,15 @@ def _first_in_order(records: _Records) -> list[RecordName]:
     """As many records as a position can name, none without the earlier changes of its keys."""
     if len(records) <= BATCH_RECORDS_MAX:
         return [*records]
-    sorter = TopologicalSorter[RecordName](dict.fromkeys(records, ()))
+    earlier: dict[RecordName, set[RecordName]] = {name: set() for name in records}
     last: dict[bytes, RecordName] = {}
     holds = {(it._order[0], it._item, name) for name, found in records.items() for it in found}
     for _, item, name in sorted(holds):
         if item in last:
-            sorter.add(name, last[item])
+            earlier[name].add(last[item])
         last[item] = name
-    return [*islice(sorter.static_order(), BATCH_RECORDS_MAX)]
+    # This is a topological sort. Transactions are serial, so some record is always ready.
+    first: set[RecordName] = set()
+    while len(first) < BATCH_RECORDS_MAX:
+        first.add(next(name for name, it in earlier.items() if name not in first and it <= first))
+    return sorted(first)

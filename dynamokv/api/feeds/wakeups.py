@@ -16,7 +16,7 @@ from typing import Final, TypeAlias
 from dynamokv.api.channels.subscribed import Channels
 from dynamokv.api.feeds.queues import RecordName
 from dynamokv.api.plumbing.drivers import Future, settle
-from dynamokv.api.plumbing.polls.subscriptions import SILENT_SECONDS, PollSubscription
+from dynamokv.api.plumbing.polls.subscriptions import CHANNEL_HOLD_SECONDS_MAX, PollSubscription
 from dynamokv.api.plumbing.sessions.scheduler import Action, Scheduler, Timer
 from dynamokv.api.serializers.values import CBOR, decode_value
 from dynamokv.errors import DynamoKVError
@@ -47,7 +47,7 @@ class Wakeups:
     def is_reliable(self) -> bool:
         """Whether the ring has lately confirmed the subscription."""
         subscription = self._subscription
-        return subscription is not None and subscription.silence < SILENT_SECONDS
+        return subscription is not None and not subscription.silence
 
     def take(self) -> set[News]:
         """What has arrived since the last call."""
@@ -82,7 +82,9 @@ class Wakeups:
         if not (self._is_listening or self._is_closed or self.scheduler.closed):
             self._is_listening = True
             self.scheduler.on_close[self._close] = None
-            Channels.of(self.scheduler, self._now).listen(self._channel, self)
+            # With the usual hold time, the polls of an idle follower would cost 1 % of a core.
+            channels = Channels.of(self.scheduler, self._now)
+            channels.listen(self._channel, self, CHANNEL_HOLD_SECONDS_MAX)
 
     def _wait(self, seconds: float, future: Future) -> None:
         self._listen()

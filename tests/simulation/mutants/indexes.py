@@ -208,8 +208,8 @@ INDEXES = (
         "a restore forgets the drop of a bucket's last index",
         Edit(
             "dynamokv.bulk.ring_indexes:RingIndexes._store_definitions",
-            "if known and not",
-            "if wanted and not",
+            "if (known or feeds) and not",
+            "if (wanted or feeds) and not",
         ),
         "catalogs",
     ),

@@ -63,7 +63,7 @@ class SharedName:
     def add(self, listener: Listener, hold: float) -> None:
         """Begin to report to a listener."""
         self._queued[listener] = None
-        if hold < HOLD_SECONDS:
+        if hold != HOLD_SECONDS:
             self._holds[listener] = hold
         self._resubscribe()
 

@@ -43,6 +43,9 @@ some seconds at this number."""
 HOLD_SECONDS: Final = 0.5
 """For how long the member keeps a poll waiting, unless a subscription asks for less."""
 
+CHANNEL_HOLD_SECONDS_MAX: Final = 2.0
+"""A listener of a channel may ask for this much, if it can bear to notice a fault later."""
+
 CHECK_SECONDS: Final = 0.25
 """Time between two checks for subscriptions that are not confirmed."""
 
@@ -126,6 +129,7 @@ class Subscriptions:
         self.why_silent = ""
         self._scheduler = scheduler
         self.now = now
+        self._hold_max = CHANNEL_HOLD_SECONDS_MAX if kind is PollKind.CHANNELS else HOLD_SECONDS
         self._poller = Poller(kind, scheduler.rng)
         self._last_handle = 0
         self._all: dict[int, PollSubscription] = {}
@@ -160,7 +164,7 @@ class Subscriptions:
                 "subscribed channels: close those that are no longer needed"
             )
         self._last_handle = handle = self._last_handle + 1
-        subscription = PollSubscription(self, handle, min(hold, HOLD_SECONDS), subscriber)
+        subscription = PollSubscription(self, handle, min(hold, self._hold_max), subscriber)
         self._all[handle] = self._behind[handle] = subscription
         self._unreported.add(handle)
         self._holds[subscription.hold] += 1
@@ -273,7 +277,8 @@ class Subscriptions:
 
     def _check(self) -> None:
         """Tell the subscribers whose confirmations are overdue."""
-        oldest = self.now() - SILENT_SECONDS
+        patience = max(1.0, min(self._holds, default=0.0) / HOLD_SECONDS)
+        oldest = self.now() - SILENT_SECONDS * patience
         suspects = self._all if self.confirmed < oldest else self._behind
         silent = [it for it in suspects.values() if it.confirmed < oldest]
         for subscription in set(self._silent).difference(silent):
