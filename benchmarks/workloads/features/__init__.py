@@ -93,12 +93,14 @@ class Counts:
     """In each of up to `rounds`, each caller has a turn of `turn` seconds, or up to three times as
     long for 20 calls. A case begins no round after `seconds`. The first of several rounds only
     warms up. Before a case, the stores are watched for 0.1 s until they are quiet, at most
-    `watches` times. No size exceeds `largest`."""
+    `watches` times. New stores `rest` for some seconds, because a new client borrows nothing.
+    No size exceeds `largest`."""
 
     rounds: int = 4
     turn: float = 0.05
     seconds: float = 2.5
     watches: int = 12
+    rest: float = 4.0
     seed: int = 0
     largest: int = 1_000_000
     interfaces: Sequence[str] = INTERFACES
@@ -110,7 +112,7 @@ class Counts:
 
 
 FULL: Final = Counts()
-QUICK: Final = Counts(rounds=1, turn=0.0, watches=1, largest=3)
+QUICK: Final = Counts(rounds=1, turn=0.0, watches=1, rest=0.0, largest=3)
 
 
 def chosen(counts: Counts) -> list[Case]:
@@ -161,6 +163,7 @@ async def _start(stack: contextlib.AsyncExitStack, counts: Counts) -> stage.Stag
         for name, it in processes.items()
     )
     stores = dict(zip(processes, await asyncio.gather(*starts), strict=True))
+    await asyncio.sleep(counts.rest)
     return stage.Stage(
         stores, stage.Pace(counts.rounds, counts.turn, counts.seconds, counts.watches), counts.seed
     )

@@ -52,6 +52,7 @@ class Case:
         calls_max: the most calls of a turn.
         size_max: the largest size that a seed may draw.
         in_mean: it is one of the 111 cases whose geometric mean has a target.
+        rereads: it reads the same keys again and again, so a client can borrow them.
     """
 
     feature: str
@@ -61,6 +62,7 @@ class Case:
     calls_max: int = 1_000_000
     size_max: int = 1_000_000
     in_mean: bool = True
+    rereads: bool = False
 
     @property
     def name(self) -> str:

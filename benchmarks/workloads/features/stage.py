@@ -23,6 +23,9 @@ from dynamokv.bench.child import Child, Processes
 SETTLE_SECONDS: Final = 0.015
 """In this time after a turn, the last replica finishes its work."""
 
+BORROWING_TURNS: Final = 10
+"""A loan takes a few turns to begin. Without this lead, chance would decide whether it counts."""
+
 SET_UP_ATTEMPTS: Final = 3
 COST_MIN: Final = 0.1
 """In microseconds. Less the idle rate, a very short turn could cost nothing."""
@@ -102,6 +105,8 @@ class Stage:
         order = sorted(players, key=lambda player: player[1])
         turns = defaultdict[tuple[str, str], list[float]](list)
         await self._meter.wait_until_quiet()
+        if case.rereads:
+            await self._borrow(order, case)
         deadline = time.monotonic() + self._pace.seconds
         for _ in range(self._pace.rounds):
             for player in order:
@@ -129,6 +134,12 @@ class Stage:
                 if result.is_lacking:
                     return {}
         return ready
+
+    async def _borrow(self, players: Sequence[tuple[str, str]], case: Case) -> None:
+        """Let the rings' clients read until they have their loans."""
+        clients = (it for it in players if it[0] != REDIS and it[1].startswith("client"))
+        seconds = BORROWING_TURNS * self._pace.turn
+        await asyncio.gather(*(self._perform(*it, case, Caller.turn, seconds) for it in clients))
 
     async def _turn(self, store: str, interface: str, case: Case, prepares: bool) -> float | None:
         """The microseconds of CPU time of one call, unless it has failed."""

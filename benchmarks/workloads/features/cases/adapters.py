@@ -53,7 +53,9 @@ def rate_limit(scene: Scene) -> Play:
 
 
 CASES: Final = (
-    *cases("django-get_many django-set_many", [10, 1000], django_cache, interfaces=BLOCKING),
-    *cases("django-get django-set", [100, 100_000], django_cache, interfaces=BLOCKING),
+    *cases("django-get_many", [10, 1000], django_cache, interfaces=BLOCKING, rereads=True),
+    *cases("django-set_many", [10, 1000], django_cache, interfaces=BLOCKING),
+    *cases("django-get", [100, 100_000], django_cache, interfaces=BLOCKING, rereads=True),
+    *cases("django-set", [100, 100_000], django_cache, interfaces=BLOCKING),
     *cases("limits-fixed-window limits-moving-window", [], rate_limit, interfaces=CLIENT),
 )

@@ -75,7 +75,7 @@ def clear(scene: Scene) -> Play:
 
 CASES: Final = (
     *cases("batch_put atomic-batch_put", [10, 10_000], batch_put),
-    *cases("batch_get atomic-batch_get", [10, 10_000], batch_get),
+    *cases("batch_get atomic-batch_get", [10, 10_000], batch_get, rereads=True),
     *cases("keys", [1000, 50_000], list_keys),
     *cases("items", [1000, 50_000], list_items),
     *cases("estimated_count", [1000, 50_000], estimated_count),

@@ -134,6 +134,6 @@ CASES: Final = (
     *cases("transaction", [2, 50], transaction, size_max=100),
     *cases("publish", [100, 100_000], publish),
     *cases("watch", [100, 100_000], watch),
-    *cases("cached-hit", [100, 100_000], cached_hit),
+    *cases("cached-hit", [100, 100_000], cached_hit, rereads=True),
     *cases("cached-miss", [100, 100_000], cached_miss),
 )

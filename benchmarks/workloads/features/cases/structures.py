@@ -173,9 +173,9 @@ def indexed_puts_at_once(scene: Scene) -> Steps[Play]:
 
 
 CASES: Final = (
-    *cases("set-get", [10, 10_000], set_get, size_max=12_000),
+    *cases("set-get", [10, 10_000], set_get, rereads=True, size_max=12_000),
     *cases("set-add", [10, 10_000], set_change, size_max=12_000),
-    *cases("set-contains", [10, 10_000], set_contains, size_max=12_000),
+    *cases("set-contains", [10, 10_000], set_contains, rereads=True, size_max=12_000),
     *cases("ordered-range atomic-ordered-range", [100, 10_000], ordered_range),
     *cases("ordered-put", [100, 10_000], ordered_put),
     *cases("ordered-page", [100, 10_000], ordered_page),

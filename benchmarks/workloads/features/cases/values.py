@@ -137,11 +137,11 @@ def counter_get(scene: Scene) -> Steps[Play]:
 
 CASES: Final = (
     *cases("put-bytes atomic-put-bytes", [100, 100_000, 1_000_000], put),
-    *cases("get-bytes atomic-get-bytes", [100, 100_000, 1_000_000], get),
+    *cases("get-bytes atomic-get-bytes", [100, 100_000, 1_000_000], get, rereads=True),
     *cases("put-dict", [5, 2000], put),
-    *cases("get-dict", [5, 2000], get),
+    *cases("get-dict", [5, 2000], get, rereads=True),
     *cases("put-dataclass put-pydantic", [1, 500], put),
-    *cases("get-dataclass get-pydantic", [1, 500], get),
+    *cases("get-dataclass get-pydantic", [1, 500], get, rereads=True),
     *cases("get-unread atomic-get-unread", [100, 100_000], get_unread, calls_max=UNREAD_IN_A_TURN),
     *cases("get-missing atomic-get-missing", [], get_missing),
     *cases("update atomic-update", [5, 2000], update),
@@ -151,5 +151,5 @@ CASES: Final = (
     *cases("atomic-incr", [], incr),
     *cases("atomic-incr-request", [], incr_once, in_mean=False),
     *cases("counter-incr", [], counter_incr),
-    *cases("counter-get", [], counter_get),
+    *cases("counter-get", [], counter_get, rereads=True),
 )
