@@ -13,6 +13,8 @@ Rules:
     - An item that the class cannot read proves nothing. A later class may have written it.
     - If the class reads only some items otherwise than they are stored, those are to blame. It may
       then rewrite them, but neither query nor bring a new value into a unique index.
+    - A writer without a class, or with a wider one than the first, may store other types. So each
+      of its values is checked: a UUID as text would hide from queries, and be taken twice.
 """
 
 from __future__ import annotations
@@ -26,10 +28,11 @@ from typing import Any, Final
 from dynamokv import errors
 from dynamokv.api.atomic import calls
 from dynamokv.api.atomic.ranges import contents_of
-from dynamokv.api.indexes.class_outlines import ClassOutline, FirstOutline, kind_of, outline_of
+from dynamokv.api.indexes.class_outlines import ANY, ClassOutline, FirstOutline, kind_of, outline_of
 from dynamokv.api.indexes.index_catalog import StoredIndex, catalog_in, catalog_name
 from dynamokv.api.indexes.index_definitions import keys_in
 from dynamokv.api.indexes.index_entries import IndexEntries
+from dynamokv.api.indexes.query_hints import in_other_types
 from dynamokv.api.listings.listing import Pages
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.key_errors import describe_key
@@ -39,6 +42,7 @@ from dynamokv.api.transactions.commit import run_step
 from dynamokv.api.transactions.workspace import Workspace
 from dynamokv.records.keys import split_name
 from dynamokv.util.classes import NamedTuple
+from dynamokv.util.interrupts import ignoring
 
 SAMPLE_ITEMS: Final = 32
 CREATION_SAMPLE_ITEMS: Final = 256
@@ -71,11 +75,13 @@ class TrialResult(NamedTuple):
     Attributes:
         problem: the text of the error for a query, and for any other write than ``writes``.
         is_final: the trial had enough to go by, and passed. Any other is repeated now and then.
+        kinds: those of the first class, if the bucket object may store others.
     """
 
     problem: str = ""
     writes: AllowedWrites = AllowedWrites.ALL
     is_final: bool = False
+    kinds: dict[str, list[str]] | None = None
 
 
 def checked_outline(entries: IndexEntries) -> ClassOutline | None:
@@ -95,6 +101,38 @@ def run_trial(
     if entries.index.key is None or not stored.is_complete:
         return TrialResult(is_final=True)
     return (yield from _try_function(session, entries, stored, size))
+
+
+def find_kinds(entries: IndexEntries, _session: Access) -> Call[TrialResult]:
+    """The trial of a bucket object without a class, on an index by fields."""
+    unknown = ClassOutline({".".join(path): [ANY] for path in entries.index._paths}, [], [], [])
+    first = yield from FirstOutline(entries.items, entries.index.name).read(unknown)
+    return TrialResult(is_final=True, kinds=first.kinds if first else None)
+
+
+def check_kinds(
+    entries: IndexEntries, kinds: dict[str, list[str]], item: bytes, before: bytes, after: bytes
+) -> None:
+    """Raise ``UsageError`` if a write gives an item a key that the index has as another kind."""
+    for path, key in _keys_by_path(entries, after):
+        if ANY in (known := kinds[path]) or kind_of(key) in (ANY, *known):
+            continue
+        is_disguised = any(kind_of(it) in known for it in in_other_types(key))
+        if is_disguised and (path, key) not in _keys_by_path(entries, before):
+            raise errors.UsageError(
+                f"{describe_key(item)} has the field {path!r} as {kind_of(key)}, while "
+                f"{entries.index} has it as {' or '.join(known)}, so nothing was written: convert "
+                "the value. To change the type, add a new field with a new index"
+            )
+
+
+def _keys_by_path(entries: IndexEntries, content: bytes) -> list[tuple[str, Any]]:
+    """The keys that a content has in an index by fields; none if it is odd or empty."""
+    paths = [".".join(it) for it in entries.index._paths]
+    with ignoring(errors.SerializationError, TypeError, ValueError):
+        pairs = keys_in(entries.index, calls.decode(entries.scope, content))
+        return [it for first, rest in pairs for it in zip(paths, (first, *rest), strict=True)]
+    return []
 
 
 def _outline(entries: IndexEntries) -> ClassOutline | None:
@@ -142,6 +180,8 @@ def _try_class(
     if not first and (path := own.retyped(kinds := _kinds_in(entries, items))):
         return _retyped(entries, own, kinds, path)
     result = _compare_readings(entries, items)
+    if first and any(not {*it} <= {*first.kinds[path]} for path, it in own.kinds.items()):
+        result = result._replace(kinds=first.kinds)
     if not first and result.writes is not AllowedWrites.NONE:
         try:
             if not (yield from key.save(own)):
@@ -168,9 +208,8 @@ def _kinds_in(entries: IndexEntries, items: dict[bytes, bytes]) -> dict[str, lis
     kinds = {".".join(path): set[str]() for path in entries.index._paths}
     for item, content in items.items():
         if entries.present_entries(item, content):
-            for first, rest in keys_in(entries.index, calls.decode(entries.scope, content)):
-                for path, key in zip(entries.index._paths, (first, *rest), strict=True):
-                    kinds[".".join(path)].add(kind_of(key))
+            for path, key in _keys_by_path(entries, content):
+                kinds[path].add(kind_of(key))
     return {path: sorted(it) for path, it in kinds.items()}
 
 

@@ -44,7 +44,13 @@ from dynamokv.api.indexes.index_entries import (
     whole_bucket,
 )
 from dynamokv.api.indexes.index_traces import has_entries
-from dynamokv.api.indexes.index_trials import AllowedWrites, TrialResult, run_trial
+from dynamokv.api.indexes.index_trials import (
+    AllowedWrites,
+    TrialResult,
+    check_kinds,
+    find_kinds,
+    run_trial,
+)
 from dynamokv.api.plumbing.atomic_request import TO_PREFIX_BYTES
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.held_keys import REQUEST_SECONDS_MIN
@@ -181,8 +187,7 @@ class IndexUpkeep:
             if after.content and after.version != space[item].version:
                 if after.content.startswith(UNFIT):
                     raise _unfit(item, after.content)
-                if stored.was_declared or type(self._scope.serializer) is TypedSerializer:
-                    self._check_value(entries, stored, item, space[item].content, after.content)
+                self._check_value(entries, stored, item, space[item].content, after.content)
             changes |= entries.changes(space, item, after, is_complete=is_complete)
         if feeds := self.known.feeds:
             # This also reads the old value, which a put without a condition has not needed.
@@ -224,6 +229,10 @@ class IndexUpkeep:
         result = TrialResult()
         if type(scope.serializer) is TypedSerializer:
             result = self._result((stored, scope.serializer.value_type))
+        elif entries.index.key is None:
+            result = self._result((stored, None))
+        if result.kinds:
+            check_kinds(entries, result.kinds, item, before, after)
         if result.writes is AllowedWrites.ALL and not stored.awaits_rebuild:
             return
         old, new = (entries.present_entries(item, it) for it in (before, after))
@@ -254,7 +263,7 @@ class IndexUpkeep:
                 raise errors.UsageError(problem)
 
     def _result(self, subject: Hashable) -> TrialResult:
-        """That of the trial of a declared name, or of a pair of an index and a class."""
+        """That of the trial of a declared name, or of a pair of an index and a class or None."""
         if (result := self._results.get(subject)) is not None:
             return result
         result, until = self._scope.catalogs.trials.get((self._prefix, subject), (None, 0))
@@ -278,11 +287,13 @@ class IndexUpkeep:
                     yield from self._try(
                         index.name, partial(find_entries, index.name), doubts_problems
                     )
-            if type(typed := scope.serializer) is TypedSerializer:
-                for kept, stored, _ in self._kept():
+            for kept, stored, _ in self._kept():
+                if type(typed := scope.serializer) is TypedSerializer:
                     entries = IndexEntries(kept.index, scope)  # with this bucket object's class
                     start = partial(run_trial, entries=entries, stored=stored)
                     yield from self._try((stored, typed.value_type), start, doubts_problems)
+                elif kept.index.key is None:
+                    yield from self._try((stored, None), partial(find_kinds, kept), False)
         except (errors.ReadFailed, errors.Indeterminate) as error:
             raise errors.Unavailable(*error.args) from None  # of a write: nothing was written
         return len(self._results) > count

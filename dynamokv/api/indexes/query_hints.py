@@ -170,11 +170,12 @@ def _is_encoded_twice(encoded: str) -> bool:
 def _lookalikes(parts: tuple[Any, ...]) -> Iterator[tuple[Any, ...]]:
     yield from (parts[:length] for length in range(1, len(parts)))
     for at, part in enumerate(parts):
-        for other in _in_other_types(part):
+        for other in in_other_types(part):
             yield (*parts[:at], other, *parts[at + 1 :])
 
 
-def _in_other_types(part: object) -> Iterator[object]:
+def in_other_types(part: object) -> Iterator[object]:
+    """The same value as text, or the values that a text stands for."""
     if isinstance(part, bytes):
         yield part.decode(errors="replace")
     elif isinstance(part, date):

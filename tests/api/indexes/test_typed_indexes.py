@@ -313,3 +313,42 @@ def test_the_golden_bytes_of_an_outline(simulated, key):
     [line] = (ROOT / "tests" / "golden" / "class-outline-v1.txt").read_text().splitlines()
     outline = simulated[0].atomic("dynamokv.builds")[sort_key(key, "i") + "class"]
     assert outline == cbor2.loads(bytes.fromhex(line.split()[1])[1:])
+
+
+@pytest.mark.parametrize(
+    ("first", "stored", "writer", "other"),
+    [
+        (UUID, UUID(int=7), None, str(UUID(int=7))),
+        (int, 7, None, "7"),
+        (str, str(UUID(int=7)), None, UUID(int=7)),
+        (str, str(UUID(int=7)), dict[str, UUID | str], UUID(int=7)),
+        (str, "7", dict[str, Any], 7),
+    ],
+)
+def test_a_value_is_not_taken_again_as_another_type(simulated, key, first, stored, writer, other):
+    devices = indexed(simulated[0], key, [EMAIL], type=dict[str, first])
+    devices["old"] = {"email": stored}
+    others = simulated[0].atomic(key, type=writer)
+    with pytest.raises(UsageError, match="convert the value"):
+        others["new"] = {"email": other}
+    with pytest.raises(UniqueViolation):
+        others["new"] = {"email": stored}
+    others["old"] = {"email": stored, "note": "it may write the index's type"}
+    assert [*others.keys()] == ["old"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (datetime, datetime.fromisoformat("2027-01-05T09:00")),
+        (Annotated[UUID, PlainSerializer(str)], UUID(int=7)),
+        (int | str, "7"),
+        (Path, Path("7")),
+    ],
+)
+def test_a_writer_without_a_class_may_copy_what_the_class_stores(simulated, key, kind, value):
+    typed = indexed(simulated[0], key, [Index("i", field="at")], type=dict[str, kind])
+    typed["a"] = {"at": value}
+    plain = simulated[0].atomic(key)
+    plain["b"] = plain["a"]
+    assert typed["b"] == {"at": value}
