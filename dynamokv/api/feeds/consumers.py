@@ -116,7 +116,6 @@ class FeedConsumer:
         roster = self.roster
         if is_full or self._scope.clock.monotonic() >= roster.due:
             yield from self._rebalance()
-            is_full = True
         readers = [self._readers[it] for it in sorted(roster.assigned)]
         for reader in readers:
             reader.is_behind |= is_full
@@ -159,6 +158,8 @@ class FeedConsumer:
 
     def _rebalance(self) -> Call[None]:
         yield from self.roster.refresh()
+        for reader in self._readers:
+            reader.is_behind |= not reader.has_queue  # its last reader may be gone now
         others = [it for at, it in enumerate(self._readers) if at not in self.roster.assigned]
         yield from together([it.hand_over() for it in others if it.has_queue])
 

@@ -38,7 +38,7 @@ from dynamokv.util.logs import get_logger
 
 T = TypeVar("T")
 
-POLL_SECONDS: Final = 5.0
+POLL_SECONDS: Final = 10.0
 """Time between two full polls. It bounds the delay if a writer dies before it wakes anyone."""
 
 DEAF_POLL_SECONDS: Final = 0.25

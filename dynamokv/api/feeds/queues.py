@@ -55,6 +55,9 @@ QUEUES_TOGETHER: Final = 4
 """Queues under one partition key. They have the same owners, so a commit holds their records in one
 request. A feed with more queues spreads over more members."""
 
+WAKE_SECONDS: Final = 1.0
+"""The timeout of a message to the followers. With more, a silent owner would let them pile up."""
+
 NOBODY: Final = bytes(8)
 """In place of the token of a follower."""
 
@@ -233,7 +236,7 @@ class Feed:
         """Name new records to the followers, each with its queue. Without any, they look at
         everything. Nobody waits for that, since a lost message only causes a delay."""
         news = [[number, name.encode()] for number, name in records]
-        self.in_background(publish(self.scope, self.channel, news, None))
+        self.in_background(publish(self.scope, self.channel, news, WAKE_SECONDS))
 
     def in_background(self, call: Call[Any]) -> None:
         """Run a call on the process's scheduler, if that is open. It may fail unnoticed."""

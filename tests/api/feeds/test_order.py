@@ -37,7 +37,7 @@ def test_the_change_of_a_writer_that_dies_after_its_commit_arrives(client, order
     with orders.changes("search") as follower:
         assert follower.get(1) == []
         SteppedCaller(client, lambda tx: tx[orders].put("a", 1)).before(COMMIT).advance()
-        assert story(follower.get(6)) == {"a": [(None, 1)]}
+        assert story(follower.get()) == {"a": [(None, 1)]}
 
 
 def test_the_order_is_that_of_versions_also_through_a_delete(orders, monkeypatch):
