@@ -246,6 +246,11 @@ class FeedGap(DynamoKVError):
     feed_id: int | None = None
 
 
+class UnfinishedIndex(IndexNotReady, UsageError):
+    """An ``IndexNotReady`` that waiting does not cure: the index was never created, has to be built
+    again, or cannot take some items. Correct those, and call ``create_index``."""
+
+
 class UniqueViolation(DynamoKVError):
     """Another item has the same keys in a unique index. Nothing was written.
 

@@ -24,11 +24,11 @@ from dynamokv import (
     IndexReport,
     Overloaded,
     QuorumError,
+    UnfinishedIndex,
     UniqueViolation,
     UsageError,
 )
 from dynamokv.api.for_adapters.internals import Internals
-from dynamokv.api.indexes.index_entries import UnfinishedIndex
 from dynamokv.api.ordered.sort_keys import is_sort_key, sort_key_parts
 from dynamokv.api.plumbing.calls import Key
 from dynamokv.api.serializers.key_names import shown

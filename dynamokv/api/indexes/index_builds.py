@@ -36,7 +36,7 @@ from dynamokv.api.indexes import index_catalog as catalogs
 from dynamokv.api.indexes.index_catalog import IndexCatalog
 from dynamokv.api.indexes.index_checkpoints import BuildCheckpoint, SharedCheckpoint
 from dynamokv.api.indexes.index_checks import IndexCheck, IndexReport, Progress, changed_meanwhile
-from dynamokv.api.indexes.index_entries import MARGIN_MS, FoundIndex, UnfinishedIndex
+from dynamokv.api.indexes.index_entries import MARGIN_MS, FoundIndex
 from dynamokv.api.indexes.index_queries import keys_of
 from dynamokv.api.indexes.settled_items import STEP_ITEMS, SettledItems
 from dynamokv.api.listings.listing import Pages
@@ -279,10 +279,10 @@ class IndexBuild(IndexCheck):
             start = page.following
         return [row[ROW_PREFIX_BYTES:] for row, head in heads.items() if now.get(row) != head]
 
-    def _incomplete(self) -> UnfinishedIndex:
+    def _incomplete(self) -> errors.UnfinishedIndex:
         """The error for the odd items that it has met."""
         count = self._tally.counts["odd"]
-        return UnfinishedIndex(
+        return errors.UnfinishedIndex(
             f"the index {self._stored.name!r} stays unfinished, because it cannot take {count:,} "
             f"of the items. For example, {next(iter(self._tally.left_out.values()))}. Then call "
             "create_index() again. check_index() names more of them, and drop_index() gives the "

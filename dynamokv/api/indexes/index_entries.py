@@ -62,10 +62,6 @@ NO_ENTRY: Final = KeyCopy(version=1)
 provisional, and the commit gives the real one."""
 
 
-class UnfinishedIndex(errors.IndexNotReady, errors.UsageError):
-    """An index is not ready, and waiting does not help: the application has to act."""
-
-
 class IndexEntries:
     """The entries of one index of one bucket. Items and entries are given by their storage names.
 
@@ -256,11 +252,11 @@ def index_in(catalog: IndexCatalog, scope: Scope, name: str) -> FoundIndex:
     declared = next((it for it in scope.indexes if it.name == name), None)
     stored = catalog.named(name)
     if stored is None or stored.is_dropped:
-        kind = UnfinishedIndex if declared else errors.UsageError
+        kind = errors.UnfinishedIndex if declared else errors.UsageError
+        others = ", ".join(repr(it.name) for it in catalog.stored)
         raise kind(
-            f"the bucket {scope.bucket!r} has the indexes {[it.name for it in catalog.stored]}, "
-            f"and not {name!r}: call create_index(), which is also the only way to bring back one "
-            "that was dropped"
+            f"the bucket {scope.bucket!r} has no index {name!r}{others and f', only {others}'}: "
+            "call create_index(), which is also the only way to bring back one that was dropped"
         )
     check_declaration(declared, stored, scope)
     return FoundIndex(IndexEntries(stored.definition or declared, scope), stored)  # type: ignore[arg-type]

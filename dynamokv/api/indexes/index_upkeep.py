@@ -38,7 +38,6 @@ from dynamokv.api.indexes.index_catalog import IndexCatalog, StoredIndex, load
 from dynamokv.api.indexes.index_definitions import Index
 from dynamokv.api.indexes.index_entries import (
     IndexEntries,
-    UnfinishedIndex,
     check_declaration,
     check_serializer,
     whole_bucket,
@@ -237,7 +236,7 @@ class IndexUpkeep:
             return
         old, new = (entries.present_entries(item, it) for it in (before, after))
         if stored.awaits_rebuild and new - old:
-            raise UnfinishedIndex(
+            raise errors.UnfinishedIndex(
                 f"the unique index {stored.name!r} of the bucket {scope.bucket!r} takes no new "
                 "value until it is built again after a restore or a loss of data, so "
                 f"{describe_key(item)} was not written: call create_index()"
@@ -398,9 +397,9 @@ class IndexUpkeep:
             catalogs.pop(self._prefix, None)
 
 
-def _not_created(index: Index, scope: Scope) -> UnfinishedIndex:
+def _not_created(index: Index, scope: Scope) -> errors.UnfinishedIndex:
     risk = "could take a unique value twice" if index.unique else "would pass its entries by"
-    return UnfinishedIndex(
+    return errors.UnfinishedIndex(
         f"the bucket {scope.bucket!r} declares the index {index.name!r}, which the ring does not "
         f"store, so a write {risk}, and was refused: call create_index(). If a later deploy does "
         "that, declare it with staged=True until then"

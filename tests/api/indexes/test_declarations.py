@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import dynamokv
-from dynamokv import Index, IndexNotReady, UniqueViolation, UsageError, backup
+from dynamokv import Index, IndexNotReady, UnfinishedIndex, UniqueViolation, UsageError, backup
 from dynamokv.testing import Ring
 from tests.api.indexes.test_indexed_writes import Operator
 from tests.support.indexed import indexed, put_as_declared
@@ -153,3 +153,12 @@ def test_a_full_ring_drops_an_index_and_creates_none(tmp_path, on_disk):
             kv.atomic("users").create_index(Index("email", field="email"))
         assert users.drop_index("city", timeout=30)
         assert (users.indexes(), kv.atomic("dynamokv.indexes").estimated_count()) == ([], 0)
+
+
+def test_the_error_for_a_missing_index_is_public_and_names_the_others(simulated, key):
+    users = simulated[0].atomic(key, indexes=[Index("status", field="status")])
+    with pytest.raises(UnfinishedIndex, match="has no index 'status': call create_index"):
+        list(users.query("status", "open"))
+    users.create_index(Index("city", field="city"))
+    with pytest.raises(UnfinishedIndex, match="has no index 'status', only 'city': call"):
+        list(users.query("status", "open"))
