@@ -16,6 +16,7 @@ from tests.simulation.campaign.shrink import shrink
 from tests.simulation.campaign.trace import trace_of
 from tests.simulation.catalogs import deploys
 from tests.simulation.catalogs import run as catalogs
+from tests.simulation.feeds import run as feeds
 from tests.simulation.platform import plan as platform_plan
 from tests.simulation.platform import run as platform
 from tests.simulation.platform.disasters import plan as disaster_plan
@@ -126,6 +127,20 @@ def _catalogs_traces(seed: int) -> Iterator[str]:
     yield "\n".join([*lines, ""])
 
 
+def _feeds(seed: int) -> Result:
+    run = feeds.FeedRun(seed)
+    return Result(run.play(), run.happened)
+
+
+def _feeds_traces(seed: int) -> Iterator[str]:
+    run = feeds.FeedRun(seed)
+    try:
+        findings = run.play()
+    except Exception:
+        findings = [traceback.format_exc()]
+    yield "\n".join([*findings, "", *run.story, ""])
+
+
 def _play_platform(seed: int) -> platform.Result:
     """Even seeds play routines and accidents, odd ones disasters and drills."""
     if seed % 2:
@@ -156,6 +171,7 @@ KINDS: Final = {
     "marathon": replace(of_preset(PRESETS["marathon"]), seconds_max=600.0, is_long=True),
     "sequential": Kind(_sequential, _sequential_traces),
     "catalogs": Kind(_catalogs, _catalogs_traces, (*catalogs.RARE_STATES, *deploys.RARE_STATES)),
+    "feeds": Kind(_feeds, _feeds_traces, feeds.RARE_STATES),
     "platform": Kind(_platform, _platform_traces, seconds_max=600.0),
     "year": Kind(_year, seconds_max=3600.0, is_long=True),
 }

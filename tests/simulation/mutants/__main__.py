@@ -10,6 +10,7 @@ from typing import Final
 from tests.simulation.mutants.backups import BACKUPS
 from tests.simulation.mutants.classes import CLASSES
 from tests.simulation.mutants.copies import COPIES
+from tests.simulation.mutants.feeds import FEEDS
 from tests.simulation.mutants.hot_keys import HOT_KEYS
 from tests.simulation.mutants.hunt import hunt
 from tests.simulation.mutants.indexes import INDEXES
@@ -35,6 +36,7 @@ MUTANTS: Final = (
     *TRANSACTIONS,
     *INDEXES,
     *SHARED_COMMITS,
+    *FEEDS,
     *CLASSES,
     *COPIES,
     *BACKUPS,

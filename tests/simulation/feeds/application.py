@@ -1,0 +1,211 @@
+"""Writers and followers of one bucket, which tell the checker what they do and get.
+
+Rules:
+    - A key is a pair of a partition key, or None, and a key. A value is a text that begins with the
+      number of its write.
+    - A write that a fault may have struck can fail. Only ``Indeterminate``, or the death of its
+      process, leaves its outcome open.
+    - A follower begins with the id of the feed whose copy it keeps, and ends at ``FeedGap``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from itertools import count
+from random import Random
+from typing import Final
+
+from dynamokv.errors import (
+    BatchError,
+    FeedGap,
+    Indeterminate,
+    Overloaded,
+    QuorumError,
+    UsageError,
+)
+from dynamokv.testing import Ring
+from tests.simulation.feeds.checker import Arrival, FeedCopy, Writes
+from tests.simulation.feeds.programs import Program
+
+BUCKET: Final = "orders"
+FEED: Final = "search"
+PARTITION: Final = "ada"
+PLAIN_KEYS: Final = tuple((None, f"key-{it}") for it in range(6))
+KEYS: Final = (*PLAIN_KEYS, (PARTITION, "first"), (PARTITION, "second"))
+
+WAYS: Final = (
+    *("puts", "puts", "puts", "puts", "deletes", "updates", "puts with a request id"),
+    *("expires", "transactions", "transactions", "batches", "clears"),
+)
+
+LEASE_SECONDS: Final = 1.5
+GET_SECONDS: Final = 2.0
+
+Key = tuple[str | None, str]
+
+
+class Finding(Exception):
+    """What a checker has found."""
+
+
+def judge(findings: Iterable[str]) -> None:
+    for text in findings:
+        raise Finding(text)
+
+
+@dataclass
+class Following:
+    """One feed, from its creation to its drop.
+
+    Attributes:
+        may_have_gap: something has happened that may end it.
+        has_gap: a follower has got ``FeedGap``.
+    """
+
+    id: int
+    copy: FeedCopy
+    may_have_gap: bool = False
+    has_gap: bool = False
+
+
+class Application:
+    """The calls of all programs.
+
+    Attributes:
+        feed: the present one, or the last.
+        may_refuse: rows are lost, so a write may raise ``UsageError`` until the cure.
+        padding: further bytes of each new value.
+    """
+
+    def __init__(self, ring: Ring, random: Random, note: Callable[[str, object], None]) -> None:
+        self._ring, self._random, self._note = ring, random, note
+        self.writes, self._numbers = Writes(), count()
+        self.feed: Following | None = None
+        self.may_refuse, self.padding = False, 0
+        self._keys = random.choice((KEYS, KEYS, KEYS[:2]))
+
+    # --- writers ----------------------------------------------------------------------------------
+
+    def new_value(self, key: Key) -> str:
+        value = f"{next(self._numbers)}"
+        self.writes.tried.add((key, value))
+        return value + " " * self.padding
+
+    async def write(self, program: Program, delay: float, way: str | None = None) -> None:
+        """After a delay, make one call. ``way`` is one of ``WAYS``, and by default drawn."""
+        await program.sleep(delay)
+        way, feed, random = way or self._random.choice(WAYS), self.feed, self._random
+        keys = random.sample(self._keys, 2 if way == "transactions" else 1)
+        if way == "batches":
+            keys = random.sample(PLAIN_KEYS, 4)
+        is_valueless = way in ("deletes", "expires", "clears")
+        values = {} if is_valueless else {it: self.new_value(it) for it in keys}
+        try:
+            outcomes = await self._call(program, way, keys, values)
+        except (QuorumError, Overloaded, UsageError, BatchError) as error:
+            outcomes = dict.fromkeys(keys, error)
+        for key, outcome in outcomes.items():
+            write = key, values.get(key, "").strip()
+            if isinstance(outcome, UsageError) and not self.may_refuse:
+                raise Finding(f"a write is refused: {outcome!r}")
+            if isinstance(outcome, Indeterminate):
+                self._note("writes with an unknown outcome", (program.name, write))
+            elif isinstance(outcome, Exception):
+                self._note("writes refused", (program.name, write, outcome))
+                self.writes.refused.add(write)
+            else:
+                self._note(way, (program.name, write, outcome))
+                if feed and values:
+                    feed.copy.owed[write] = outcome
+
+    async def _call(self, program: Program, way: str, keys: list[Key], values: dict) -> dict:
+        """For each key, its new version, None, or an error."""
+        orders, key = program.kv.atomic(BUCKET), keys[0]
+        bucket, version = _part_with(orders, key), None
+
+        async def transfer(tx) -> None:
+            await _part_with(tx[orders], key).get(key[1])
+            for it in keys:
+                await _part_with(tx[orders], it).put(it[1], values[it])
+
+        match way:
+            case "puts":
+                version = await bucket.put(key[1], values[key])
+            case "puts with a request id":
+                version = await bucket.put(key[1], values[key], request=values[key].strip())
+            case "updates":
+                await bucket.update(key[1], lambda _: values[key], default="")
+            case "deletes":
+                await bucket.delete(key[1])
+            case "expires":
+                await bucket.expire(key[1], 86_400)
+            case "clears":
+                await bucket.clear()
+            case "transactions":
+                await program.kv.transact(transfer)
+            case "batches":
+                done = await orders.batch_put({it[1]: values[it] for it in keys}, partial=True)
+                return {it: done.errors.get(it[1]) for it in keys}
+        return dict.fromkeys(keys, version)
+
+    # --- followers --------------------------------------------------------------------------------
+
+    async def follow(self, program: Program, feed: Following, feed_id: int | None) -> None:
+        """Keep the feed's copy until a gap, or until the program is stopping."""
+        follower = program.kv.atomic(BUCKET).changes(FEED, feed_id=feed_id, lease=LEASE_SECONDS)
+        try:
+            while not program.is_stopping:
+                try:
+                    await self._take_batch(program, follower, feed)
+                except (QuorumError, Overloaded) as error:
+                    self._note("polls that failed", (program.name, error))
+        except FeedGap as gap:
+            self._note("gaps", (program.name, gap))
+            if not feed.may_have_gap:
+                raise Finding(f"a gap without a cause: {gap}") from None
+            feed.has_gap = True
+        await follower.aclose()
+
+    async def _take_batch(self, program: Program, follower, feed: Following) -> None:
+        random, began = self._random, self._ring.seconds
+        changes = await follower.get(GET_SECONDS)
+        got_at = self._ring.seconds
+        if follower.feed_id != feed.id:
+            raise Finding("a follower overlooks that its feed was made again")
+        batch = [
+            Arrival(
+                (it.partition_key, it.key), it.version, _number(it.old), _number(it.new), it.is_copy
+            )
+            for it in changes
+        ]
+        if not batch:
+            return
+        self._note("batches delivered", (program.name, [tuple(it) for it in batch]))
+        if any(it.is_copy for it in batch):
+            self._note("copies delivered", "")
+        judge(feed.copy.of_batch(batch, began, got_at))
+        # Now and then, the work takes longer than the lease.
+        await program.sleep(random.choices((0, 0.03, 2 * LEASE_SECONDS), (20, 8, 1))[0])
+        if random.random() < 0.8:  # or else the next ``get`` does it
+            began = self._ring.seconds
+            if await follower.acknowledge():
+                self._note("acknowledgements", program.name)
+                judge(feed.copy.of_acknowledgement(batch, got_at, began, self._ring.seconds))
+            else:
+                self._note("acknowledgements refused", program.name)
+
+
+def items_of(store) -> dict[Key, str]:
+    """The bucket, as a copy has it."""
+    orders = store.atomic(BUCKET)
+    parts = {None: orders, PARTITION: orders.ordered(PARTITION)}
+    return {(at, key): _number(it) for at, part in parts.items() for key, it in part.items()}
+
+
+def _part_with(orders, key: Key):
+    return orders if key[0] is None else orders.ordered(key[0])
+
+
+def _number(value: str | None) -> str | None:
+    return value and value.strip()
