@@ -5,6 +5,7 @@ from tests.nemesis.workloads.caches import AtomicCache, Cache
 from tests.nemesis.workloads.channels import Channels
 from tests.nemesis.workloads.copies import LocalCopies
 from tests.nemesis.workloads.counters import Counters, NamedCounters
+from tests.nemesis.workloads.feeds import Feeds
 from tests.nemesis.workloads.hot_keys import HotKeys, HotRegisters, HotSets
 from tests.nemesis.workloads.locks import Elections, Locks
 from tests.nemesis.workloads.merging_counters import MergingCounters
@@ -29,6 +30,7 @@ WORKLOADS = {
         AtomicWatches(),
         LocalCopies(),
         Channels(),
+        Feeds(),
         Sets(),
         Ranges(),
         MergingCounters(),
