@@ -126,7 +126,8 @@ class FeedRun:
         self._create(existing=random.random() < 0.6, is_first=True)
         steps = {
             **dict.fromkeys((self._kill_one, self._pause_one, self._storm, self._load), 3),
-            **dict.fromkeys((self._crash, self._set_clocks, self._lose, self._fill), 2),
+            **dict.fromkeys((self._crash, self._set_clocks, self._lose), 2),
+            self._fill: 4,
             **dict.fromkeys((self._move, self._forget, self._drop), 1),
         }
         for step in random.choices([*steps], [*steps.values()], k=STEPS):
@@ -174,7 +175,7 @@ class FeedRun:
 
     def _stop_followers(self) -> None:
         """They close in good order, or are killed."""
-        if self._random.random() < 0.5:
+        if self._random.random() < 0.7:
             for it in self._followers:
                 it.is_stopping = True
             self._wait(lambda: not any(it.tasks for it in self._followers))
