@@ -222,7 +222,8 @@ class QueueReader:
         listed: list[RecordName] = []
         found: _Records = {}
         while not found and (listed or not pages.over):
-            listed = listed or self._unacknowledged((yield from pages.names()))
+            while len(listed) < BATCH_RECORDS_MAX and not pages.over:  # a busy owner stops early
+                listed += self._unacknowledged((yield from pages.names()))
             count = _fitting(listed)
             found = yield from self._existing(listed[:count])
             del listed[:count]

@@ -37,6 +37,7 @@ def start_again(bucket):
     return copy_from(drained(bucket, feed_id=bucket.create_feed("search", existing=True).id))
 
 
+@pytest.mark.slow
 def test_existing_items_are_copied_once_and_keep_their_versions(filled):
     version = filled.read("k1").version
     filled.ordered("ada").put("1", "tea", ttl=100)
@@ -53,6 +54,7 @@ def test_existing_items_are_copied_once_and_keep_their_versions(filled):
     assert filled.create_feed("later").changes == 0
 
 
+@pytest.mark.slow
 def test_no_old_copy_follows_a_newer_change(simulated, filled, monkeypatch):
     other = simulated[0].atomic(filled._scope.bucket)
 
@@ -68,6 +70,7 @@ def test_no_old_copy_follows_a_newer_change(simulated, filled, monkeypatch):
 
 
 @pytest.mark.usefixtures("small_steps")
+@pytest.mark.slow
 def test_another_caller_goes_on_where_a_copy_has_died(filled, monkeypatch):
     copied = []
 
@@ -213,7 +216,9 @@ def test_a_full_ring_lets_a_feed_be_followed_and_dropped_and_its_items_deleted(s
         with pytest.raises(Overloaded):
             orders["refused"] = os.urandom(100_000)
         assert follower.acknowledge()
-        assert follower.get(0) == []
+        while batch := follower.get(0):
+            changes += batch
+    assert len(changes) == 201
     assert copy_from(changes) == dict(orders.items())
     fill(kv)
     assert orders.drop_feed("search", timeout=30)
