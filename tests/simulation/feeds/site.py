@@ -37,6 +37,9 @@ class Site(site.Site):
     def _hosts(self):
         return self.ring.nodes
 
+    def abandon(self) -> bool:
+        return not self.has_volumes and super().abandon()
+
     def fill(self, *, is_full: bool) -> None:
         """Other programs take all space of each volume, or give it back."""
         for it in self.ring:
