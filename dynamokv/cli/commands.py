@@ -2,8 +2,8 @@
 
 Rules:
     - Each error is one line on stderr. The exit status is 2 for arguments and settings, 3 for a key
-      that has no value, 4 for an index that lacks items, 5 for a required snapshot that could not
-      be taken, 1 for other errors.
+      that has no value, 4 for an index that lacks items or a feed that lacks changes, 5 for a
+      required snapshot that could not be taken, 1 for other errors.
     - Only the module of the chosen command is imported, because imports are most of a command's
       time.
     - Results go to stdout, which may be a pipe that the reader closes early.
@@ -95,6 +95,8 @@ COMMANDS: Final = (
             "print the items that have a value in a stored index, in the order of that index"),
     Command("index", "indexes", "add_arguments", "run",
             "list the stored indexes of atomic buckets, or create, check or drop one"),
+    Command("feed", "feeds", "add_arguments", "run",
+            "list the change feeds of atomic buckets, or create, follow or drop one"),
     Command("explain", "inspection", "explain_arguments", "explain",
             "show what each owner holds of a key, and whether a read of it is local"),
     Command("buckets", "inspection", "buckets_arguments", "buckets",

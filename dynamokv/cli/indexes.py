@@ -213,7 +213,14 @@ def bucket_with_index(client: connection.Store, arguments: argparse.Namespace) -
 
 
 def _bucket(client: connection.Store, arguments: argparse.Namespace) -> AtomicBucket[Any]:
-    """The bucket of the arguments. Warns if a sample of the keys shows ordinary ones in it."""
+    warn_of_ordinary_keys(client, arguments, "an index")
+    return client.atomic(fsencode(arguments.bucket))
+
+
+def warn_of_ordinary_keys(
+    client: connection.Store, arguments: argparse.Namespace, subject: str
+) -> None:
+    """Warn if a sample of the keys shows ordinary ones in the bucket of the arguments."""
     ring = Internals(client)
     name = fsencode(arguments.bucket)
     with suppress(QuorumError, Overloaded):
@@ -221,11 +228,10 @@ def _bucket(client: connection.Store, arguments: argparse.Namespace) -> AtomicBu
             SAMPLE_KEYS, PAGE_MS
         ):
             print(
-                "dynamokv: this bucket has ordinary keys, and an index covers only atomic ones: "
+                f"dynamokv: this bucket has ordinary keys, and {subject} covers only atomic ones: "
                 "write them with --atomic, as in `import --atomic`, or with kv.atomic()",
                 file=sys.stderr,
             )
-    return client.atomic(name)
 
 
 def index_named(stem: str | bytes) -> str:

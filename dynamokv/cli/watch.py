@@ -74,18 +74,18 @@ def _lines(arguments: argparse.Namespace) -> Generator[str, None, None]:
 def _values(client: connection.Store, arguments: argparse.Namespace) -> Iterator[Any]:
     """The value in each state of the key, until nobody reads the output."""
     has_failed = False
-    while not _reader_is_gone():
+    while not reader_is_gone():
         try:
             with bucket_in(client, arguments).watch(key_in(arguments), ABSENT) as watch:
-                while not _reader_is_gone():
+                while not reader_is_gone():
                     values = _next_value(watch, client, arguments)
                     if has_failed:
-                        _say("the watch is up to date again")
+                        say("the watch is up to date again")
                     has_failed = False
                     yield from values
         except (QuorumError, Overloaded) as error:
             if not has_failed:
-                _say(f"changes may be missing, still trying: {error}")
+                say(f"changes may be missing, still trying: {error}")
             has_failed = True
             time.sleep(CHECK_SECONDS)
 
@@ -97,7 +97,7 @@ def _next_value(watch: Any, client: connection.Store, arguments: argparse.Namesp
             return []
         shown = 0 if entry.value is ABSENT else 1
         if not arguments.atomic and (others := len(entry.values) - shown):
-            _say(f"older siblings that are not shown: {others}; the command explain lists them")
+            say(f"older siblings that are not shown: {others}; the command explain lists them")
         if entry.value is not None or not arguments.atomic:
             return [entry.value]
     # A watch notices the change of a set or a large entry, but cannot decode it: it raises, or
@@ -118,11 +118,12 @@ def _line(value: Any, *, as_json: bool, undecoded: bool) -> str:
     return json.dumps(plain(value, JSON_TYPES, lenient=True))
 
 
-def _say(text: str) -> None:
+def say(text: str) -> None:
+    """Print a notice on stderr at once."""
     print(f"dynamokv: {printable(text)}", file=sys.stderr, flush=True)
 
 
-def _reader_is_gone() -> bool:
+def reader_is_gone() -> bool:
     """Whether stdout is a pipe or a terminal whose other end is closed."""
     try:
         poll = select.poll()

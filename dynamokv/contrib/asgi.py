@@ -26,6 +26,7 @@ from dynamokv.api.for_adapters.any_store import (
 )
 from dynamokv.config.keywords import NodeSettings
 from dynamokv.contrib import web
+from dynamokv.contrib.feed_backlogs import FeedBacklogs
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
 from dynamokv.errors import DynamoKVError, UsageError
 from dynamokv.types import Consistency
@@ -65,6 +66,7 @@ class Monitor:
         self._level = web.parse_level(consistency)
         self._details = details
         self._ring = RingMetrics()
+        self._backlogs = FeedBacklogs()
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
         """Answer one request."""
@@ -102,6 +104,8 @@ class Monitor:
                     found[name] = await self._ring_metrics(store, found["status"])
                 else:
                     found[name] = await _ask(store, name)
+            if "metrics" in found:
+                found["metrics"] = found["metrics"] | self._backlogs.figures(store)
         except DynamoKVError as error:
             return web.failure(path, error)
         query = scope.get("query_string", b"").decode("latin-1")

@@ -8,11 +8,12 @@
     REGISTRY.register(Collector(kv))  # beside the application's own metrics
 
 Rules:
-    - Names have their unit, and labels have few values: states, causes, regions and the names of
-      counters, never keys, addresses or ids.
+    - Names have their unit, and labels have few values: states, causes, regions, and the names of
+      counters and feeds, never keys, addresses or ids.
     - Any worker of a web server may answer a scrape. So the histogram of a caller has its pid as a
       label. Otherwise Prometheus would take the counts of different workers for one that jumps.
-    - Nothing is measured for this. A member is asked when it is scraped.
+    - A member is asked when it is scraped. Only the backlogs of feeds are measured for this, in the
+      background.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from collections.abc import Iterator, Mapping
 from itertools import accumulate
 from typing import Any, Final
 
+from dynamokv.contrib.feed_backlogs import FeedBacklogs
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
 from dynamokv.errors import JoinTimeout, Overloaded, QuorumError
 from dynamokv.ring.regions import Stage
@@ -107,6 +109,17 @@ REGION_GAUGES: Final = {
 }
 """The same for each of ``status()["regions"]``."""
 
+FEED_GAUGES: Final = {
+    "changes": ("feed_backlog_changes", "Changes of the feed that are not acknowledged."),
+    "size_bytes": ("feed_backlog_bytes", "Size of the changes that are not acknowledged."),
+    "age": ("feed_backlog_age_seconds", "Age of the oldest change that is not acknowledged."),
+    "share": ("feed_backlog_ratio", "Used share of max_backlog. At 1 the feed is lost."),
+    "followers": ("feed_followers", "Followers of the feed whose lease has not ended."),
+    "behind": ("feed_behind", "1 from a quarter of max_backlog, or a backlog of an hour."),
+    "lost": ("feed_lost", "1 while the feed lacks changes, and has to be made again."),
+}
+"""The same for each change feed."""
+
 STATES: Final = ("up", "slow", "down")
 
 
@@ -120,6 +133,7 @@ class Collector:
     def __init__(self, store: Any) -> None:
         self._store = store
         self._ring = RingMetrics()
+        self._backlogs = FeedBacklogs()
 
     def describe(self) -> Iterator[Metric]:
         """Return no metrics, so that registering the collector does not query the member."""
@@ -131,8 +145,10 @@ class Collector:
         try:
             status = self._store.status()
             if is_client(self._store):
-                return families(status, self._ring.read(self._store, status))
-            return families(status, self._store.metrics())
+                metrics = self._ring.read(self._store, status)
+            else:
+                metrics = self._store.metrics()
+            return families(status, metrics | self._backlogs.figures(self._store))
         except (QuorumError, Overloaded, JoinTimeout):
             return iter([_ready(False)])
 
@@ -182,6 +198,8 @@ def families(status: Status, metrics: Mapping[str, Any]) -> Iterator[Metric]:
     yield from _leases(status["read_leases"])
     if reads := metrics.get("local_reads"):
         yield from _local_reads(reads)
+    if feeds := metrics.get("feeds"):
+        yield from _feeds(feeds, metrics["feeds_measured_ago"])
     for key, (name, text) in GAUGES.items():
         if metrics.get(key) is not None:
             # Any worker may answer a scrape, so its own latency must not hide that of its member.
@@ -233,6 +251,17 @@ def _regions(regions: Mapping[str, Mapping[str, Any]]) -> Iterator[Metric]:
             if figures[key] is not None:
                 gauge.add_metric([region], float(figures[key]))
         yield gauge
+
+
+def _feeds(feeds: list[dict[str, Any]], measured_ago: float) -> Iterator[Metric]:
+    feeds = [it | {"lost": it["state"] == "lost"} for it in feeds]
+    for key, (name, text) in FEED_GAUGES.items():
+        gauge = GaugeMetricFamily(PREFIX + name, text, labels=["bucket", "feed"])
+        for it in feeds:
+            gauge.add_metric([str(it["bucket"]), it["name"]], float(it[key]))
+        yield gauge
+    text = "Time since the backlogs of feeds were measured."
+    yield GaugeMetricFamily(f"{PREFIX}feeds_measured_ago_seconds", text, measured_ago)
 
 
 def _leases(leases: Mapping[str, Any]) -> Iterator[Metric]:

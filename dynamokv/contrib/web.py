@@ -4,7 +4,7 @@
 ``/livez``      200 while the process answers, also while it joins; 503 if its join has failed
 ``/readyz``     200 while this host should get requests; else 503, and the reason as JSON
 ``/metrics``    for Prometheus (needs the extra ``metrics``)
-``/status.json``  ``status()``, ``metrics()`` and ``ring()``
+``/status.json``  ``status()``, ``metrics()`` with the backlogs of feeds, and ``ring()``
 ``/indexes.json``  the definitions and states of the stored indexes
 ``/``           a page that shows all this
 ==============  ==============================================================================
@@ -14,8 +14,8 @@ another level names it, as in ``/readyz?consistency=ANY``.
 
 All paths are read-only and need no login, and an application may be public. So by default only the
 two probes are served, without their reasons. The rest are *details*, which the application has to
-ask for: they show addresses, paths, sizes, and the names of indexed buckets and fields, but no keys
-or values.
+ask for: they show addresses, paths, sizes, and the names of indexes and feeds with their buckets
+and fields, but no keys or values.
 """
 
 from __future__ import annotations

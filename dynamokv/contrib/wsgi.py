@@ -19,6 +19,7 @@ import dynamokv
 from dynamokv.api.for_adapters.any_store import STARTUP_WAIT_SECONDS
 from dynamokv.config.keywords import NodeSettings
 from dynamokv.contrib import web
+from dynamokv.contrib.feed_backlogs import FeedBacklogs
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
 from dynamokv.errors import DynamoKVError
 from dynamokv.types import Consistency
@@ -47,6 +48,7 @@ class Monitor:
         self._level = web.parse_level(consistency)
         self._details = details
         self._ring = RingMetrics()
+        self._backlogs = FeedBacklogs()
 
     def __call__(self, environ: dict[str, Any], start: Callable[..., object]) -> Iterable[bytes]:
         """Answer one request."""
@@ -79,6 +81,8 @@ class Monitor:
                     found[name] = self._ring.read(self._store, found["status"])
                 else:
                     found[name] = web.question(self._store, name)()
+            if "metrics" in found:
+                found["metrics"] = found["metrics"] | self._backlogs.figures(self._store)
         except DynamoKVError as error:
             return web.failure(path, error)
         return web.answer(path, found, query, self._level)

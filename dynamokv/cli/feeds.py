@@ -1,0 +1,243 @@
+"""The command ``feed``: lists, creates, follows and drops the change feeds of atomic buckets.
+
+Rules:
+    - A batch is acknowledged only after it is flushed. So a command that is killed, or cannot
+      write, leaves its batch to the next follower.
+    - Keys and values have the JSON form of ``export``. A value of another serializer is printed as
+      its stored bytes, so that it cannot block its queue.
+    - An outage is reported on stderr, once, and the command keeps trying.
+    - The exit status tells a feed that lacks changes from a command that has failed.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+from dynamokv import (
+    AtomicBucket,
+    Change,
+    FeedGap,
+    FeedInfo,
+    Follower,
+    HandleError,
+    Overloaded,
+    QuorumError,
+    SerializationError,
+    UsageError,
+)
+from dynamokv.api.atomic.calls import decode
+from dynamokv.api.feeds.backlogs import all_feeds
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.plumbing.calls import Scope
+from dynamokv.bulk.plain_values import JSON_TYPES, plain, stored
+from dynamokv.cli import connection
+from dynamokv.cli.indexes import EXIT_INCOMPLETE, add_bucket, warn_of_ordinary_keys
+from dynamokv.cli.status_feeds import feeds_table, how_to_start_again, subject_of
+from dynamokv.cli.text import show
+from dynamokv.cli.watch import CHECK_SECONDS, reader_is_gone, say
+from dynamokv.config import parsing
+from dynamokv.import_export.entries import _expiry
+
+IDLE_SECONDS: Final = 2.0
+"""Time between two checks for a closed pipe. Each also costs a poll of all queues."""
+
+_OPTIONS: Final = {
+    "list": (),
+    "create": ("existing", "queues", "max_backlog", "timeout"),
+    "follow": ("feed_id", "until_empty"),
+    "drop": ("timeout",),
+}
+"""Each action, and its own options."""
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    connection.add_ring(parser)
+    add = parser.add_argument
+    actions = "list (the default), create, follow or drop"
+    # With nargs="?", Python 3.11 would refuse these two after an option.
+    add("action", default="list", metavar="[ACTION]", help=actions).required = False
+    add("name", metavar="[NAME]", help="the name of the feed").required = False
+    add_bucket(parser, required=False)
+    add(
+        "--existing",
+        action="store_true",
+        default=None,
+        help="create: begin with a copy of each item that the bucket has",
+    )
+    add(
+        "--queues",
+        type=int,
+        metavar="N",
+        help="create: how many followers can read at once, up to 16 (default: 4)",
+    )
+    add(
+        "--max-backlog",
+        type=_size,
+        metavar="SIZE",
+        help="create: the backlog beyond which the feed is lost (default: 1GiB)",
+    )
+    add(
+        "--timeout",
+        type=connection.seconds,
+        metavar="TIME",
+        help="create, drop: stop after this time; repeat the command to go on (default: no limit)",
+    )
+    add(
+        "--feed-id",
+        type=int,
+        metavar="ID",
+        help="follow: the id that create has printed; needed if the feed was made again",
+    )
+    add(
+        "--until-empty",
+        action="store_true",
+        default=None,
+        help="follow: end once the feed has no backlog (default: go on until Ctrl-C)",
+    )
+
+
+def _size(word: str) -> int:
+    try:
+        return parsing.number_of_bytes(word)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+
+
+def run(arguments: argparse.Namespace) -> int:
+    _check_arguments(arguments)
+    act = {"list": _list, "create": _create, "follow": _follow, "drop": _drop}[arguments.action]
+    with connection.connected(arguments, [arguments.ring]) as client:
+        return act(client, arguments)
+
+
+def _check_arguments(arguments: argparse.Namespace) -> None:
+    if (action := arguments.action) not in _OPTIONS:
+        raise UsageError(f"after the ring comes list, create, follow or drop, not {action!r}")
+    for other, options in _OPTIONS.items():
+        for it in options:
+            if vars(arguments)[it] is not None and it not in _OPTIONS[action]:
+                raise UsageError(f"--{it.replace('_', '-')} belongs to {other}, not to {action}")
+    if action == "list" and arguments.name is not None:
+        raise UsageError("list takes no NAME: select a bucket with --bucket")
+    if action != "list" and None in (arguments.name, arguments.bucket):
+        raise UsageError(f"name the feed and its bucket, as in: {action} search --bucket orders")
+
+
+def _list(client: connection.Store, arguments: argparse.Namespace) -> int:
+    if arguments.bucket is None:
+        ring = Internals(client)
+        found = ring.run(all_feeds(client._session, ring.scope))
+    else:
+        found = _bucket(client, arguments).feeds()
+    text = "\n".join(feeds_table(found)) if found else "there is no feed"
+    show(arguments, text, [*map(_plain_feed, found)])
+    return 0
+
+
+def _create(client: connection.Store, arguments: argparse.Namespace) -> int:
+    warn_of_ordinary_keys(client, arguments, "a feed")
+    feed = _bucket(client, arguments).create_feed(
+        arguments.name,
+        existing=bool(arguments.existing),
+        queues=arguments.queues,
+        max_backlog=arguments.max_backlog,
+        timeout=arguments.timeout,
+    )
+    subject = subject_of(arguments.bucket, arguments.name)
+    if feed.state == "lost":
+        show(arguments, f"{subject} is lost: {how_to_start_again(feed)}", _plain_feed(feed))
+        return EXIT_INCOMPLETE
+    show(arguments, f"{subject} is ready: follow it with --feed-id {feed.id}", _plain_feed(feed))
+    return 0
+
+
+def _drop(client: connection.Store, arguments: argparse.Namespace) -> int:
+    existed = _bucket(client, arguments).drop_feed(arguments.name, timeout=arguments.timeout)
+    text = "is dropped" if existed else "does not exist"
+    show(arguments, f"{subject_of(arguments.bucket, arguments.name)} {text}", {"dropped": existed})
+    return 0
+
+
+def _follow(client: connection.Store, arguments: argparse.Namespace) -> int:
+    bucket = _bucket(client, arguments)
+    try:
+        with (
+            suppress(KeyboardInterrupt),
+            bucket.changes(arguments.name, feed_id=arguments.feed_id) as follower,
+        ):
+            for batch in _batches(bucket, follower, until_empty=bool(arguments.until_empty)):
+                print("\n".join(json.dumps(_plain_change(it)) for it in batch), flush=True)
+    except FeedGap as gap:
+        if gap.feed_id is None:
+            say(f"FeedGap: {gap} (with this command: drop, and create --existing)")
+        else:
+            say(f"FeedGap: {gap} (with this command: --feed-id {gap.feed_id})")
+        return EXIT_INCOMPLETE
+    return 0
+
+
+def _batches(
+    bucket: AtomicBucket[Any], follower: Follower[Any], *, until_empty: bool
+) -> Iterator[list[Change[Any]]]:
+    """The batches of a follower, through outages. Asking for one acknowledges the one before."""
+    has_failed = False
+    is_draining = until_empty
+    while not reader_is_gone():
+        try:
+            batch = follower.get(0 if is_draining else IDLE_SECONDS)
+            # An empty batch says nothing of the queues of other followers, which may be dead.
+            if until_empty and not batch and _is_empty(bucket, follower.feed_id):
+                return
+        except (QuorumError, Overloaded) as error:
+            if isinstance(error, HandleError):
+                raise
+            if not has_failed:
+                say(f"the feed cannot be read, still trying: {error}")
+            has_failed = True
+            time.sleep(CHECK_SECONDS)
+            continue
+        if has_failed:
+            say("the feed can be read again")
+        has_failed = False
+        is_draining = until_empty and bool(batch)
+        if batch:
+            yield batch
+    raise BrokenPipeError
+
+
+def _is_empty(bucket: AtomicBucket[Any], feed_id: int) -> bool:
+    return any(it.id == feed_id and it.state == "ready" and not it.changes for it in bucket.feeds())
+
+
+def _plain_change(change: Change[Any]) -> dict[str, Any]:
+    found = {"key": plain(change.key, JSON_TYPES), "version": change.version}
+    if change.partition_key is not None:
+        found = {"partition_key": plain(change.partition_key, JSON_TYPES)} | found
+    if not change.inserted:
+        found["old"] = _plain_value(change._old)
+    if not change.deleted:
+        found["new"] = _plain_value(change._new)
+    flags = {"inserted": change.inserted, "deleted": change.deleted, "is_copy": change.is_copy}
+    return found | _expiry(round((change.expires or 0) * 1000)) | flags
+
+
+def _plain_value(content: bytes) -> Any:
+    """The store's serializer is not used, so that no pickle is loaded."""
+    try:
+        return plain(decode(Scope(), content), JSON_TYPES)
+    except (SerializationError, TypeError):
+        return stored(content)
+
+
+def _plain_feed(feed: FeedInfo) -> Any:
+    return plain(feed._asdict(), JSON_TYPES)
+
+
+def _bucket(client: connection.Store, arguments: argparse.Namespace) -> AtomicBucket[Any]:
+    return client.atomic(os.fsencode(arguments.bucket))

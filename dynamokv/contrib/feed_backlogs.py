@@ -1,0 +1,75 @@
+"""The backlogs of change feeds, for ``status``, the live page and Prometheus.
+
+Rules:
+    - The topology has a fence for each bucket with feeds or stored indexes. Only those buckets are
+      asked, so in a ring without any, no key is read.
+    - Measuring takes a majority of owners, and a scrape has to work without one. So a scrape gets
+      the last reading with its age, and only starts the next.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.indexes.fences import raise_fence
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.concurrent_calls import together
+from dynamokv.api.plumbing.handles import BaseStore
+from dynamokv.api.plumbing.sessions.scheduler import Task
+from dynamokv.errors import DynamoKVError
+
+if TYPE_CHECKING:
+    from dynamokv.api.feeds.backlogs import FeedInfo
+
+WARNING_SHARE: Final = 0.25
+WARNING_AGE_SECONDS: Final = 3600
+"""A feed is behind from this share of its bound, or this age of its oldest change."""
+
+READING_SECONDS: Final = 10.0
+"""The least time between two readings, and the timeout of their requests."""
+
+
+def is_behind(feed: FeedInfo) -> bool:
+    """Whether a feed that writers keep has a backlog that deserves a warning."""
+    is_long = feed.share >= WARNING_SHARE or feed.age >= WARNING_AGE_SECONDS
+    return is_long and feed.state in ("building", "ready")
+
+
+def known_feeds(scope: Scope, timeout: float) -> Call[list[FeedInfo]]:
+    """The feeds of all buckets with a fence, sorted by bucket."""
+    if not (buckets := sorted(scope.catalogs.ring().fences)):
+        return []
+    from dynamokv.api.feeds.backlogs import feeds_of  # few programs need it
+
+    calls = [feeds_of(scope.atomic(it, None, None), timeout) for it in buckets]
+    return [it for found in (yield from together(calls)) for it in found]
+
+
+class FeedBacklogs:
+    """The last reading of all backlogs, which is renewed in the background."""
+
+    def __init__(self) -> None:
+        self._began = -inf
+        self._last: tuple[list[FeedInfo], float] = [], -inf  # with the time at which it began
+
+    def figures(self, store: object) -> dict[str, Any]:
+        """``feeds`` and ``feeds_measured_ago``, to add to a store's metrics. Empty unless a reading
+        has found a feed. It never waits."""
+        if not isinstance(store, BaseStore) or (ring := Internals(store)).known_topology() is None:
+            return {}
+        feeds, measured = self._last
+        if (now := ring.clock.monotonic()) >= self._began + READING_SECONDS:
+            self._began = now
+            scheduler = store._session.scheduler(for_view=True)
+            scheduler.post_if_open(Task(scheduler, self._read(ring.scope, now)).start)
+        found = [it._asdict() | {"behind": is_behind(it)} for it in feeds]
+        return {"feeds": found, "feeds_measured_ago": now - measured} if found else {}
+
+    def _read(self, scope: Scope, began: float) -> Call[None]:
+        with suppress(DynamoKVError):  # the last reading stays, and its age grows
+            # The topology of an idle worker or client lags. A raise to 0 only fetches it.
+            yield from raise_fence(scope.atomic("", None, None), catalog_version=0)
+            self._last = (yield from known_feeds(scope, READING_SECONDS)), began
