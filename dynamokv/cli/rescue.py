@@ -34,7 +34,7 @@ from dynamokv.cli.backups import TARGET, reporting
 from dynamokv.cli.data_files import open_store
 from dynamokv.cli.text import printable, show
 from dynamokv.errors import CorruptionError
-from dynamokv.ports import Row
+from dynamokv.ports import Quarantines, Row
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
 from dynamokv.records import keys as row_keys
 from dynamokv.records.intents import WriteIntent, intent_in
@@ -185,7 +185,8 @@ def _copies_in(store: LSMEngine) -> Iterator[tuple[bytes, bytes]]:
 
 def _readable_rows(store: LSMEngine, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
     """The rows of a range, without its quarantined parts."""
-    for lost_start, lost_end in (*sorted(store.quarantined()), (end, end)):
+    lost = sorted(store.quarantined()) if isinstance(store, Quarantines) else ()
+    for lost_start, lost_end in (*lost, (end, end)):
         if start < (stop := min(lost_start, end)):
             yield from store.scan(start, stop)
         start = max(start, lost_end)

@@ -527,11 +527,12 @@ def test_uninstrument_leaves_nothing_behind(kv):
 
 UNTRACED = {
     "make an object": "atomic bucket cached counters elect lock ordered sets new_channel",
-    "follow a stream": "subscribe watch receive",
+    "follow a stream": "subscribe watch receive changes",
     "open and close": "start close aclose",
     "manage or inspect": (
         "drop_region explain finish_upgrade top leave limit_rate metrics plan "
-        "change_n recover regroup remove ring status stay create_index drop_index indexes"
+        "change_n recover regroup remove ring status stay create_index drop_index indexes "
+        "create_feed drop_feed feeds"
     ),
     "only call a traced method": "wait_for_pending iter_native publish_blocking aset_many",
     "do not use the ring": "validate_key get_backend_timeout as_uri encode decode "

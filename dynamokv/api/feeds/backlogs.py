@@ -31,6 +31,7 @@ class FeedInfo(NamedTuple):
     ``max_backlog`` for a full backlog, and 2 % of it for one of a tenth.
 
     Attributes:
+        bucket, name: the feed's bucket, and its own name.
         id: tells it from earlier and later feeds of its name. ``changes`` takes it as ``feed_id``.
         state: "building", "ready", "lost" or "dropping". A lost feed lacks changes.
         queues, max_backlog: as in ``create_feed``.

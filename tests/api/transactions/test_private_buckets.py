@@ -150,7 +150,8 @@ REFUSED = {
     "query": ("i", 1),
     **dict.fromkeys(["check_index", "drop_index"], ("i",)),
     "create_index": (Index("i", int),),
-    **dict.fromkeys(["indexes", "rewrite"], ()),
+    **dict.fromkeys(["indexes", "rewrite", "feeds"], ()),
+    **dict.fromkeys(["create_feed", "drop_feed", "changes"], ("f",)),
 }
 
 

@@ -219,7 +219,7 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         name = self.key_func(key, prefix, self.version if version is None else version)
         with self._ignoring():
             # ``hurried``: if errors are ignored, wait only for the first attempt to open the store.
-            bucket = plain._bucket_of(self._source.store(hurried=self._ignores_all), prefix)
+            bucket = plain._bucket_of(self._source.store(hurried=self._ignores_errors), prefix)
             return bucket.delete(plain._fitted(name, limits.KEY_BYTES_MAX))
         return None
 
