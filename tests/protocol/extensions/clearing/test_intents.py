@@ -102,7 +102,8 @@ def test_an_intent_of_one_owner_keeps_neither_its_values_nor_the_mark(ring):
     caller = SteppedCaller(first, lambda tx: tx[first.atomic(PRIMARY)].batch_put(pages))
     caller.before(HOLD)
     ring.partition([first], [it for it in ring if it is not first])
-    caller.perform(caller.step._replace(budget_ms=50))
+    [hold] = caller.step
+    caller.perform(hold._replace(budget_ms=50))
     assert [INTENT in shop.row(it) for it in ring].count(True) == 1
     ring.advance(5)
     shop.kv = next(it for it in ring if it is not first)
