@@ -6,13 +6,16 @@ keeps the outline of the first class that used the index, and each other class i
 
 A class may also lack the field because it is the older one of a rolling deploy. It then has no
 field that the first class lacks, which tells it from a class that has renamed the field.
+
+A union may store the field in only some of its members. So each member is also compared with its
+own earlier form, and the ring adds the members that a union gains to the outline that it keeps.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from enum import Enum
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from dynamokv.api.atomic import calls
 from dynamokv.api.indexes.index_catalog import catalogs_of
@@ -44,6 +47,10 @@ _UNSORTED: Final = ("timedelta", "fraction", "function-plain")
 
 _EMPTY: Final = (list, tuple, set, frozenset, dict)
 
+Member: TypeAlias = dict[str, str]
+"""By the name of each field of a class, how it is read if it is not stored: "optional" for as None
+or as empty, "default" for as another value, or "required"."""
+
 
 class ClassOutline(NamedTuple):
     """One class, as one index sees it.
@@ -54,12 +61,20 @@ class ClassOutline(NamedTuple):
         fields: the paths of the class's fields that lie on the way to those, or beside one.
         optional: those of them that are read as None or as empty if they are not stored.
         unsorted: the paths of the index whose stored text has another order than their values.
+        members: for each path of the index, and each on the way to one, the classes in which its
+            last step is looked up, by name. A union has several.
     """
 
     kinds: dict[str, list[str]]
     fields: list[str]
     optional: list[str]
     unsorted: list[str]
+    members: dict[str, dict[str, Member]]
+
+    @classmethod
+    def unknown(cls, index: Index[Any]) -> ClassOutline:
+        """That of a class which may store anything."""
+        return cls({".".join(path): [ANY] for path in index._paths}, [], [], [], {})
 
     @property
     def lacking(self) -> list[str]:
@@ -80,12 +95,59 @@ class ClassOutline(NamedTuple):
         ways = (".".join(steps[: count + 1]) for count in range(len(steps)))
         return next((it for it in ways if it not in other.fields), path) in self.optional
 
+    def dropped_by_member(self, first: ClassOutline) -> tuple[str, bool] | None:
+        """A path that a member no longer stores, although the index needs it, and whether the
+        member has a new field instead."""
+        found = [
+            (way, is_renamed)
+            for way, step, old, new in self._successions(first)
+            if step in old and step not in new
+            if (is_renamed := bool(new.keys() - old.keys())) or old[step] == "default"
+        ]
+        return max(found, key=lambda it: it[1], default=None)
+
+    def newly_defaulted(self, first: ClassOutline) -> str | None:
+        """A path with a default, at which the first class has read no value from an old item."""
+        for way, step, old, new in self._successions(first):
+            if old.get(step, "optional") == "optional" and new.get(step) == "default":
+                return way
+        return None
+
+    def with_members_of(self, later: ClassOutline) -> ClassOutline:
+        """This outline, with the members of a later union if one is new or has gained the field."""
+        members = dict(self.members)
+        for way, theirs in later.members.items():
+            step, own = way.rpartition(".")[2], members.get(way, {})
+            gained = {
+                name: it
+                for name, it in theirs.items()
+                if name not in own or (step in it and step not in own[name])
+            }
+            if gained and len(theirs) > 1:
+                members[way] = {name: own[name] for name in theirs if name in own} | gained
+        return self._replace(members=members)
+
+    def _successions(self, first: ClassOutline) -> Iterator[tuple[str, str, Member, Member]]:
+        """Each path and its last step, with a member of the first class and its present form. That
+        has the same name, or else a new name and the same other fields."""
+        for way, olds in first.members.items():
+            step, news = way.rpartition(".")[2], self.members.get(way, {})
+            for name, old in olds.items():
+                renamed = [
+                    it
+                    for other, it in news.items()
+                    if other not in olds and len(it) == len(old) and {*old} <= {*it, step}
+                ]
+                if name in news or renamed:
+                    new = news[name] if name in news else max(renamed, key=lambda it: step in it)
+                    yield way, step, old, new
+
 
 def outline_of(schema: Any, index: Index[Any]) -> ClassOutline:
     """The outline of the class with this core schema."""
     from dynamokv.api.typed.declared import DeclaredType  # it imports pydantic
 
-    outline = ClassOutline({".".join(path): [ANY] for path in index._paths}, [], [], [])
+    outline = ClassOutline.unknown(index)
     declared = DeclaredType([], {})
     for position, steps in enumerate(index._paths):
         path = ".".join(steps)
@@ -95,9 +157,14 @@ def outline_of(schema: Any, index: Index[Any]) -> ClassOutline:
             # Text serves as a partition key, except where a query would pass a ``timedelta``.
             if any(it["type"] in (_UNSORTED if position else _UNSORTED[:1]) for it in found):
                 outline.unsorted.append(path)
+            is_declared = not declared.is_undeclared(schema, steps)
             for depth in range(len(steps)):
                 for parent in declared.stored_at(schema, steps[:depth]):
-                    for name, field in _fields_of(parent).items():
+                    fields = _fields_of(parent)
+                    if is_declared and "fields" in parent:
+                        members = outline.members.setdefault(".".join(steps[: depth + 1]), {})
+                        members[_name_of(parent)] = {k: _if_missing(it) for k, it in fields.items()}
+                    for name, field in fields.items():
                         outline.fields.append(way := ".".join([*steps[:depth], name]))
                         outline.optional.extend([way] if _is_optional(field) else [])
     return outline
@@ -121,15 +188,25 @@ def _fields_of(schema: Any) -> dict[str, Any]:
     return {name: it for name, it in named.items() if not it.get("serialization_exclude")}
 
 
+def _name_of(schema: Any) -> str:
+    name = schema.get("model_name") or schema.get("dataclass_name")
+    return str(name or getattr(schema.get("cls"), "__name__", ""))
+
+
 def _is_optional(field: Any) -> bool:
-    schema = field["schema"]
     if "validation_alias" in field and not isinstance(field["validation_alias"], str):
         return False  # it may be read from another field
+    return _if_missing(field) == "optional"
+
+
+def _if_missing(field: Any) -> str:
+    """How a field is read if it is not stored, as in ``Member``."""
+    schema = field["schema"]
     if schema["type"] != "default":
-        return field.get("required") is False  # in a TypedDict
+        return "optional" if field.get("required") is False else "required"  # in a TypedDict
     default = schema.get("default", schema)
-    is_empty = isinstance(default, _EMPTY) and not default
-    return default is None or is_empty or schema.get("default_factory") in _EMPTY
+    is_empty = (isinstance(default, _EMPTY) and not default) or default is None
+    return "optional" if is_empty or schema.get("default_factory") in _EMPTY else "default"
 
 
 class FirstOutline:
@@ -145,14 +222,15 @@ class FirstOutline:
         found = yield from calls.read(self._scope, self._key, default=None, timeout=None)
         self._version = found.version
         match found.value:
-            case [int(format), dict(kinds), list(fields), list(optional)] if format == FORMAT:
-                if kinds.keys() == own.kinds.keys():
-                    return ClassOutline(kinds, fields, optional, [])
+            case [int(format), dict(kinds), list(fields), list(optional), dict(members)]:
+                if format == FORMAT and kinds.keys() == own.kinds.keys():
+                    return ClassOutline(kinds, fields, optional, [], members)
         return None
 
     def save(self, outline: ClassOutline) -> Call[bool]:
         """Store this one. False if another caller has stored one since ``read``."""
-        value = [FORMAT, outline.kinds, sorted({*outline.fields}), sorted({*outline.optional})]
+        fields, optional = sorted({*outline.fields}), sorted({*outline.optional})
+        value = [FORMAT, outline.kinds, fields, optional, outline.members]
         done = yield from calls.write(self._scope, self._key, value, version=self._version)
         return done.applied
 

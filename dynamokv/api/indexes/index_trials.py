@@ -13,6 +13,8 @@ Rules:
     - An item that the class cannot read proves nothing. A later class may have written it.
     - If the class reads only some items otherwise than they are stored, those are to blame. It may
       then rewrite them, but neither query nor bring a new value into a unique index.
+    - The same holds for a class that gives the field a new default, whatever the sample shows. Only
+      a new build can tell that no item lacks the field.
     - A writer without a class, or with a wider one than the first, may store other types. So each
       of its values is checked: a UUID as text would hide from queries, and be taken twice.
 """
@@ -105,7 +107,7 @@ def run_trial(
 
 def find_kinds(entries: IndexEntries, _session: Access) -> Call[TrialResult]:
     """The trial of a bucket object without a class, on an index by fields."""
-    unknown = ClassOutline({".".join(path): [ANY] for path in entries.index._paths}, [], [], [])
+    unknown = ClassOutline.unknown(entries.index)
     first = yield from FirstOutline(entries.items, entries.index.name).read(unknown)
     return TrialResult(is_final=True, kinds=first.kinds if first else None)
 
@@ -176,15 +178,20 @@ def _try_class(
         if all(first.may_omit(it, own) for it in own.lacking):
             return TrialResult(problem, AllowedWrites.ALL, is_final=True)
         return TrialResult(problem, AllowedWrites.KEEPING_FIELDS)
+    if first and (dropped := own.dropped_by_member(first)):
+        return _dropped(entries, *dropped)
     items = (yield from _sample(session, entries, size))[1] if stored.is_complete else {}
     if not first and (path := own.retyped(kinds := _kinds_in(entries, items))):
         return _retyped(entries, own, kinds, path)
     result = _compare_readings(entries, items)
+    if first and result.writes is not AllowedWrites.NONE and (path := own.newly_defaulted(first)):
+        result = _defaulted(entries, path)
     if first and any(not {*it} <= {*first.kinds[path]} for path, it in own.kinds.items()):
         result = result._replace(kinds=first.kinds)
-    if not first and result.writes is not AllowedWrites.NONE:
+    noted = first.with_members_of(own) if first else own
+    if noted != first and result.writes is not AllowedWrites.NONE:
         try:
-            if not (yield from key.save(own)):
+            if not (yield from key.save(noted)):
                 return (yield from _try_class(session, entries, stored, own, size))
         except errors.DynamoKVError as error:
             if not error.no_room:  # a full ring has to answer queries, and to take deletes
@@ -200,6 +207,22 @@ def _retyped(
         f"{_subject(entries)}, which stores the field {path!r} as {' or '.join(own.kinds[path])}, "
         f"while the index has it as {' or '.join(kinds[path])}: {_NEW_FIELD}",
         AllowedWrites.NONE,
+    )
+
+
+def _dropped(entries: IndexEntries, path: str, is_renamed: bool) -> TrialResult:
+    return TrialResult(
+        f"{_subject(entries)}, one of whose classes no longer stores the field {path!r}: "
+        f"{_NEW_FIELD}",
+        AllowedWrites.NONE if is_renamed else AllowedWrites.KEEPING_FIELDS,
+    )
+
+
+def _defaulted(entries: IndexEntries, path: str) -> TrialResult:
+    return TrialResult(
+        f"{_subject(entries)}, which has a new default for the field {path!r}, so a query would "
+        f"miss the old items that read it: {_NEW_FIELD}",
+        AllowedWrites.WITHOUT_NEW_KEYS if entries.is_unique else AllowedWrites.ALL,
     )
 
 

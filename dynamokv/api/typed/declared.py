@@ -99,6 +99,10 @@ class DeclaredType:
         elif kind not in _NAMED_TUPLES and (part := _part(schema, None, path[0])):
             yield from self.stored_at(part, path[1:])
 
+    def is_undeclared(self, schema: Any, path: list[str]) -> bool:
+        """Whether a value may store this path without a field for it, as by its own serializer."""
+        return any(it is _ANY for it in self.stored_at(schema, path))
+
     def _choices(self, value: object) -> Iterator[Any]:
         for schema in self._schemas:
             yield from self._unwrapped(schema, value)

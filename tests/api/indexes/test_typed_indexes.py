@@ -198,6 +198,64 @@ def test_a_class_that_renames_an_optional_field_is_refused(simulated, key):
         simulated[0].atomic(key, type=after)["eve"] = after("Eve", "a")
 
 
+def member(name, **fields):
+    """A member of a union, whose name is also that of its first field."""
+    specs = [(k, *it) if type(it) is tuple else (k, it) for k, it in fields.items()]
+    return make_dataclass(name, [(name[0].lower(), int), *specs])
+
+
+ADMIN, GUEST = member("Admin", email=str), member("Guest", email=str)
+
+
+@pytest.mark.parametrize("first", [ADMIN | GUEST, ADMIN])
+@pytest.mark.parametrize(
+    "renamed", [member("Guest", mail=str), member("Guest", a=str), member("Gast", mail=str)]
+)
+def test_a_union_that_renames_the_field_in_one_member_is_refused(simulated, key, first, renamed):
+    """It passed as a new member without the field, and took a unique address again."""
+    indexed(simulated[0], key, [EMAIL], type=first)
+    simulated[0].atomic(key, type=ADMIN | GUEST)["ada"] = GUEST(1, "a")
+    users = simulated[0].atomic(key, type=ADMIN | renamed)
+    with pytest.raises(UsageError, match="no longer stores the field 'email'"):
+        users["eve"] = renamed(2, "a")
+    simulated[0].atomic(key).drop_index("email")
+    users["eve"] = renamed(2, "a")
+
+
+def test_a_union_may_gain_lose_and_extend_members(simulated, key):
+    bot, wider = member("Bot", url=str), member("Bot", url=str, port=(int, 80))
+    indexed(simulated[0], key, [EMAIL], type=ADMIN | GUEST)["ada"] = ADMIN(1, "a")
+    for other in bot, wider, member("Gast", email=str), member("Guest", email=str, x=(int, 0)), bot:
+        users = simulated.client().atomic(key, type=ADMIN | other)
+        users["other"] = other(2, "b")
+        assert [it.key for it in users.query("email", "a")] == ["ada"]
+
+
+@pytest.mark.parametrize("default", [None, "free"])
+def test_an_older_member_writes_unless_its_item_would_read_a_default(simulated, key, default):
+    newer, older = member("Guest", email=(str | None, default)), member("Guest")
+    indexed(simulated[0], key, [Index("email", field="email")], type=ADMIN | newer)
+    with pytest.raises(UsageError, match="no longer stores") if default else nullcontext():
+        simulated[0].atomic(key, type=ADMIN | older)["eve"] = older(1)
+
+
+@pytest.mark.parametrize("is_union", [False, True])
+def test_a_new_default_is_refused_although_no_sampled_item_reads_it(simulated, key, is_union):
+    before, after = (member("Guest", plan=(str | None, it)) for it in (None, "free"))
+    other = member("Admin", plan=(str, "staff"))
+    index = Index("plan", field="plan")
+    indexed(simulated[0], key, [index], type=other | before if is_union else before)
+    users = simulated[0].atomic(key, type=other | after if is_union else after)
+    users["ada"] = after(1)
+    simulated[0].atomic(key)["old"] = {"g": 2}
+    with pytest.raises(UsageError, match="new default for the field 'plan'"):
+        [*users.query("plan", "free")]
+    users.drop_index("plan")
+    users.rewrite()
+    users.create_index(index)
+    assert [it.key for it in users.query("plan", "free")] == ["ada", "old"]
+
+
 def test_the_first_transaction_of_a_class_runs_its_function_once(simulated, key):
     simulated[0].atomic(key, type=User).create_index(EMAIL)
     kv, runs = simulated.client(), []
