@@ -4,7 +4,8 @@ An *object* is a model, a data class or a ``TypedDict``. Its *route* leads to it
 object around it, by field names and keys. All items of a list or set have the same route.
 
 Rule: a class knows the names and aliases of its fields, also of those that it does not store, and
-whatever its serializer adds. Any other stored field is *unknown*.
+whatever its serializer adds. Any other stored field is *unknown*, and so is the rest of a dict
+from which an ``AliasPath`` reads only some fields.
 """
 
 from __future__ import annotations
@@ -124,8 +125,8 @@ class StoredObject:
         made.route, made.position = route, len(group)
         group.append(made)
         names = declared.stored_names(value)
-        known = {*fields, *plain, *(path[0] for paths in names.values() for path in paths)}
-        made.unknown = {name: part for name, part in stored.items() if name not in known}
+        aliases = [path for paths in names.values() for path in paths]
+        made.unknown = _without([*([name] for name in (*fields, *plain)), *aliases], stored)
         for name, part in fields.items():
             if _may_hold_objects(plain.get(name)):
                 found = _first_at(names.get(name, [[name]]), stored)
@@ -147,6 +148,20 @@ def _padded(stored: Any, plain: Any) -> list[Any]:
     """The stored form of each part. It is not known if a validator has changed their number."""
     found = [*stored]
     return found if len(found) == len(plain) else [None] * len(plain)
+
+
+def _without(paths: list[list[Any]], stored: dict[Any, Any]) -> dict[Any, Any]:
+    """The parts of a stored dict that none of these paths reads. A list is read as a whole."""
+    tails: dict[Any, list[list[Any]]] = {}
+    for name, *tail in paths:
+        tails.setdefault(name, []).append(tail)
+    rest = {}
+    for name, part in stored.items():
+        if name not in tails:
+            rest[name] = part
+        elif all(tails[name]) and type(part) is dict and (inner := _without(tails[name], part)):
+            rest[name] = inner
+    return rest
 
 
 def _first_at(paths: list[list[Any]], stored: Any) -> Any:

@@ -261,6 +261,10 @@ class Aliased:
     new: Annotated[int, Field(validation_alias="old")]
 
 
+class Flat(BaseModel):
+    city: str = Field(validation_alias=AliasPath("home", "address", "city"))
+
+
 class Migrating(BaseModel):
     new: int
 
@@ -299,6 +303,19 @@ KINDS = [
         {"address": ROME, "names": ["Ann"], "cache": 5} | X,
         same,
         {"home": ROME, "first": "Ann"} | X,
+    ),
+    (Flat, {"home": {"address": {"city": "Rome"}}}, same, {"city": "Rome"}),
+    (
+        Flat,
+        {"home": {"address": {"city": "Rome"} | X} | X},
+        lambda it: it.model_copy(update={"city": "Oslo"}),
+        {"city": "Oslo", "home": {"address": X} | X},
+    ),
+    (
+        Flat,
+        {"city": "Oslo", "home": {"address": X}},
+        same,
+        {"city": "Oslo", "home": {"address": X}},
     ),
     (Aliased, {"old": 1} | X, same, {"new": 1} | X),
     (Migrating, {"old": 1} | X, lambda it: Migrating(new=2), {"new": 2} | X),

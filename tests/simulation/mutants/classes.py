@@ -58,7 +58,7 @@ _KEPT_FIELDS = (
         "an alias counts as an unknown field",
         Edit(
             _API + "typed.objects:StoredObject._add",
-            ", *(path[0] for paths in names.values() for path in paths)",
+            ", *aliases",
             "",
         ),
         _FIELDS + "only_what_the_class_does_not_know_is_kept",
