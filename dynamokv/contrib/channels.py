@@ -25,6 +25,7 @@ from heapq import nlargest
 from operator import itemgetter
 from typing import Any, Final
 
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.plumbing.tracing import traced
 from dynamokv.api.serializers.values import CBOR, decode_value, encode_value
 from dynamokv.contrib.broadcast import MISSED, Publisher
@@ -38,7 +39,15 @@ from dynamokv.contrib.local_channels import (
     LocalChannels,
     is_named,
 )
-from dynamokv.errors import ConfigError, DynamoKVError, HandleError, repr_of
+from dynamokv.errors import (
+    ConfigError,
+    DynamoKVError,
+    HandleError,
+    SerializationError,
+    ValueTooLarge,
+    repr_of,
+)
+from dynamokv.ring.record import BASE_LEVEL
 from dynamokv.util.forks import PerProcess
 from dynamokv.util.interrupts import ignoring
 
@@ -142,7 +151,7 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
             DynamoKVError: the ring did not confirm the message. It may still be delivered.
         """
         self.require_valid_channel_name(channel)
-        await self._publish(SEND, channel, _encoded(message))
+        await self._publish(SEND, channel, await self._encoded(message))
 
     async def receive(self, channel: str) -> dict[str, Any]:
         """Wait for the next message of a channel, also through outages of the ring. A call that is
@@ -190,7 +199,7 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
     async def group_send(self, group: str, message: dict[str, Any]) -> None:
         """Send a message to all channels of a group. Raises as ``send`` does."""
         self.require_valid_group_name(group)
-        await self._publish(GROUP_SEND, group, _encoded(message))
+        await self._publish(GROUP_SEND, group, await self._encoded(message))
 
     async def flush(self) -> None:
         """Forget the channels, groups and messages of this process, and the stored groups of the
@@ -270,6 +279,21 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
     def _delete_groups(self, channel: str) -> None:
         self._groups().delete(self._key(channel))
 
+    async def _encoded(self, message: object) -> bytes:
+        if not isinstance(message, dict):
+            raise TypeError(f"a message must be a dict, not {type(message).__name__}")
+        try:
+            return encode_value(message, CBOR)
+        except (SerializationError, ValueTooLarge):
+            # Only a message that is refused for its details waits for the store to open.
+            without_details = encode_value(message, CBOR, is_upgrading=lambda: True)
+            if await asyncio.to_thread(self._is_upgrading):
+                return without_details
+            raise
+
+    def _is_upgrading(self) -> bool:
+        return Internals(self._store()).topology().level <= BASE_LEVEL
+
     async def _publish(self, verb: bytes, name: str, body: bytes) -> None:
         await self._publisher.get().publish(b" ".join((verb, name.encode(), body)))
 
@@ -291,12 +315,6 @@ def _check_positive(**settings: object) -> None:
             raise ConfigError(
                 f"CONFIG of a channel layer: {name} must be a positive number, not {repr_of(value)}"
             )
-
-
-def _encoded(message: object) -> bytes:
-    if not isinstance(message, dict):
-        raise TypeError(f"a message must be a dict, not {type(message).__name__}")
-    return encode_value(message, CBOR)
 
 
 DynamoKVChannelLayer = DynamoChannelLayer

@@ -6,6 +6,7 @@ import itertools
 import json
 import threading
 import uuid
+from datetime import datetime
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
@@ -17,6 +18,7 @@ pytest.importorskip("channels")
 from asgiref.sync import async_to_sync
 from channels.consumer import AsyncConsumer
 from channels.layers import InMemoryChannelLayer
+from dateutil import tz
 
 import dynamokv
 from dynamokv.contrib import broadcast, channels, local_channels
@@ -24,6 +26,7 @@ from dynamokv.contrib.django import DynamoCache
 from tests import waiting
 from tests.documents import run_python
 from tests.support.ports import free_addresses
+from tests.support.upgraded import founded_earlier
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "channels-changes-v1.json"
 END = {"type": "end"}
@@ -642,3 +645,19 @@ def test_a_gap_warns_of_missed_changes_of_groups(make, caplog):
     """The warning named only messages, though changes of Socket.IO's rooms are lost too."""
     make()._local.get().listener._report_gap()
     assert "changes of groups" in caplog.text
+
+
+@pytest.mark.asyncio
+async def test_a_time_in_a_zone_without_a_name_passes_until_the_upgrade_is_finished(make):
+    message = {"type": "n", "at": datetime(2027, 3, 22, 9, tzinfo=tz.tzstr("CET-1CEST"))}
+    with pytest.raises(dynamokv.SerializationError, match="astimezone"):
+        await make().group_send("all", message)
+    with founded_earlier():
+        earlier = await asyncio.to_thread(dynamokv.join, durability="os")
+    try:
+        layer = make(earlier)
+        await layer.send(channel := await layer.new_channel(), message)
+        assert await receive(layer, channel) == message
+        await layer.flush()
+    finally:
+        await asyncio.to_thread(earlier.close)

@@ -126,7 +126,7 @@ def contains(
     scope: Scope, key: Key, item: Any, consistency: Level | None, timeout: Duration | None
 ) -> Call[bool]:
     """Whether the set of a key has an item."""
-    wanted = encode_items([item], scope.serializer)
+    wanted = encode_items([item], scope.serializer, scope.catalogs.is_upgrading)
     items = (yield from _state(scope, key, consistency, timeout)).items
     return wanted[item] in items or bool(forms_of(wanted, items, scope.serializer))
 
@@ -212,15 +212,17 @@ def items_of(state: SetState, serializer: Serializer) -> set[Any]:
     return set(decode_values(state.items, serializer))
 
 
-def encode_items(items: Iterable[Any], serializer: Serializer) -> dict[Hashable, bytes]:
-    """The stored form of each distinct item.
+def encode_items(
+    items: Iterable[Any], serializer: Serializer, is_upgrading: Callable[[], bool] = bool
+) -> dict[Hashable, bytes]:
+    """The stored form of each distinct item. ``is_upgrading`` is as for ``encode_value``.
 
     Raises:
         UsageError: an item is not hashable, or would be another one when it is read back.
     """
     encoded: dict[Hashable, bytes] = {}
     for item in _distinct(items):
-        encoded[item] = data = encode_value(item, serializer)
+        encoded[item] = data = encode_value(item, serializer, is_upgrading=is_upgrading)
         back = decode_value(data, serializer)
         try:
             is_same = {back} == {item} and back == item  # NaN is not
@@ -310,9 +312,13 @@ class SetChange:
             if timeout is not None:
                 raise errors.UsageError(_TOO_SLOW)
             self._options = self._options._replace(budget_ms=CHANGE_MS_MAX)
-        self._added = encode_items(added, scope.serializer)
+        self._added = encode_items(added, scope.serializer, scope.catalogs.is_upgrading)
         # Checked like added items, or ``discard(key, generator)`` would silently remove nothing.
-        self._removed = None if removed is None else encode_items(removed, scope.serializer)
+        self._removed = (
+            None
+            if removed is None
+            else encode_items(removed, scope.serializer, scope.catalogs.is_upgrading)
+        )
         self._deadline: float | None = None
         self._put: _Put | None = None
         # ``_was_shared``: a write has included both this change and another caller's.

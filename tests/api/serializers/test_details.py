@@ -158,8 +158,15 @@ def test_no_put_is_refused_for_its_details_until_the_upgrade_is_finished():
             assert bucket.batch_get([*values, "put"]) == values | {"put": [unnamed] * 2}
             assert bucket["named"].tzinfo is BERLIN
         assert ring[0].cached(ttl=5, name="now")(lambda: unnamed)() == unnamed
+        sets = ring[0].sets("s")
+        sets.add("times", unnamed)
+        assert sets.contains("times", unnamed)
+        sets.discard("times", unnamed)
+        assert not sets.contains("times", unnamed)
     with Ring(1, partitions=4) as ring:
         with pytest.raises(SerializationError, match="astimezone"):
             ring[0].put("unnamed", unnamed)
+        with pytest.raises(SerializationError, match="astimezone"):
+            ring[0].sets("s").add("times", unnamed)
         with pytest.raises(ValueTooLarge):
             ring[0].put("full", values["full"])
