@@ -177,7 +177,6 @@ class IndexUpkeep:
     def write(self, space: Workspace, item: bytes, after: KeyCopy) -> None:
         """A step that changes an item and its entries. If it raises, it has written nothing."""
         changes = {item: after}
-        version = self.known.version
         for index in self._unstored() if self._scope.indexes else ():
             if index.unique or self._result(index.name).problem:
                 raise _not_created(index, self._scope)
@@ -194,10 +193,7 @@ class IndexUpkeep:
                 raise _unfit(item, after.content)
             space.feeds[item] = feeds
         space.writes |= changes
-        # The commit names the oldest version that any write of this bucket has used.
-        versions = space.catalog_versions
-        bucket = self._prefix[1:]
-        versions[bucket] = min(version, versions.get(bucket, version))
+        space.note_catalog(self._prefix[1:], self.known.version)
 
     def _unstored(self) -> list[Index]:
         """The declarations that are not staged, and whose names the catalog lacks."""

@@ -146,7 +146,7 @@ class PrivateSession(Access):
             else:
                 space.writes[name] = after
                 # Version 0, under the name of the key's bucket: this write keeps no stored index.
-                space.catalog_versions[name[1 : name[0] - TO_PREFIX_BYTES]] = 0
+                space.note_catalog(name[1 : name[0] - TO_PREFIX_BYTES], 0)
             self.changes += [(scope, name, after)]
         return done
 

@@ -177,6 +177,16 @@ class Workspace:
         except errors.UsageError:
             return False  # the ring refuses it too
 
+    def note_catalog(self, bucket: bytes, version: int) -> None:
+        """A write has used this version of the bucket's catalog, or 0 if it knows of no fence.
+
+        The commit names the oldest version. A fence refuses 0, and a bucket without one refuses all
+        others. So if the writes have used both, one is outdated, and it names 1, which both refuse.
+        """
+        noted = self.catalog_versions.setdefault(bucket, version)
+        if noted != version:
+            self.catalog_versions[bucket] = min(noted, version) or 1
+
     def decide(self, request: AtomicRequest) -> tuple[AtomicDone, KeyCopy | None]:
         """The answer to a request, and the new state of its key, if it gets one."""
         self.named.add(name := request.names[0])

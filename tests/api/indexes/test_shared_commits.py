@@ -16,6 +16,7 @@ from dynamokv import (
 )
 from dynamokv.api.indexes.shared_commits import SharedCommit, SharedWrite
 from dynamokv.api.transactions.commit import Commit
+from dynamokv.api.transactions.workspace import Workspace
 from dynamokv.testing import Ring
 from dynamokv.wire.messages.atomic import COMMIT, HOLD, READ, RELEASE, calls_of
 from tests.api.atomic.callers import SteppedCaller
@@ -350,3 +351,13 @@ def test_threads_share_commits(kv, key, monkeypatch):
         assert sorted(pool.map(write, range(200))) == [*range(1, 201)]
     assert shared
     assert users.check_index("email") == (6, 0, 0, [])
+
+
+@pytest.mark.parametrize(
+    ("versions", "named"), [([0, 0], 0), ([9, 7], 7), ([0, 7], 1), ([7, 0, 0], 1)]
+)
+def test_a_commit_with_an_outdated_write_names_an_outdated_catalog(versions, named):
+    space = Workspace(None)
+    for version in versions:
+        space.note_catalog(b"users", version)
+    assert space.catalog_versions == {b"users": named}
