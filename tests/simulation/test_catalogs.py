@@ -115,3 +115,11 @@ def test_indexes_meet_each_event_and_stay_exact(start):
 def test_a_seed_is_one_run(start):
     one, other = start(2), start(2)
     assert (one.play(), one.story) == (other.play(), other.story)
+
+
+@pytest.mark.slow
+def test_a_shared_commit_after_the_drop_of_the_last_index_adds_no_entries():
+    """In this seed, only the first write of a batch learns of the drop before the commit."""
+    run = CatalogRun(121)
+    assert not run.play(), "\n".join(run.story)
+    assert run.happened["drops"]
