@@ -46,6 +46,9 @@ def make_project(folder: Path, seeds: list[str]) -> None:
         settings = settings.replace(printed, ours)
     with (folder / "mysite" / "settings.py").open("a") as file:
         file.write(f"import os\n{settings}")
+        # Only the first migrate may ignore errors: no ring runs yet, and nothing is cached.
+        file.write('if "FIRST_MIGRATE" in os.environ:\n')
+        file.write('    CACHES["default"]["OPTIONS"] = {"IGNORE_EXCEPTIONS": True}\n')
     with (folder / "mysite" / "urls.py").open("a") as file:
         file.write("import visits.urls\nurlpatterns += visits.urls.urlpatterns\n")
 
@@ -160,7 +163,7 @@ def run(folder: Path, ending: ExitStack) -> None:
     for host in hosts:
         ending.callback(host.stop)
 
-    assert "the cache ignores JoinTimeout" in hosts[0].manage("migrate")
+    assert "the cache ignores JoinTimeout" in hosts[0].manage("migrate", FIRST_MIGRATE="1")
     user_options = ["--noinput", "--username=ada", "--email=ada@example.com"]
     hosts[0].manage("createsuperuser", *user_options, DJANGO_SUPERUSER_PASSWORD=PASSWORD)
     print("migrate has run, with no host up")
