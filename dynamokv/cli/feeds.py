@@ -32,7 +32,6 @@ from dynamokv import (
     UsageError,
 )
 from dynamokv.api.atomic.calls import decode
-from dynamokv.api.feeds.backlogs import all_feeds
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.bulk.plain_values import JSON_TYPES, plain, stored
@@ -131,8 +130,7 @@ def _check_arguments(arguments: argparse.Namespace) -> None:
 
 def _list(client: connection.Store, arguments: argparse.Namespace) -> int:
     if arguments.bucket is None:
-        ring = Internals(client)
-        found = ring.run(all_feeds(client._session, ring.scope))
+        found = Internals(client).feeds()
     else:
         found = _bucket(client, arguments).feeds()
     text = "\n".join(feeds_table(found)) if found else "there is no feed"
@@ -220,9 +218,9 @@ def _plain_change(change: Change[Any]) -> dict[str, Any]:
     if change.partition_key is not None:
         found = {"partition_key": plain(change.partition_key, JSON_TYPES)} | found
     if not change.inserted:
-        found["old"] = _plain_value(change._old)
+        found["old"] = _plain_value(change._stored_old)
     if not change.deleted:
-        found["new"] = _plain_value(change._new)
+        found["new"] = _plain_value(change._stored_new)
     flags = {"inserted": change.inserted, "deleted": change.deleted, "is_copy": change.is_copy}
     return found | _expiry(round((change.expires or 0) * 1000)) | flags
 

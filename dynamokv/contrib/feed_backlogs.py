@@ -18,7 +18,6 @@ from dynamokv.api.indexes.fences import raise_fence
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.api.plumbing.handles import BaseStore
-from dynamokv.api.plumbing.sessions.scheduler import Task
 from dynamokv.errors import DynamoKVError
 
 if TYPE_CHECKING:
@@ -63,8 +62,7 @@ class FeedBacklogs:
         feeds, measured = self._last
         if (now := ring.clock.monotonic()) >= self._began + READING_SECONDS:
             self._began = now
-            scheduler = store._session.scheduler(for_view=True)
-            scheduler.post_if_open(Task(scheduler, self._read(ring.scope, now)).start)
+            ring.start_in_background(self._read(ring.scope, now))
         found = [it._asdict() | {"behind": is_behind(it)} for it in feeds]
         return {"feeds": found, "feeds_measured_ago": now - measured} if found else {}
 

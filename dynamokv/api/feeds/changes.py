@@ -30,15 +30,15 @@ class Change(Generic[V]):
     partition_key: Key | None
 
     def __init__(self, scope: Scope, fields: list[Any], held_version: int, is_copy: bool) -> None:
-        key, self._old, self._new, expires_ms, later_writes = fields
+        key, self._stored_old, self._stored_new, expires_ms, later_writes = fields
         self._scope = scope
         self._item: bytes = scope.prefix + key
         # Writes of a key that share a commit get the numbers just below the version of its hold.
         self._order: tuple[int, int] = held_version, -later_writes
         self.version: int = held_version - later_writes
         self.partition_key, self.key = keys_of(self._item)
-        self.inserted = not self._old
-        self.deleted = not self._new
+        self.inserted = not self._stored_old
+        self.deleted = not self._stored_new
         self.expires: float | None = expires_ms / 1000 or None
         self.is_copy = is_copy
 
@@ -46,12 +46,12 @@ class Change(Generic[V]):
     def old(self) -> V | None:
         """The value before the change; None if there was none. It is decoded at its first use, so
         a ``SerializationError`` or an ``InvalidValue`` concerns only this value."""
-        return None if self.inserted else calls.decode(self._scope, self._old)
+        return None if self.inserted else calls.decode(self._scope, self._stored_old)
 
     @cached_property
     def new(self) -> V | None:
         """The value after the change; None after a delete. It is decoded like ``old``."""
-        return None if self.deleted else calls.decode(self._scope, self._new)
+        return None if self.deleted else calls.decode(self._scope, self._stored_new)
 
     def __repr__(self) -> str:
         kind = "deleted" if self.deleted else "inserted" if self.inserted else "updated"
