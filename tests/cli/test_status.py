@@ -29,6 +29,7 @@ HERE, THERE = "127.0.0.1:1", "127.0.0.1:2"
 def _no_pause_between_readings(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dynamokv.cli.status.LOAD_SECONDS", 0.001)
     monkeypatch.setattr("dynamokv.cli.status._unready_indexes", lambda _: ())  # stubs have no ring
+    monkeypatch.setattr("dynamokv.cli.status.read_feeds", lambda _: ([], []))
 
 
 @pytest.fixture(scope="module")

@@ -270,19 +270,12 @@ def test_a_restore_and_an_import(ending, source, tmp_path):
         assert (bucket.get("a") == NEW, bucket.get("b")) == (True, 2)
 
 
-def test_a_repeated_restore_names_the_cure_for_unfinished_siblings(ending, tmp_path, caplog):
-    """It cannot tell them from a conflict that the application has resolved."""
-    cures = 0
+def test_a_repeated_restore_completes_the_siblings_of_a_key(ending, tmp_path):
     with Ring(1, partitions=8) as ring:
         context = ring[0].read("a").context
         for value in (1, 2):
             ring[0].put("a", value, context=context)
         backup.create(ring[0], tmp_path, share=1)
     for ring in interrupted(lambda _: None, lambda kv: backup.restore(kv, tmp_path), ending):
-        caplog.clear()
-        backup.restore(ring[0], tmp_path)
-        if "--overwrite" in caplog.text:
-            cures += 1
-            backup.restore(ring[0], tmp_path, overwrite=True)
+        backup.restore(ring[0], tmp_path, keep_existing=True)
         assert sorted(ring[0].read("a").values) == [1, 2]
-    assert cures

@@ -129,5 +129,5 @@ def test_a_name_gives_only_a_stored_index(store, key):
     assert find(declared, "email").entries.index is EMAIL
     with pytest.raises(UsageError, match=r"Index\('email', function, unique=True\)"):
         find(plain, "email")
-    with pytest.raises(UsageError, match=r"\['city', 'email'\], and not 'town'"):
+    with pytest.raises(UsageError, match="no index 'town', only 'city', 'email'"):
         find(plain, "town")

@@ -143,13 +143,13 @@ def test_the_export_of_a_bucket_has_the_parts_of_its_large_entries(ring):
         assert (bucket_at(new[0]).get("key") == A, set(parts_of(new).keys())) == (True, own)
 
 
-def test_an_imported_head_without_its_parts_replaces_no_value(ring, caplog):
+def test_an_imported_head_without_its_parts_replaces_no_value(ring):
     bucket_at(ring[0]).put("key", TEXT)
     backup.export_to(ring[0], file := io.BytesIO(), bucket="cache", share=1)
     bucket_at(ring[0]).put("key", "newer")
     head = file.getvalue().splitlines()[-1]
-    assert backup.import_from(ring[0], io.BytesIO(head), overwrite=True).kept == 1
-    assert (bucket_at(ring[0]).get("key"), heads.PARTS_BUCKET in caplog.text) == ("newer", True)
+    assert backup.import_from(ring[0], io.BytesIO(head), overwrite=True).expired == 1
+    assert bucket_at(ring[0]).get("key") == "newer"
 
 
 def test_add_keeps_the_entry_and_leaves_no_parts(ring):
