@@ -255,7 +255,8 @@ def test_a_backup_whose_own_files_vanish_fails(filled: Any, tmp_path: Path) -> N
         for path in files(tmp_path, ".list"):
             path.write_bytes(b"of another backup that began in the same second")
 
-    with pytest.raises(BackupDamaged, match="run one backup at a time"):
+    # The second text is for a file that is replaced before it has been read back.
+    with pytest.raises(BackupDamaged, match=r"run one backup at a time|differs from what was"):
         create(filled, tmp_path, progress=delete)
     assert backup.find(tmp_path) == []
 
@@ -317,7 +318,8 @@ def test_files_that_vanish_meanwhile_are_missed(filled: Any, tmp_path: Path) -> 
         for path in files(tmp_path, ".data"):
             path.unlink()
 
-    with pytest.raises(BackupDamaged, match="run one backup at a time"):
+    # The second text is for a file that is replaced before it has been read back.
+    with pytest.raises(BackupDamaged, match=r"run one backup at a time|differs from what was"):
         create(filled, tmp_path, progress=delete)
 
 
