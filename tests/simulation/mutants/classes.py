@@ -148,4 +148,46 @@ _REWRITES = (
     ),
 )
 
-CLASSES = (*_KEPT_FIELDS, *_REWRITES)
+_TRIAL = _API + "indexes.index_trials:_try_class"
+_TYPED = "api/indexes/test_typed_indexes.py::test_"
+
+_INDEXED_FIELDS = (
+    Mutant(
+        "a union renames an indexed field in one member",
+        Edit(_TRIAL, "if first and (dropped :=", "if False and (dropped :="),
+        _TYPED + "a_union_that_renames_the_field_in_one_member_is_refused",
+    ),
+    Mutant(
+        "a new default is noticed only by the sample",
+        Edit(_TRIAL, "own.newly_defaulted(first)", "None"),
+        _TYPED + "a_new_default_is_refused_although_no_sampled_item_reads_it",
+    ),
+    Mutant(
+        "a writer without a class stores an indexed key as another type",
+        Edit(_API + "indexes.index_upkeep:IndexUpkeep._check_value", "if result.kinds", "if False"),
+        _TYPED + "a_value_is_not_taken_again_as_another_type",
+    ),
+    Mutant(
+        "an update erases the rest of a dict that an alias reads",
+        Edit(_API + "typed.objects:_without", "rest[name] = inner", "pass"),
+        _FIELDS + "only_what_the_class_does_not_know_is_kept",
+    ),
+    Mutant(
+        "a member of an Enum is no bound of a query",
+        Edit(_API + "ordered.sort_keys:_encoded", "isinstance(part, Enum) and", "False and"),
+        "api/indexes/test_indexed_values.py::test_a_member_of_an_enum_is_a_key_and_a_bound_of_a_query",
+    ),
+    Mutant(
+        "a commit mixes writes from before and after the drop of the last index",
+        Edit(_API + "transactions.workspace:Workspace.note_catalog", " or 1", ""),
+        "api/indexes/test_shared_commits.py::test_"
+        "a_commit_with_an_outdated_write_names_an_outdated_catalog",
+    ),
+    Mutant(
+        "a restore copies the entries of an index",
+        Edit("dynamokv.bulk.ring_writes:RingWrites.add", "name.startswith(DERIVED)", "False"),
+        "bulk/test_indexes.py::test_a_dropped_index_and_its_entries_stay_dropped",
+    ),
+)
+
+CLASSES = (*_KEPT_FIELDS, *_REWRITES, *_INDEXED_FIELDS)
