@@ -29,7 +29,7 @@ ROOT: Final = Path(__file__).resolve().parents[1]
 SITE: Final = ROOT / "build" / "site"
 
 INTERNAL: Final = frozenset(
-    f"dynamokv.contrib.{name}"
+    f"dynamokv.contrib.{'dynamokv.contrib.feed_backlogs', name}"
     for name in (
         "boot",
         "broadcast",
