@@ -29,13 +29,14 @@ ROOT: Final = Path(__file__).resolve().parents[1]
 SITE: Final = ROOT / "build" / "site"
 
 INTERNAL: Final = frozenset(
-    f"dynamokv.contrib.{'dynamokv.contrib.feed_backlogs', name}"
+    f"dynamokv.contrib.{name}"
     for name in (
         "boot",
         "broadcast",
         "celery_chords",
         "celery_waits",
         "extras",
+        "feed_backlogs",
         "local_channels",
         "sharing",
         "flask_store",
