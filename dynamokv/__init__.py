@@ -102,6 +102,7 @@ if _typing.TYPE_CHECKING:
     from dynamokv.api.asynchronous import AsyncBucket, AsyncOrderedBucket, AsyncStore
     from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket, AsyncOrderedAtomicBucket
     from dynamokv.api.atomic.blocking import AtomicBucket, OrderedAtomicBucket
+    from dynamokv.api.atomic.bucket_catalog import StoredIndex
     from dynamokv.api.atomic.calls import AtomicEntry
     from dynamokv.api.blocking import BlockingStore, Bucket, OrderedBucket, Store
     from dynamokv.api.channels.messages import AsyncSubscription, Message, Subscription
@@ -111,7 +112,6 @@ if _typing.TYPE_CHECKING:
     from dynamokv.api.feeds.backlogs import FeedInfo
     from dynamokv.api.feeds.changes import Change
     from dynamokv.api.feeds.followers import AsyncFollower, Follower
-    from dynamokv.api.indexes.index_catalog import StoredIndex
     from dynamokv.api.indexes.index_checks import IndexReport
     from dynamokv.api.indexes.index_definitions import Index
     from dynamokv.api.indexes.index_queries import IndexMatch

@@ -24,7 +24,7 @@ from contextlib import closing, contextmanager
 from pathlib import PurePath
 from typing import Final, TypeAlias
 
-from dynamokv.api.indexes.index_catalog import catalog_name
+from dynamokv.api.atomic.bucket_catalog import catalog_name
 from dynamokv.api.large.heads import Head, head_in
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.backup import frames, lists

@@ -14,8 +14,8 @@ from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 
 from dynamokv.api.atomic import calls as atomic_calls
+from dynamokv.api.atomic.bucket_catalog import catalog_name
 from dynamokv.api.for_adapters.internals import Internals
-from dynamokv.api.indexes.index_catalog import catalog_name
 from dynamokv.api.large.heads import TOKEN_BYTES, Head
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.backup.reader import Row, head_of, token_in

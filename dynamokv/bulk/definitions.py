@@ -1,6 +1,6 @@
 """The definitions of stored indexes, as backups and exports hold them.
 
-A backup has the row of a bucket's catalog (``api/indexes/index_catalog.py``). An export has an
+A backup has the row of a bucket's catalog (``api/atomic/bucket_catalog.py``). An export has an
 entry with the definitions alone, which an import turns into such a row::
 
     {"bucket": "users", "value": [{"name": "email", "field": "email"}], "indexes": true}
@@ -16,9 +16,9 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dynamokv.api.atomic import calls as atomic_calls
-from dynamokv.api.indexes.index_catalog import (
+from dynamokv.api.atomic.bucket_catalog import (
     FEED_MARK,
-    IndexCatalog,
+    BucketCatalog,
     StoredIndex,
     catalog_from,
     catalogs_of,
@@ -41,12 +41,12 @@ _OPTIONS: Final = ("field", "each", "sort_by", "unique")
 _FORM: Final = '{"name": "email", "field": "email", "unique": true}'
 
 
-def living(catalog: IndexCatalog) -> list[StoredIndex]:
+def living(catalog: BucketCatalog) -> list[StoredIndex]:
     """The indexes that writers keep."""
     return [it for it in catalog.indexes if it.state != "dropping"]
 
 
-def definitions_in(name: bytes, record: bytes) -> tuple[Key, IndexCatalog]:
+def definitions_in(name: bytes, record: bytes) -> tuple[Key, BucketCatalog]:
     """The bucket of a catalog's row, and the catalog. Raises ``UsageError``."""
     catalog = catalog_from(atomic_calls.decode(_SCOPE, records.decode(record).versions[0].value))
     match sort_key_parts(name.removeprefix(CATALOGS)):
@@ -62,7 +62,7 @@ def without_feeds(name: bytes, record: bytes) -> bytes:
     except UsageError:
         return record  # its restore says what is wrong
     indexes = tuple(it for it in catalog.indexes if not it.name.startswith(FEED_MARK))
-    value = atomic_calls.encode(_SCOPE, IndexCatalog(catalog.version, indexes).as_value())
+    value = atomic_calls.encode(_SCOPE, BucketCatalog(catalog.version, indexes).as_value())
     return single_version(time=1, value=value, expires_ms=0)
 
 
@@ -77,7 +77,7 @@ def imported(value: Any) -> bytes:
     """The content of a catalog with the definitions in an entry's value. Raises ``ValueError``."""
     if type(value) is not list:
         raise ValueError(f"with 'indexes', the value must be a list, such as [{_FORM}]")
-    catalog = IndexCatalog()
+    catalog = BucketCatalog()
     for found in value:
         if type(found) is not dict or found.keys() - {"name", "function", *_OPTIONS}:
             raise ValueError(

@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from functools import cached_property, partial
 from itertools import chain, islice
 
+from dynamokv.api.atomic.bucket_catalog import load
 from dynamokv.api.for_adapters.internals import Internals
-from dynamokv.api.indexes.index_catalog import load
 from dynamokv.api.indexes.index_entries import IndexEntries
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.serializers.key_names import shown

@@ -13,8 +13,8 @@ from contextlib import suppress
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
+from dynamokv.api.atomic.fences import raise_fence
 from dynamokv.api.for_adapters.internals import Internals
-from dynamokv.api.indexes.fences import raise_fence
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.api.plumbing.handles import BaseStore

@@ -41,7 +41,7 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
-from dynamokv.api.indexes.index_catalog import catalog_name
+from dynamokv.api.atomic.bucket_catalog import catalog_name
 from dynamokv.api.large import heads
 from dynamokv.api.plumbing.calls import Scope, milliseconds
 from dynamokv.api.serializers.key_names import shown

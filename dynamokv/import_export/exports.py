@@ -26,9 +26,9 @@ from typing import Any, BinaryIO, Final
 
 import cbor2
 
+from dynamokv.api.atomic.bucket_catalog import catalog_name
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.for_adapters.internals import Internals
-from dynamokv.api.indexes.index_catalog import catalog_name
 from dynamokv.api.large.heads import head_in
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.bulk.attempts import read_at_one_instant

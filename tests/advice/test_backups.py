@@ -12,7 +12,7 @@ import pytest
 
 import dynamokv
 from dynamokv import Index, backup
-from dynamokv.api.indexes.index_catalog import CATALOG_BUCKET
+from dynamokv.api.atomic.bucket_catalog import CATALOG_BUCKET
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.backup import lists
 from dynamokv.bulk.snapshot import RingSnapshot

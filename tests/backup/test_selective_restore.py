@@ -10,8 +10,8 @@ from itertools import count
 import pytest
 
 from dynamokv import REPLACE_NOTHING, BackupError, Index, NoSnapshot, UsageError, backup, limits
+from dynamokv.api.atomic import bucket_catalog
 from dynamokv.api.for_adapters.internals import Internals
-from dynamokv.api.indexes import index_catalog
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.bulk import atomic_writes, ring_writes
 from dynamokv.bulk.snapshot import RingSnapshot, SnapshotLost
@@ -255,7 +255,7 @@ def test_an_index_that_a_loss_has_closed_is_built_first_but_not_by_a_dry_run(
 ):
     """It was built only after it had refused the first batch."""
     bucket = Internals(users)
-    bucket.run(index_catalog.change(bucket.scope, lambda it: it.renewed(0)))
+    bucket.run(bucket_catalog.change(bucket.scope, lambda it: it.renewed(0)))
     assert backup.restore(kv, tmp_path, dry_run=True).added == 5
     assert [it.state for it in users.indexes()] == ["building"]
     backup.restore(ring.client(), tmp_path)

@@ -11,8 +11,8 @@ import pytest
 
 import dynamokv
 from dynamokv import Index, UniqueViolation, UsageError, backup
+from dynamokv.api.atomic import bucket_catalog
 from dynamokv.api.for_adapters.internals import Internals
-from dynamokv.api.indexes import index_catalog
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.backup import reader
 from dynamokv.backup.catalog import Catalog
@@ -135,7 +135,7 @@ def test_only_building_and_ready_indexes_count(kv, other, save):
         lambda it: it.with_index(EMAIL),
         lambda it: it.with_index(Index("gone", field="email")).with_dropping("gone"),
     ):
-        users.run(index_catalog.change(users.scope, step))
+        users.run(bucket_catalog.change(users.scope, step))
     save(kv)(other)
     assert (states(other), owners(other, "a")) == ({"email": "ready"}, ["ada"])
 

@@ -9,8 +9,8 @@ import pytest
 
 import dynamokv
 from dynamokv import Index
+from dynamokv.api.atomic import bucket_catalog
 from dynamokv.api.for_adapters.internals import Internals
-from dynamokv.api.indexes import index_catalog
 from dynamokv.cli.commands import main
 from tests.cli.commands import Terminal
 
@@ -95,7 +95,7 @@ def test_check_fails_for_a_missing_entry_until_it_is_repaired(kv, run):
     bucket, index = kv.atomic("unbuilt"), Index("n", field="n")
     bucket.put("a", {"n": 1})
     Internals(kv).run(
-        index_catalog.change(Internals(bucket).scope, lambda it: it.with_index(index))
+        bucket_catalog.change(Internals(bucket).scope, lambda it: it.with_index(index))
     )
     check = "index check n --bucket unbuilt"
     assert "1 missing" in run(check, 4).out

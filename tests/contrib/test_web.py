@@ -22,8 +22,8 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 import dynamokv
+from dynamokv.api.atomic import bucket_catalog
 from dynamokv.api.for_adapters.internals import Internals
-from dynamokv.api.indexes import index_catalog
 from dynamokv.contrib import asgi, wsgi
 from dynamokv.contrib.prometheus import Collector, exposition
 from dynamokv.contrib.ring_metrics import RingMetrics
@@ -445,7 +445,7 @@ def store_index(kv: dynamokv.Node, bucket: str | bytes, index: dynamokv.Index[An
     """Leave an index as building, as a creator does that dies at once."""
     ring = Internals(kv)
     ring.run(
-        index_catalog.change(Internals(kv.atomic(bucket)).scope, lambda it: it.with_index(index))
+        bucket_catalog.change(Internals(kv.atomic(bucket)).scope, lambda it: it.with_index(index))
     )
 
 

@@ -22,9 +22,9 @@ from dynamokv.util.durations import Duration
 if TYPE_CHECKING:
     from types import EllipsisType
 
+    from dynamokv.api.atomic.bucket_catalog import StoredIndex
     from dynamokv.api.feeds.backlogs import FeedInfo
     from dynamokv.api.feeds.followers import Follower
-    from dynamokv.api.indexes.index_catalog import StoredIndex
     from dynamokv.api.indexes.index_checks import IndexReport
     from dynamokv.api.indexes.index_definitions import Index
     from dynamokv.api.indexes.index_queries import IndexMatch

@@ -9,10 +9,10 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv import limits
+from dynamokv.api.atomic import bucket_catalog as catalogs
+from dynamokv.api.atomic.bucket_catalog import FeedState
 from dynamokv.api.feeds.queues import Feed, FeedQueue, RecordList, RecordName, RecordPages
 from dynamokv.api.feeds.rosters import live_followers
-from dynamokv.api.indexes import index_catalog as catalogs
-from dynamokv.api.indexes.index_catalog import FeedState
 from dynamokv.api.indexes.index_listing import all_catalogs
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import together

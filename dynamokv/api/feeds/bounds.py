@@ -21,11 +21,11 @@ from math import inf
 from typing import Final
 
 from dynamokv import errors, limits
+from dynamokv.api.atomic import bucket_catalog as catalogs
+from dynamokv.api.atomic.bucket_catalog import BACKLOG_BYTES_MIN
 from dynamokv.api.feeds.backlogs import measure, sampled_bytes
 from dynamokv.api.feeds.queues import Feed, RecordPages
 from dynamokv.api.feeds.rosters import assignment, live_followers
-from dynamokv.api.indexes import index_catalog as catalogs
-from dynamokv.api.indexes.index_catalog import BACKLOG_BYTES_MIN
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.util.logs import get_logger
 

@@ -18,14 +18,14 @@ from operator import attrgetter
 from typing import Any, Final
 
 from dynamokv import errors
+from dynamokv.api.atomic import bucket_catalog as catalogs
+from dynamokv.api.atomic.bucket_catalog import BucketCatalog, StoredFeed
+from dynamokv.api.atomic.fences import load_repaired
 from dynamokv.api.feeds.changes import Change
 from dynamokv.api.feeds.lifecycle import check_bucket, check_name
 from dynamokv.api.feeds.queue_readers import QueueReader
 from dynamokv.api.feeds.queues import Feed, RecordName
 from dynamokv.api.feeds.rosters import Roster
-from dynamokv.api.indexes import index_catalog as catalogs
-from dynamokv.api.indexes.fences import load_repaired
-from dynamokv.api.indexes.index_catalog import IndexCatalog, StoredFeed
 from dynamokv.api.plumbing.calls import Call, Scope, milliseconds
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.util.durations import Duration
@@ -183,7 +183,7 @@ class FeedConsumer:
             raise gap
         return feed
 
-    def _missing(self, catalog: IndexCatalog, feed: StoredFeed | None) -> errors.DynamoKVError:
+    def _missing(self, catalog: BucketCatalog, feed: StoredFeed | None) -> errors.DynamoKVError:
         if feed and feed.state == "lost":
             return errors.FeedGap(
                 f"{self._subject} is lost, by the bound of its backlog, a loss of data or a "

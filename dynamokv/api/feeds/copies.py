@@ -17,9 +17,9 @@ from itertools import islice
 from typing import Final
 
 from dynamokv import errors, limits
+from dynamokv.api.atomic import bucket_catalog as catalogs
 from dynamokv.api.atomic.pacing import PAUSE_SECONDS_MIN, Persistence
 from dynamokv.api.feeds.queues import Feed
-from dynamokv.api.indexes import index_catalog as catalogs
 from dynamokv.api.indexes.index_builds import POLL_SECONDS_MAX
 from dynamokv.api.indexes.index_checkpoints import BuildCheckpoint, SharedCheckpoint
 from dynamokv.api.indexes.index_upkeep import UNFIT

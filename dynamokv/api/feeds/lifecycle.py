@@ -18,21 +18,21 @@ from functools import partial
 from typing import Any, Final
 
 from dynamokv import errors, limits
+from dynamokv.api.atomic import bucket_catalog as catalogs
 from dynamokv.api.atomic import calls
+from dynamokv.api.atomic.bucket_catalog import (
+    BACKLOG_BYTES_MIN,
+    QUEUES_MAX,
+    BucketCatalog,
+    StoredFeed,
+)
+from dynamokv.api.atomic.fences import lift_if_unused, load_repaired, raise_fence
 from dynamokv.api.atomic.pacing import Persistence
 from dynamokv.api.feeds import backlogs
 from dynamokv.api.feeds.backlogs import FeedInfo
 from dynamokv.api.feeds.copies import FeedCopy, checkpoint_of
 from dynamokv.api.feeds.queues import Feed, QueuePosition, delete_keys, place_of_feeds
 from dynamokv.api.feeds.rosters import encode_roster
-from dynamokv.api.indexes import index_catalog as catalogs
-from dynamokv.api.indexes.fences import lift_if_unused, load_repaired, raise_fence
-from dynamokv.api.indexes.index_catalog import (
-    BACKLOG_BYTES_MIN,
-    QUEUES_MAX,
-    IndexCatalog,
-    StoredFeed,
-)
 from dynamokv.api.indexes.index_entries import whole_bucket
 from dynamokv.api.listings.listing import Pages
 from dynamokv.api.plumbing.atomic_request import ask
@@ -167,7 +167,7 @@ class _FeedChange:
             )
         return (yield from self._persist(partial(backlogs.measure, Feed(self._scope, found))))
 
-    def _add(self, wanted: StoredFeed) -> Call[tuple[IndexCatalog, StoredFeed]]:
+    def _add(self, wanted: StoredFeed) -> Call[tuple[BucketCatalog, StoredFeed]]:
         """The catalog with a feed of this name, which may be an earlier one."""
         catalog = yield from self._persist(partial(load_repaired, self._scope))
         while (stored := catalog.feed(self._name)) is None or stored.state == "dropping":
@@ -193,7 +193,7 @@ class _FeedChange:
         record = self._session.running().state.ring.topology
         return record is not None and record.level > BASE_LEVEL
 
-    def _raise_fence(self, catalog: IndexCatalog, stored: StoredFeed) -> Call[None]:
+    def _raise_fence(self, catalog: BucketCatalog, stored: StoredFeed) -> Call[None]:
         """Raise the fence to the catalog's version. If too many buckets have one, no writer has
         ever kept this feed. So it is taken out of the catalog, and a drop goes on."""
         try:
@@ -203,7 +203,7 @@ class _FeedChange:
                 yield from self._change(lambda it: it.without_feed(stored))
                 raise
 
-    def _build(self, feed: Feed) -> Call[IndexCatalog]:
+    def _build(self, feed: Feed) -> Call[BucketCatalog]:
         """Add the keys that a full ring would refuse later, and the copies."""
         values: dict[bytes, Any] = {it.floor: 0 for it in feed.queues}
         values |= {it.position: QueuePosition().encode() for it in feed.queues}
@@ -231,7 +231,7 @@ class _FeedChange:
         yield from self._persist(partial(lift_if_unused, self._scope, catalog))
         return stored is not None
 
-    def _finish_drop(self, catalog: IndexCatalog, stored: StoredFeed) -> Call[IndexCatalog]:
+    def _finish_drop(self, catalog: BucketCatalog, stored: StoredFeed) -> Call[BucketCatalog]:
         """Stop the writers of a dropping feed, and remove it with its keys."""
         feed = Feed(self._scope, stored)
         feed.wake_followers()
@@ -243,7 +243,7 @@ class _FeedChange:
         yield from self._persist(checkpoint_of(feed).delete)
         return (yield from self._change(lambda it: it.with_feed_dropped(stored)))
 
-    def _delete_keys(self, catalog: IndexCatalog) -> Call[None]:
+    def _delete_keys(self, catalog: BucketCatalog) -> Call[None]:
         """Delete the keys of all feeds of this name that this catalog has ended. A later feed has
         an id above its version."""
         rows, stem = place_of_feeds(self._scope, self._name)
@@ -262,6 +262,6 @@ class _FeedChange:
                 yield from self._persist(partial(delete_keys, raw, ended))
                 yield from self._persist.wait(0.0, "some of its backlog is deleted")
 
-    def _change(self, step: Callable[[IndexCatalog], IndexCatalog]) -> Call[IndexCatalog]:
+    def _change(self, step: Callable[[BucketCatalog], BucketCatalog]) -> Call[BucketCatalog]:
         """Replace the catalog by ``step(catalog)``, with retries, and return that."""
         return self._persist(partial(catalogs.change, self._scope, step))

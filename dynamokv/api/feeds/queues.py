@@ -28,8 +28,8 @@ from xxhash import xxh3_64_intdigest
 
 from dynamokv import errors, limits
 from dynamokv.api.atomic import calls
+from dynamokv.api.atomic.bucket_catalog import StoredFeed, catalogs_of
 from dynamokv.api.feeds.stamps import StampClock
-from dynamokv.api.indexes.index_catalog import StoredFeed, catalogs_of
 from dynamokv.api.ordered.ranges import RangePages
 from dynamokv.api.ordered.sort_keys import sort_key
 from dynamokv.api.plumbing.atomic_batch import PLAIN, all_done, ask_all

@@ -18,7 +18,7 @@ from enum import Enum
 from typing import Any, Final, TypeAlias
 
 from dynamokv.api.atomic import calls
-from dynamokv.api.indexes.index_catalog import catalogs_of
+from dynamokv.api.atomic.bucket_catalog import catalogs_of
 from dynamokv.api.indexes.index_definitions import Index
 from dynamokv.api.indexes.index_entries import place_of_entries
 from dynamokv.api.plumbing.calls import Call, Scope

@@ -31,9 +31,9 @@ from itertools import accumulate, compress, islice
 from typing import Final, TypeVar
 
 from dynamokv import errors, limits
+from dynamokv.api.atomic import bucket_catalog as catalogs
+from dynamokv.api.atomic.bucket_catalog import BucketCatalog
 from dynamokv.api.atomic.pacing import PAUSE_SECONDS_MIN, Persistence, each_of
-from dynamokv.api.indexes import index_catalog as catalogs
-from dynamokv.api.indexes.index_catalog import IndexCatalog
 from dynamokv.api.indexes.index_checkpoints import BuildCheckpoint, SharedCheckpoint
 from dynamokv.api.indexes.index_checks import IndexCheck, IndexReport, Progress, changed_meanwhile
 from dynamokv.api.indexes.index_entries import MARGIN_MS, FoundIndex
@@ -148,7 +148,7 @@ class IndexBuild(IndexCheck):
             raise
         yield from self._change(lambda it: it.with_ready(stored))
 
-    def _change(self, step: Callable[[IndexCatalog], IndexCatalog]) -> Call[IndexCatalog]:
+    def _change(self, step: Callable[[BucketCatalog], BucketCatalog]) -> Call[BucketCatalog]:
         return self._persist(partial(catalogs.change, self._items, step))
 
     def _save_progress(self, saved: bytes) -> Call[bool]:

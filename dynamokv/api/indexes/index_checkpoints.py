@@ -15,7 +15,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dynamokv.api.atomic import calls
-from dynamokv.api.indexes.index_catalog import catalogs_of
+from dynamokv.api.atomic.bucket_catalog import catalogs_of
 from dynamokv.api.indexes.index_checks import IndexTally
 from dynamokv.api.indexes.index_entries import place_of_entries
 from dynamokv.api.plumbing.calls import Call, Scope

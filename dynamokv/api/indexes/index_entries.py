@@ -33,7 +33,7 @@ from xxhash import xxh3_128_hexdigest
 
 from dynamokv import errors
 from dynamokv.api.atomic import calls
-from dynamokv.api.indexes.index_catalog import IndexCatalog, StoredIndex, catalogs_of, load
+from dynamokv.api.atomic.bucket_catalog import BucketCatalog, StoredIndex, catalogs_of, load
 from dynamokv.api.indexes.index_definitions import Index, keys_in
 from dynamokv.api.ordered.sort_keys import SortKeyPart, sort_key
 from dynamokv.api.plumbing.calls import ITEM, ORDINARY, Call, Scope
@@ -247,7 +247,7 @@ def index_named(scope: Scope, name: str, timeout: Duration | None = None) -> Cal
     return find()
 
 
-def index_in(catalog: IndexCatalog, scope: Scope, name: str) -> FoundIndex:
+def index_in(catalog: BucketCatalog, scope: Scope, name: str) -> FoundIndex:
     """``index_named`` by this catalog. A declaration only supplies the function of an index."""
     declared = next((it for it in scope.indexes if it.name == name), None)
     stored = catalog.named(name)

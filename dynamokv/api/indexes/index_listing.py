@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from dynamokv.api.indexes import index_catalog
-from dynamokv.api.indexes.index_catalog import IndexCatalog
+from dynamokv.api.atomic import bucket_catalog
+from dynamokv.api.atomic.bucket_catalog import BucketCatalog
 from dynamokv.api.listings.listing import Pages
 from dynamokv.api.ordered.sort_keys import sort_key_parts
 from dynamokv.api.plumbing.calls import Call, Key, Scope
@@ -21,14 +21,14 @@ def stored_indexes(session: Access, scope: Scope) -> Call[list[dict[str, Any]]]:
     ]
 
 
-def all_catalogs(session: Access, scope: Scope) -> Call[dict[Key, IndexCatalog]]:
+def all_catalogs(session: Access, scope: Scope) -> Call[dict[Key, BucketCatalog]]:
     """The catalog of each bucket that has one, sorted by bucket."""
-    pages = Pages(index_catalog.catalogs_of(scope))
+    pages = Pages(bucket_catalog.catalogs_of(scope))
     found = {}
     keys: list[Any] = []
     while not pages.over:
         keys += yield from pages.keys(session)
     for key in sorted(keys):
         bucket = sort_key_parts(key)[0]
-        found[bucket] = yield from index_catalog.load(scope.atomic(bucket, None, None))
+        found[bucket] = yield from bucket_catalog.load(scope.atomic(bucket, None, None))
     return found

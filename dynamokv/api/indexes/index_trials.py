@@ -29,9 +29,9 @@ from typing import Any, Final
 
 from dynamokv import errors
 from dynamokv.api.atomic import calls
+from dynamokv.api.atomic.bucket_catalog import StoredIndex, catalog_in, catalog_name
 from dynamokv.api.atomic.ranges import contents_of
 from dynamokv.api.indexes.class_outlines import ANY, ClassOutline, FirstOutline, kind_of, outline_of
-from dynamokv.api.indexes.index_catalog import StoredIndex, catalog_in, catalog_name
 from dynamokv.api.indexes.index_definitions import keys_in
 from dynamokv.api.indexes.index_entries import IndexEntries
 from dynamokv.api.indexes.query_hints import in_other_types

@@ -32,9 +32,9 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv import errors
+from dynamokv.api.atomic.bucket_catalog import BucketCatalog, StoredIndex, load
 from dynamokv.api.atomic.pacing import within_rate
 from dynamokv.api.feeds.queues import Feed
-from dynamokv.api.indexes.index_catalog import IndexCatalog, StoredIndex, load
 from dynamokv.api.indexes.index_definitions import Index
 from dynamokv.api.indexes.index_entries import (
     IndexEntries,
@@ -121,7 +121,7 @@ class KnownCatalog:
         version: what writes name: that of the catalog, or 0 if the bucket has no fence.
     """
 
-    def __init__(self, catalog: IndexCatalog, scope: Scope, version: int = 0) -> None:
+    def __init__(self, catalog: BucketCatalog, scope: Scope, version: int = 0) -> None:
         self.catalog = catalog
         self.due = inf
         self.version = version
@@ -135,7 +135,7 @@ class KnownCatalog:
             self.due = scope.clock.monotonic() + REFRESH_SECONDS
 
 
-_UNKNOWN: Final = KnownCatalog(IndexCatalog(), Scope())
+_UNKNOWN: Final = KnownCatalog(BucketCatalog(), Scope())
 
 
 class _Untried(errors.UsageError):
@@ -149,7 +149,7 @@ class IndexUpkeep:
         known: the catalog that its writes use.
     """
 
-    _loaded = IndexCatalog()  # what ``learn`` has last read
+    _loaded = BucketCatalog()  # what ``learn`` has last read
     _is_untried = False  # the last write lacked the result of a trial
     _refusals = 0  # how often in a row it has read that
 
@@ -356,7 +356,7 @@ class IndexUpkeep:
         # Another call may have made the missing trial meanwhile.
         return (yield from self._make_trials(doubts_problems=True)) or was_untried
 
-    def note(self, catalog: IndexCatalog) -> bool:
+    def note(self, catalog: BucketCatalog) -> bool:
         """Use and cache this catalog, which has just been read. Returns whether it has changed."""
         if is_news := catalog != self.known.catalog:
             self._remember(catalog, catalog.version if catalog.needs_fence else 0)
@@ -377,7 +377,7 @@ class IndexUpkeep:
             if not self.note(catalog := (yield from self._load(now))) and self.known is _UNKNOWN:
                 self._remember(catalog, 0)
 
-    def _load(self, until: float) -> Call[IndexCatalog]:
+    def _load(self, until: float) -> Call[BucketCatalog]:
         # Only requests with equal timeouts share a message.
         seconds = max(round(until - self._scope.clock.monotonic()), REQUEST_SECONDS_MIN)
         try:
@@ -385,7 +385,7 @@ class IndexUpkeep:
         except (errors.ReadFailed, errors.Indeterminate) as error:
             raise errors.Unavailable(*error.args) from None  # of a write: nothing was written
 
-    def _remember(self, catalog: IndexCatalog, version: int) -> None:
+    def _remember(self, catalog: BucketCatalog, version: int) -> None:
         if len(catalogs := self._scope.catalogs) > BUCKETS_MAX:
             catalogs.clear()
         self.known = catalogs[self._prefix] = KnownCatalog(catalog, self._scope, version)

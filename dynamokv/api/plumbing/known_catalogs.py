@@ -1,4 +1,4 @@
-"""A handle's cache of index catalogs, which is ``Scope.catalogs``.
+"""A handle's cache of bucket catalogs, which is ``Scope.catalogs``.
 
 A *catalog* has the definitions of a bucket's stored indexes. Writes use the cached one, so that
 they need not read it first. Whether it is still right depends on the topology, so the cache also

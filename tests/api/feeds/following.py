@@ -1,7 +1,7 @@
 """What the tests of feeds share."""
 
+from dynamokv.api.atomic import bucket_catalog
 from dynamokv.api.feeds.queues import Feed, place_of_feeds
-from dynamokv.api.indexes import index_catalog
 from dynamokv.api.listings.listing import Pages
 
 
@@ -20,7 +20,7 @@ def story(changes):
 
 
 def catalog_of(bucket):
-    return bucket._run(index_catalog.load(bucket._scope))
+    return bucket._run(bucket_catalog.load(bucket._scope))
 
 
 def feed_of(bucket, name="search"):

@@ -4,16 +4,16 @@ import pytest
 
 from dynamokv import SerializationError, UsageError
 from dynamokv.api.atomic import calls
-from dynamokv.api.feeds.queues import Feed, QueuePosition, RecordName
-from dynamokv.api.feeds.records import _NewRecord
-from dynamokv.api.feeds.rosters import RosterEntry, assignment, decode_roster, encode_roster
-from dynamokv.api.indexes.index_catalog import (
+from dynamokv.api.atomic.bucket_catalog import (
     FEEDS_MAX,
-    IndexCatalog,
+    BucketCatalog,
     StoredFeed,
     catalog_from,
     catalog_in,
 )
+from dynamokv.api.feeds.queues import Feed, QueuePosition, RecordName
+from dynamokv.api.feeds.records import _NewRecord
+from dynamokv.api.feeds.rosters import RosterEntry, assignment, decode_roster, encode_roster
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.api.transactions.workspace import KeyCopy
 from dynamokv.records.keys import ROW_PREFIX_BYTES
@@ -22,7 +22,7 @@ from tests.documents import ROOT
 
 ORDERS = Scope().atomic("orders", None, None)
 SEARCH = StoredFeed("search", 1_800_000_000_000, "ready", 6, True, 2**16)
-CATALOG = IndexCatalog().with_feed(SEARCH, SEARCH.id)
+CATALOG = BucketCatalog().with_feed(SEARCH, SEARCH.id)
 NAME = RecordName(1_800_000_000_007 << 20, b"randomly", 1_000_000, 2, 8, False)
 POSITION = QueuePosition(b"follower", 1_800_000_000_003 << 20, (NAME,))
 ROSTER = [RosterEntry(b"follower", 1_800_000_030_000, 30_000, 0b100001)]

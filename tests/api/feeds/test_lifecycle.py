@@ -8,8 +8,8 @@ import pytest
 
 import dynamokv
 from dynamokv import FeedGap, Overloaded, UpgradeRequired, UsageError, backup
+from dynamokv.api.atomic import bucket_catalog, fences
 from dynamokv.api.feeds.copies import FeedCopy
-from dynamokv.api.indexes import fences, index_catalog
 from dynamokv.backup.reader import open_backup
 from dynamokv.bulk.selection import Selection
 from dynamokv.testing import Ring
@@ -115,7 +115,7 @@ def test_a_drop_removes_all_and_gives_followers_a_gap(simulated, orders):
     orders["a"] = 1
     assert (orders.feeds(), rows_of(orders), orders.indexes()) == ([], [], [])
     assert catalog_of(orders).as_value()["format"] == 1
-    assert not index_catalog.fence_of(orders._scope)
+    assert not bucket_catalog.fence_of(orders._scope)
     assert not orders.drop_feed("search")
 
 

@@ -5,7 +5,7 @@ import pytest
 import dynamokv
 from dynamokv import limits
 from dynamokv.api.atomic import calls
-from dynamokv.api.indexes.fences import lift_fence, raise_fence
+from dynamokv.api.atomic.fences import lift_fence, raise_fence
 from dynamokv.api.transactions.commit import run_step
 from dynamokv.api.transactions.workspace import KeyCopy
 from dynamokv.testing import Ring

@@ -3,8 +3,8 @@
 import pytest
 
 from dynamokv import Index, IndexNotReady, UniqueViolation, UsageError
-from dynamokv.api.indexes import fences, index_catalog
-from dynamokv.api.indexes.index_catalog import IndexCatalog
+from dynamokv.api.atomic import bucket_catalog, fences
+from dynamokv.api.atomic.bucket_catalog import BucketCatalog
 from dynamokv.records.keys import partition_of
 from dynamokv.testing import Ring
 from tests.api.indexes.test_indexed_writes import Operator
@@ -30,7 +30,7 @@ def holders(users, email):
 
 def lose(ring, *, catalog):
     """Give up the owners of the catalog of "users", or the three other members."""
-    name = index_catalog.catalog_name(scope_of(ring[0].atomic("users")))
+    name = bucket_catalog.catalog_name(scope_of(ring[0].atomic("users")))
     known = ring[0].session.running().state.ring
     owners = known.owners[partition_of(known.locate(name)[0])]
     lost = [it for it in ring if (it.session.running().state.node_id in owners) == catalog]
@@ -108,7 +108,7 @@ def test_a_handle_forgets_the_catalog_of_another_ring(ring):
     users["a"] = {"email": "a@x"}
     catalogs = scope_of(users).catalogs
     [known] = catalogs.values()
-    known.catalog, known.version, catalogs.topology = IndexCatalog(2**60), 2**60, "another"
+    known.catalog, known.version, catalogs.topology = BucketCatalog(2**60), 2**60, "another"
     with pytest.raises(UniqueViolation):
         users["b"] = {"email": "a@x"}
 
@@ -155,7 +155,7 @@ def test_a_declaration_of_a_dropped_name_writes_nothing_and_answers_nothing(ring
 
 def test_a_drop_deletes_the_entries_of_a_name_that_the_last_release_has_forgotten(ring):
     operator, users = Operator(ring, "users"), ring[0].atomic("users", indexes=[LOWER])
-    operator.change(lambda _: IndexCatalog(2))
+    operator.change(lambda _: BucketCatalog(2))
     put_as_declared(ring[0], "users", LOWER, {"a": {"email": "a@x"}})
     assert (operator.entries("email"), users.drop_index("email")) == (1, False)
     assert operator.entries("email") == 0

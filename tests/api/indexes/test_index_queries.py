@@ -8,8 +8,9 @@ from uuid import UUID
 import pytest
 
 from dynamokv import Index, IndexNotReady, UsageError, sort_key
+from dynamokv.api.atomic import bucket_catalog
 from dynamokv.api.for_adapters.internals import Internals
-from dynamokv.api.indexes import index_catalog, index_queries, query_hints
+from dynamokv.api.indexes import index_queries, query_hints
 from tests.support.indexed import indexed
 
 PAIR = [Index("i", lambda it: (_part(it["p"]), _part(it.get("s", ()))))]
@@ -157,7 +158,7 @@ TAGS = Index("i", each="tags", sort_by="rank")
 def step(bucket, *steps):
     """Change the catalog alone, as a caller does that dies afterwards."""
     for one in steps:
-        bucket._run(index_catalog.change(Internals(bucket).scope, one))
+        bucket._run(bucket_catalog.change(Internals(bucket).scope, one))
 
 
 def begin(catalog):
@@ -204,7 +205,7 @@ def test_a_query_waits_for_a_build(simulated, tagged, key, monkeypatch, declared
         looks.append(scope)
         if len(looks) == 3:
             step(tagged, finish)
-        return index_catalog.load(scope)
+        return bucket_catalog.load(scope)
 
     monkeypatch.setattr(index_queries, "load", load)
     assert found(bucket, "a") == "a"

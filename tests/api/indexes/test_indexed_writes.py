@@ -9,8 +9,7 @@ from itertools import count
 import pytest
 
 from dynamokv import REPLACE_NOTHING, Index, SiblingsError, UniqueViolation, UsageError, limits
-from dynamokv.api.atomic import calls
-from dynamokv.api.indexes import fences, index_catalog
+from dynamokv.api.atomic import bucket_catalog, calls, fences
 from dynamokv.api.indexes.index_entries import place_of_entries
 from dynamokv.api.indexes.index_upkeep import REFRESH_SECONDS
 from dynamokv.api.indexes.indexed_writes import IndexedWrite
@@ -35,7 +34,7 @@ class Operator:
         self._session, self._scope = session_of(ring[1]), scope_of(ring[1].atomic(name))
 
     def change(self, step):
-        return run(self._session, index_catalog.change(self._scope, step))
+        return run(self._session, bucket_catalog.change(self._scope, step))
 
     def fence(self, version, change=fences.raise_fence):
         run(self._session, change(self._scope, version))

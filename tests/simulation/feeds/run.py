@@ -23,7 +23,7 @@ from typing import Any, Final
 from unittest.mock import patch
 
 from dynamokv import backup
-from dynamokv.api.indexes.index_catalog import BACKLOG_BYTES_MIN
+from dynamokv.api.atomic.bucket_catalog import BACKLOG_BYTES_MIN
 from dynamokv.records import keys
 from dynamokv.testing import Ring
 from tests.simulation.catalogs.storms import FAULTS, Storms

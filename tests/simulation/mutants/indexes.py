@@ -4,6 +4,7 @@ from tests.simulation.mutants.patch import Edit, Mutant
 
 _PAXOS = "dynamokv.protocol.extensions.paxos."
 _API = "dynamokv.api.indexes."
+_CATALOG = "dynamokv.api.atomic.bucket_catalog:"
 _TYPED = "api/indexes/test_typed_indexes.py::test_a_"
 _SCHEDULE = "simulation/schedules/test_indexes.py::test_a_"
 
@@ -54,7 +55,7 @@ INDEXES = (
     Mutant(
         "a builder finishes any index of its name",
         Edit(
-            _API + "index_catalog:IndexCatalog.state_of",
+            _CATALOG + "BucketCatalog.state_of",
             " and found.created == index.created",
             "",
         ),
@@ -81,7 +82,7 @@ INDEXES = (
     ),
     Mutant(
         "a unique index takes new values between a loss and its rebuild",
-        Edit(_API + "index_catalog:StoredIndex.rebuilding", "self.unique and was_ready", "False"),
+        Edit(_CATALOG + "StoredIndex.rebuilding", "self.unique and was_ready", "False"),
         "api/indexes/test_index_losses.py::test_a_loss_sends_an_index_back_to_building",
     ),
     Mutant(
@@ -174,7 +175,7 @@ INDEXES = (
     ),
     Mutant(
         "an index that an earlier release has left incomplete counts as complete",
-        Edit(_API + "index_catalog:StoredIndex.is_complete", " and not self.was_declared", ""),
+        Edit(_CATALOG + "StoredIndex.is_complete", " and not self.was_declared", ""),
         "api/indexes/test_declarations.py"
         "::test_an_index_that_an_earlier_release_has_marked_as_incomplete_is_built",
     ),
@@ -193,7 +194,7 @@ INDEXES = (
     Mutant(
         "an index stays ready after a loss",
         Edit(
-            _API + "index_catalog:IndexCatalog.renewed",
+            _CATALOG + "BucketCatalog.renewed",
             "it.rebuilding(version)",
             "it._replace(created=version)",
         ),

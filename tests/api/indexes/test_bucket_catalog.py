@@ -5,9 +5,8 @@ import asyncio
 import pytest
 
 from dynamokv import Index, SerializationError, UpgradeRequired, UsageError
-from dynamokv.api.atomic import calls
-from dynamokv.api.indexes import index_catalog
-from dynamokv.api.indexes.index_catalog import IndexCatalog, catalog_from, catalog_in, catalog_name
+from dynamokv.api.atomic import bucket_catalog, calls
+from dynamokv.api.atomic.bucket_catalog import BucketCatalog, catalog_from, catalog_in, catalog_name
 from dynamokv.api.indexes.index_entries import index_named
 from dynamokv.api.plumbing.calls import Scope
 from tests.documents import ROOT
@@ -15,7 +14,7 @@ from tests.documents import ROOT
 USERS = Scope().atomic("users", None, None)
 CITY = Index("city", field="home.city", sort_by=["age", "name"])
 EMAIL = Index("email", str.lower, unique=True)
-THREE = IndexCatalog().with_index(CITY).with_index(EMAIL).with_index(Index("tag", each="tags"))
+THREE = BucketCatalog().with_index(CITY).with_index(EMAIL).with_index(Index("tag", each="tags"))
 GOLDEN = THREE.with_ready(THREE.indexes[0]).with_dropping("tag")
 
 
@@ -45,7 +44,7 @@ def test_a_dropped_name_gives_way_when_its_place_is_needed():
 
 
 def test_each_step_may_be_repeated_and_spares_a_later_index_of_the_name():
-    catalog = IndexCatalog().with_index(CITY)
+    catalog = BucketCatalog().with_index(CITY)
     [first] = catalog.indexes
     assert catalog.with_dropped(first) == catalog
     for step, version, state in [
@@ -79,7 +78,7 @@ def test_an_index_that_does_not_fit_is_refused(index, text):
 
 
 def test_the_number_of_indexes_is_bounded():
-    catalog = IndexCatalog()
+    catalog = BucketCatalog()
     for number in range(20):
         catalog = catalog.with_index(Index(str(number), field="a"))
     with pytest.raises(UsageError, match="20"):
@@ -101,7 +100,7 @@ def test_any_damaged_field_is_noticed():
 
 
 def store_index(bucket, index):
-    return bucket._run(index_catalog.change(bucket._scope, lambda it: it.with_index(index)))
+    return bucket._run(bucket_catalog.change(bucket._scope, lambda it: it.with_index(index)))
 
 
 @pytest.mark.asyncio
@@ -109,7 +108,7 @@ async def test_concurrent_changes_all_take_effect_and_never_expire(simulated, ke
     bucket = simulated[0].asyncio.atomic(key, ttl=1)
     await asyncio.gather(*(store_index(bucket, Index(it, field="a")) for it in "abcabc"))
     await asyncio.to_thread(simulated.advance, 2)
-    catalog = await bucket._run(index_catalog.load(bucket.ordered("p")._scope))
+    catalog = await bucket._run(bucket_catalog.load(bucket.ordered("p")._scope))
     assert (catalog.version, sorted(it.name for it in catalog.indexes)) == (3, [*"abc"])
 
 

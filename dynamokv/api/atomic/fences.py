@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.api.indexes import index_catalog as catalogs
-from dynamokv.api.indexes.index_catalog import IndexCatalog
+from dynamokv.api.atomic import bucket_catalog as catalogs
+from dynamokv.api.atomic.bucket_catalog import BucketCatalog
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.replies import error_of
 from dynamokv.errors import Unavailable
@@ -40,13 +40,13 @@ def lift_fence(scope: Scope, catalog_version: int) -> Call[None]:
     return _change_fence(scope, catalog_version, lifts=True)
 
 
-def lift_if_unused(scope: Scope, catalog: IndexCatalog) -> Call[None]:
+def lift_if_unused(scope: Scope, catalog: BucketCatalog) -> Call[None]:
     """Lift the fence if the bucket has had indexes or feeds, and all of them are dropped."""
     if catalog.version and not catalog.needs_fence:
         yield from lift_fence(scope, catalog.version)
 
 
-def load_repaired(scope: Scope) -> Call[IndexCatalog]:
+def load_repaired(scope: Scope) -> Call[BucketCatalog]:
     """The bucket's catalog, after ``_renewed_if_damaged``. A worker's copy of the fences may lag,
     so before any repair it fetches them, by raising its fence to 0, which changes nothing."""
     seen = yield from catalogs.load(scope)
@@ -60,7 +60,7 @@ def load_repaired(scope: Scope) -> Call[IndexCatalog]:
     )
 
 
-def _renewed_if_damaged(scope: Scope, catalog: IndexCatalog) -> IndexCatalog:
+def _renewed_if_damaged(scope: Scope, catalog: BucketCatalog) -> BucketCatalog:
     """With all indexes back to building and all feeds lost, if the catalog was lost, or if ready
     ones lack their fence."""
     fence = catalogs.fence_of(scope)

@@ -1,7 +1,7 @@
 """The catalog of a bucket: the definitions of its stored indexes and feeds, in one atomic key.
 
 Writers, queries and builds ``load`` it. ``create_index`` and ``drop_index`` ``change`` it by
-compare-and-set, with the steps of ``IndexCatalog``. ``docs/formats/indexes.md`` has the format.
+compare-and-set, with the steps of ``BucketCatalog``. ``docs/formats/indexes.md`` has the format.
 
 ::
 
@@ -152,7 +152,7 @@ class StoredFeed(NamedTuple):
         return self.state in ("building", "ready")
 
 
-class IndexCatalog(NamedTuple):
+class BucketCatalog(NamedTuple):
     """The stored indexes and feeds of one bucket. One that never had any has version 0."""
 
     version: int = 0
@@ -186,7 +186,7 @@ class IndexCatalog(NamedTuple):
             for it in self.stored
         ]
 
-    def with_index(self, index: Index[Any] | StoredIndex, version: int = 0) -> IndexCatalog:
+    def with_index(self, index: Index[Any] | StoredIndex, version: int = 0) -> BucketCatalog:
         """With this index as building, in at least this version, unless its name is taken.
         Raises ``UsageError`` if that is by another definition, which is not being dropped."""
         definition = index.name, index.field, index.each, index.sort_by, index.unique
@@ -201,25 +201,25 @@ class IndexCatalog(NamedTuple):
             )
         return self
 
-    def with_ready(self, index: StoredIndex) -> IndexCatalog:
+    def with_ready(self, index: StoredIndex) -> BucketCatalog:
         """With this very index as ready, unless its drop has begun."""
         if self.state_of(index) in (None, "dropping"):
             return self
         return self._with(index._replace(state="ready", was_declared=False))
 
-    def with_unfinished(self, index: StoredIndex) -> IndexCatalog:
+    def with_unfinished(self, index: StoredIndex) -> BucketCatalog:
         """With this index as building, and taking new values, unless it has changed."""
         if index not in self.indexes:
             return self
         return self._with(index._replace(state="building", was_declared=False))
 
-    def with_restored(self, index: StoredIndex) -> IndexCatalog:
+    def with_restored(self, index: StoredIndex) -> BucketCatalog:
         """With an index of a backup or an export. An export has no states, so each counts as one
         that was ready."""
         version = self.version + 1
         return self._with(index._replace(state="ready").rebuilding(version), version)
 
-    def with_dropping(self, name: str) -> IndexCatalog:
+    def with_dropping(self, name: str) -> BucketCatalog:
         """With the index of this name as dropping. An unknown name is noted as dropped."""
         found = self.named(name)
         version = self.version + 1
@@ -241,13 +241,13 @@ class IndexCatalog(NamedTuple):
             version,
         )
 
-    def with_dropped(self, index: StoredIndex) -> IndexCatalog:
+    def with_dropped(self, index: StoredIndex) -> BucketCatalog:
         """With only the memory of this very index, if it is dropping."""
         if self.state_of(index) != "dropping":
             return self
         return self._with(index._replace(was_declared=True))
 
-    def renewed(self, version: int) -> IndexCatalog:
+    def renewed(self, version: int) -> BucketCatalog:
         """With all indexes as new ones that are building, and all feeds as lost, in at least this
         version."""
         version = max(self.version + 1, version)
@@ -255,7 +255,7 @@ class IndexCatalog(NamedTuple):
             it if it.state == "dropping" else it.rebuilding(version) for it in self.indexes
         )
         feeds = tuple(it._replace(state="lost") if it.is_kept else it for it in self.feeds)
-        return IndexCatalog(version, indexes, feeds)
+        return BucketCatalog(version, indexes, feeds)
 
     def feed(self, name: str) -> StoredFeed | None:
         """The feed with this name, in any state."""
@@ -272,7 +272,7 @@ class IndexCatalog(NamedTuple):
         is_forgetful = len(self.indexes) == INDEXES_MAX or self.version >= ERA
         return is_forgetful or self.named(FEED_MARK + name) is not None
 
-    def with_feed(self, feed: StoredFeed, version: int = 0) -> IndexCatalog:
+    def with_feed(self, feed: StoredFeed, version: int = 0) -> BucketCatalog:
         """With this feed under a new id, which is at least this version, unless its name is
         taken."""
         if self.feed(feed.name):
@@ -281,45 +281,45 @@ class IndexCatalog(NamedTuple):
         feeds = *self.feeds, feed._replace(id=version)
         return _within_limits(self._replace(version=version, feeds=feeds))
 
-    def with_feed_state(self, feed: StoredFeed, state: FeedState) -> IndexCatalog:
+    def with_feed_state(self, feed: StoredFeed, state: FeedState) -> BucketCatalog:
         """With this very feed as ready or lost, unless it is lost or dropping."""
         found = self.same_feed(feed)
         return self._with_feed(found._replace(state=state)) if found and found.is_kept else self
 
-    def with_feed_bound(self, feed: StoredFeed, max_backlog: int) -> IndexCatalog:
+    def with_feed_bound(self, feed: StoredFeed, max_backlog: int) -> BucketCatalog:
         """With another bound for this very feed. Writers draw their samples by it."""
         if (found := self.same_feed(feed)) is None or found.max_backlog == max_backlog:
             return self
         return self._with_feed(found._replace(max_backlog=max_backlog), self.version + 1)
 
-    def with_feed_dropping(self, name: str) -> IndexCatalog:
+    def with_feed_dropping(self, name: str) -> BucketCatalog:
         """With the feed of this name as dropping."""
         if (found := self.feed(name)) is None or found.state == "dropping":
             return self
         return self._with_feed(found._replace(state="dropping"), self.version + 1)
 
-    def with_feed_dropped(self, feed: StoredFeed) -> IndexCatalog:
+    def with_feed_dropped(self, feed: StoredFeed) -> BucketCatalog:
         """With only the memory of this very feed, whose drop has begun."""
         if self.same_feed(feed) is None:
             return self
         return self.without_feed(feed).with_dropping(FEED_MARK + feed.name)
 
-    def without_feed(self, feed: StoredFeed) -> IndexCatalog:
+    def without_feed(self, feed: StoredFeed) -> BucketCatalog:
         """As if this very feed had never been stored."""
         found = self.same_feed(feed)
         return self._replace(feeds=tuple(it for it in self.feeds if it != found))
 
-    def _with_feed(self, feed: StoredFeed, version: int = 0) -> IndexCatalog:
+    def _with_feed(self, feed: StoredFeed, version: int = 0) -> BucketCatalog:
         feeds = tuple(feed if it.name == feed.name else it for it in self.feeds)
-        return IndexCatalog(version or self.version, self.indexes, feeds)
+        return BucketCatalog(version or self.version, self.indexes, feeds)
 
-    def _with(self, index: StoredIndex, version: int = 0) -> IndexCatalog:
+    def _with(self, index: StoredIndex, version: int = 0) -> BucketCatalog:
         """With this index in the place of any other of its name. A full catalog forgets the first
         name that was dropped."""
         indexes = [*{it.name: it for it in (*self.indexes, index)}.values()]
         if len(indexes) > INDEXES_MAX and (dropped := [it for it in indexes if it.is_dropped]):
             indexes.remove(dropped[0])
-        return _within_limits(IndexCatalog(version or self.version, tuple(indexes), self.feeds))
+        return _within_limits(BucketCatalog(version or self.version, tuple(indexes), self.feeds))
 
     def as_value(self) -> dict[str, Any]:
         """The value of its key."""
@@ -371,14 +371,14 @@ def new_version(scope: Scope) -> int:
     return max(fence + 1, fence - fence % ERA + scope.clock.wall_ms())
 
 
-def load(scope: Scope, timeout: Duration | None = None) -> Call[IndexCatalog]:
+def load(scope: Scope, timeout: Duration | None = None) -> Call[BucketCatalog]:
     """The present catalog of the bucket with these settings."""
     return change(scope, lambda it: it, timeout)
 
 
 def change(
-    scope: Scope, step: Callable[[IndexCatalog], IndexCatalog], timeout: Duration | None = None
-) -> Call[IndexCatalog]:
+    scope: Scope, step: Callable[[BucketCatalog], BucketCatalog], timeout: Duration | None = None
+) -> Call[BucketCatalog]:
     """Replace a bucket's catalog by ``step(catalog)``, and return that. The retries need no
     bound: a compare-and-set fails only after another caller's step, and an index goes through just
     four steps from its creation to its drop."""
@@ -398,7 +398,7 @@ def change(
             return after
 
 
-def catalog_in(scope: Scope, content: bytes) -> IndexCatalog:
+def catalog_in(scope: Scope, content: bytes) -> BucketCatalog:
     """A bucket's catalog, from the content of its key.
 
     Raises:
@@ -406,7 +406,7 @@ def catalog_in(scope: Scope, content: bytes) -> IndexCatalog:
         SerializationError: it is no catalog.
     """
     if not content:
-        return IndexCatalog()
+        return BucketCatalog()
     try:
         return catalog_from(calls.decode(catalogs_of(scope), content))
     except errors.SerializationError as error:
@@ -417,8 +417,8 @@ def catalog_in(scope: Scope, content: bytes) -> IndexCatalog:
         ) from None
 
 
-def catalog_from(value: Any) -> IndexCatalog:
-    """The inverse of ``IndexCatalog.as_value``, with the errors of ``catalog_in``."""
+def catalog_from(value: Any) -> BucketCatalog:
+    """The inverse of ``BucketCatalog.as_value``, with the errors of ``catalog_in``."""
     if type(value) is dict and type(value.get("format")) is int and value["format"] > FORMAT:
         raise errors.UpgradeRequired(
             "a later release has defined the indexes of this bucket: upgrade dynamokv here"
@@ -426,7 +426,7 @@ def catalog_from(value: Any) -> IndexCatalog:
     try:
         indexes = (StoredIndex(**it | {"sort_by": (*it["sort_by"],)}) for it in value["indexes"])
         feeds = (StoredFeed(**it) for it in (value["feeds"] if value["format"] > 1 else ()))
-        catalog = IndexCatalog(value["version"], tuple(indexes), tuple(feeds))
+        catalog = BucketCatalog(value["version"], tuple(indexes), tuple(feeds))
         if catalog.as_value() == value and _is_valid(catalog):
             return _within_limits(catalog)
     except (TypeError, LookupError, ValueError):
@@ -434,7 +434,7 @@ def catalog_from(value: Any) -> IndexCatalog:
     raise errors.SerializationError("the value is no catalog of indexes")
 
 
-def _is_valid(catalog: IndexCatalog) -> bool:
+def _is_valid(catalog: BucketCatalog) -> bool:
     version, indexes, feeds = catalog
     return (
         type(version) is int
@@ -462,7 +462,7 @@ def _is_valid(catalog: IndexCatalog) -> bool:
     )
 
 
-def _within_limits(catalog: IndexCatalog) -> IndexCatalog:
+def _within_limits(catalog: BucketCatalog) -> BucketCatalog:
     if len(catalog.indexes) > INDEXES_MAX:
         raise errors.UsageError(f"a bucket may have {INDEXES_MAX} stored indexes: drop one first")
     if len(catalog.feeds) > FEEDS_MAX:
