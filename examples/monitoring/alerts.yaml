@@ -8,7 +8,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} cannot serve some requests"
-          description: "python -m dynamokv status says why. If most hosts are down: docs/operate/operations.md, A majority is lost."
+          description: "python -m dynamokv status says why. If most hosts are down: docs/operate/failures.md, A majority is lost."
       - alert: DynamokvKeysCannotBeRead
         expr: dynamokv_ownerless_partitions > 0
         for: 1m
@@ -28,7 +28,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} members are down for longer than a restart takes"
-          description: "Start them again, or replace them: docs/operate/operations.md, Replace a lost member. Do not replace the members of a region that is only cut off."
+          description: "Start them again, or replace them: docs/operate/failures.md, Replace a lost member. Do not replace the members of a region that is only cut off."
       - alert: DynamokvRegionCutOff
         expr: max by (region) (dynamokv_region_cut_off) == 1
         for: 1m

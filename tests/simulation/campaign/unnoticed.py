@@ -1,4 +1,4 @@
-"""Older copies that nobody can notice: the limit that docs/operate/operations.md names for doubt.
+"""Older copies that nobody can notice: the limit that docs/operate/damage.md names for doubt.
 
 Only a member that shares a partition can tell another that its directory is an older copy. If none
 answers within half a second of the start, the member serves reads at ONE from that copy. A larger
