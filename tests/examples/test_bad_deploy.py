@@ -24,11 +24,11 @@ EMAILS = {name: f"{name}@example.org" for name in ("ada", "bob", "eve", "joe")}
 
 
 def runbook_commands(address, place):
-    """Those of the row with the mark, as the arguments of ``main``."""
+    """Those of the marked steps, as the arguments of ``main``."""
     page = (ROOT / "docs" / "operate" / "runbook.md").read_text()
-    (row,) = [line for line in page.splitlines() if "<!-- bad deploy -->" in line]
-    row = row.replace("$RING_URL", address).replace("/srv/backups", place)
-    return [shlex.split(it) for it in re.findall(r"`(restore [^`]+)`", row)]
+    [steps] = re.findall(r"<!-- bad deploy -->(.*?)<!-- end -->", page, re.DOTALL)
+    steps = steps.replace("$RING_URL", address).replace("/srv/backups", place)
+    return [shlex.split(it) for it in re.findall(r"`python -m dynamokv (restore [^`]+)`", steps)]
 
 
 class Shop:
