@@ -13,7 +13,6 @@ from itertools import cycle
 from pathlib import Path
 from typing import Final
 
-from tests.simulation.campaign.coverage import SEEDS_ENOUGH
 from tests.simulation.campaign.pairs import as_lines
 from tests.simulation.kinds import KINDS, play
 from tests.simulation.pool import prepare_process, results
@@ -52,7 +51,7 @@ def main(arguments: list[str]) -> int:
     for kind, counts in happened.items():
         table = [f"{times:>12,}  {name}" for name, times in sorted(counts.items())]
         _say(f"{kind}: {played[kind]:,} seeds", *(table if len(happened) == 1 else ()))
-        if played[kind] >= SEEDS_ENOUGH:
+        if played[kind] >= KINDS[kind].seeds_enough:
             missing += [f"{kind}: {it}" for it in KINDS[kind].rare_states if not counts[it]]
     if pairs and options.seed is None:
         never = f"{len(unmet):,} of {len(pairs):,} pairs of a fault and its partner never met"

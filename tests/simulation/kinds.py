@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from tests.simulation.campaign import run as campaign
+from tests.simulation.campaign.coverage import SEEDS_ENOUGH
 from tests.simulation.campaign.pairs import Pair, met_in
 from tests.simulation.campaign.preset import Preset
 from tests.simulation.campaign.presets import PRESETS
@@ -41,7 +42,7 @@ class Kind:
 
     Attributes:
         traces: yields a seed's run as text, and then any smaller run that fails the same way.
-        rare_states: what ``coverage.SEEDS_ENOUGH`` seeds must reach.
+        rare_states: what ``seeds_enough`` seeds must reach.
         pairs: of an application and a fault, which its seeds can bring together.
         seconds_max: of CPU time for a seed, several times what the longest ones take.
         is_long: it is played only if it is named.
@@ -53,6 +54,7 @@ class Kind:
     pairs: frozenset[Pair] = frozenset()
     seconds_max: float = 180.0
     is_long: bool = False
+    seeds_enough: int = SEEDS_ENOUGH
 
     def play(self, seed: int) -> Result:
         """Run a seed. An exception is a finding, and so is a run that does not end."""
@@ -170,8 +172,10 @@ KINDS: Final = {
     **{name: of_preset(preset) for name, preset in PRESETS.items()},
     "marathon": replace(of_preset(PRESETS["marathon"]), seconds_max=600.0, is_long=True),
     "sequential": Kind(_sequential, _sequential_traces),
-    "catalogs": Kind(_catalogs, _catalogs_traces, (*catalogs.RARE_STATES, *deploys.RARE_STATES)),
-    "feeds": Kind(_feeds, _feeds_traces, feeds.RARE_STATES),
+    "catalogs": Kind(
+        _catalogs, _catalogs_traces, (*catalogs.RARE_STATES, *deploys.RARE_STATES), seeds_enough=100
+    ),
+    "feeds": Kind(_feeds, _feeds_traces, feeds.RARE_STATES, seeds_enough=200),
     "platform": Kind(_platform, _platform_traces, seconds_max=600.0),
     "year": Kind(_year, seconds_max=3600.0, is_long=True),
 }

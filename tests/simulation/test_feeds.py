@@ -9,6 +9,7 @@ from tests.simulation.feeds.run import FeedRun
 
 A, B, GONE = Arrival("k", 1, None, "a"), Arrival("k", 2, "a", "b"), Arrival("k", 3, "b", None)
 COPY_OF_A = Arrival("k", 5, None, "a", is_copy=True)
+EXPIRING_A = A._replace(expires_soon=True)
 
 
 @pytest.fixture
@@ -32,6 +33,10 @@ def first(findings):
         ([A, B, A, B, GONE], ""),
         ([B, GONE], ""),  # the first value is older than the feed
         ([A, COPY_OF_A], ""),
+        ([EXPIRING_A, B], ""),
+        ([EXPIRING_A, B._replace(old=None)], ""),
+        ([A, B._replace(old=None)], "a change is missing or was never committed"),
+        ([EXPIRING_A, GONE], "a change is missing or was never committed"),
         ([B, A], "changes are out of order"),
         ([A, B._replace(version=1)], "changes are out of order"),
         ([A, GONE], "a change is missing or was never committed"),
@@ -59,6 +64,12 @@ def test_each_wrong_batch_is_named(copy, batch, anomaly):
 def test_each_wrong_end_is_named(copy, owed, bucket, anomaly):
     assert not first(copy.of_batch([A], 0, 1))
     copy.owed = owed
+    assert first(copy.of_end(bucket)) == anomaly
+
+
+@pytest.mark.parametrize(("bucket", "anomaly"), [({}, ""), ({"k": "a"}, "the copy differs")])
+def test_a_value_that_expires_soon_has_to_leave_the_bucket(copy, bucket, anomaly):
+    assert not first(copy.of_batch([EXPIRING_A], 0, 1))
     assert first(copy.of_end(bucket)) == anomaly
 
 

@@ -1,10 +1,13 @@
 """What the followers of one feed may get. It knows only calls and their results.
 
 Rules:
-    - Each value is written by one call only, so a change names its write.
+    - Each value is written by one call only, so a change names its write. Only a counter may have
+      the same value again.
     - The first arrivals of a key form a *chain*: versions rise, and each ``old`` is the last
       ``new``. If the chain also ends at the bucket's value, no change is missing or invented, even
       of a write whose outcome is unknown.
+    - An expiry gives no change. So the chain may go on from no value after one that expires soon,
+      and the copy leaves such a value out.
     - A follower that got ``FeedGap`` is excused from the rest, but not for what it got before.
     - Times only have to be comparable. Of two calls, one is earlier if it ended before the other
       began.
@@ -19,13 +22,15 @@ from typing import NamedTuple
 
 
 class Arrival(NamedTuple):
-    """A delivered change. None stands for no value."""
+    """A delivered change. None stands for no value. A new value that ``expires_soon`` is gone by
+    the end of the run."""
 
     key: Hashable
     version: int
     old: Hashable
     new: Hashable
     is_copy: bool = False
+    expires_soon: bool = False
 
 
 @dataclass
@@ -53,7 +58,8 @@ class FeedCopy:
 
     @property
     def items(self) -> dict[Hashable, Hashable]:
-        return {key: it.new for key, it in self._last.items() if it.new is not None}
+        lasting = (it for it in self._last.values() if not it.expires_soon)
+        return {it.key: it.new for it in lasting if it.new is not None}
 
     def of_batch(self, batch: Iterable[Arrival], began: float, ended: float) -> Iterator[str]:
         """Apply what one call of a follower has returned."""
@@ -74,7 +80,7 @@ class FeedCopy:
             yield f"changes are out of order: {it} after {last}"
         elif it.is_copy and it.new != last.new:
             yield f"a copy differs from the last change: {it} after {last}"
-        elif not it.is_copy and it.old != last.new:
+        elif not it.is_copy and it.old != last.new and not (last.expires_soon and it.old is None):
             yield f"a change is missing or was never committed: {it} after {last}"
 
     def of_acknowledgement(

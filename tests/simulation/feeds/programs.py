@@ -1,4 +1,4 @@
-"""Client processes whose tasks run the public asyncio API, as events of the simulation.
+"""Clients and workers whose tasks run the public asyncio API, as events of the simulation.
 
 So their calls overlap with each other and with the operator's blocking calls, a seed determines the
 order, and a process can be paused or killed between any two requests.
@@ -13,7 +13,7 @@ from random import Random
 from typing import Any, Final
 
 from dynamokv.api.plumbing.turns import ForTurn
-from dynamokv.testing import Ring
+from dynamokv.testing import SimulatedClient, SimulatedNode
 
 STUTTER_SECONDS_MAX: Final = 0.05
 
@@ -50,17 +50,26 @@ class Program:
 
     Args:
         stutter_share: of its requests, those that are late, as in a busy process.
+        member: for a worker, the member that it shares.
 
     Attributes:
         kv: its asyncio handle.
+        network_address: from which its requests reach the other hosts.
         tasks: those that have not ended.
         errors: what has ended a task.
         is_stopping: its tasks are asked to end.
     """
 
-    def __init__(self, ring: Ring, random: Random, stutter_share: float, **settings: Any) -> None:
-        client = ring.client(**settings)
-        self.name, self.address, self.kv = client.name, client.address, client.asynchronous
+    def __init__(
+        self,
+        client: SimulatedClient,
+        random: Random,
+        stutter_share: float,
+        member: SimulatedNode | None = None,
+    ) -> None:
+        self.member = member
+        self.name, self.kv = client.name, client.asynchronous
+        self.network_address = (member or client).address
         self.process, self._scheduler = client.session.process, client.session.scheduler()
         self.tasks: dict[Coroutine, Context] = {}
         self.errors: list[Exception] = []

@@ -5,7 +5,8 @@ A seed draws the operator's steps. Each begins a burst of writes, and lets somet
 Rules:
     - After most steps, all faults end. The copy must then become equal to the bucket, or a follower
       must get ``FeedGap``.
-    - Only a loss of rows, a drop, a backlog near its bound, or a full ring excuses a gap.
+    - Only a loss of rows, a drop, a backlog near its bound, or a full ring excuses a gap. If the
+      bucket has two feeds, the drop or the bound of one excuses no gap of the other.
     - After a gap, the operator does what the error says: empty the copy, drop the feed, and create
       it with ``existing=True``. Until the drop, ``create_feed`` must leave a lost feed as it is.
     - A run ends at its first finding, since later ones would only follow from it.
@@ -22,21 +23,19 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 from unittest.mock import patch
 
-from dynamokv import backup
+from dynamokv import Index, backup
 from dynamokv.api.atomic.bucket_catalog import BACKLOG_BYTES_MIN
 from dynamokv.records import keys
 from dynamokv.testing import Ring
 from tests.simulation.catalogs.storms import FAULTS, Storms
 from tests.simulation.feeds.application import (
     BUCKET,
-    FEED,
     LEASE_SECONDS,
     PLAIN_KEYS,
     WAYS,
     Application,
     Finding,
     Following,
-    items_of,
     judge,
 )
 from tests.simulation.feeds.checker import FeedCopy
@@ -46,7 +45,10 @@ from tests.simulation.shared_commits import SHARED, shared_commits_counted
 
 STEPS: Final = 4
 WRITERS: Final = 2
-FOLLOWERS: Final = 2
+
+FOLLOWERS: Final = {"search": 2, "search2": 1}
+"""The feeds, with the number of their followers. Only some runs have the second. Its name begins
+with that of the first, so that a drop by a careless prefix would hit both."""
 
 PART_BYTES: Final = 8000
 
@@ -66,6 +68,10 @@ RARE_STATES: Final = (
     *("joins", "leaves", "regions cut off", "clocks set", "full disks", "drops in a full ring"),
     *("backlogs beyond the bound", "drops", "recover", "abandon", "found_again"),
     *("restores", "restores of a selection", "imports", "drills", "lost feeds created again"),
+    *("backups", "restored values delivered", "typed values delivered", "indexes beside a feed"),
+    *("writes of a worker", "batches delivered to a worker", "feeds that outlive another"),
+    *("writes refused by a full ring", "feeds lost in a full ring", "catalogs back in format 1"),
+    *("gaps after recover", "gaps after abandon", "gaps after found_again"),
 )
 
 
@@ -82,7 +88,8 @@ class FeedRun:
         self._has_large_values = False
         self._programs: list[Program] = []
         self._writers: list[Program] = []
-        self._followers: list[Program] = []
+        self._followers: dict[Program, Following] = {}
+        self._last_loss = ""  # until the feeds are checked
 
     def play(self) -> list[str]:
         """The findings."""
@@ -116,29 +123,30 @@ class FeedRun:
         random, ring = self._random, self._ring
         self._application = Application(ring, random, self._note)
         self._storms, self._operator = Storms(ring, random, self._note), ring.client()
-        self._orders = self._operator.atomic(BUCKET)
+        self._orders = self._application.bucket_of(self._operator)
+        self._feeds, self._worker_share = self._application.feeds, random.choice((0, 0, 0.5))
         self._stutter_share, self._queues = (
             random.choice((0, 0.1, 0.3)),
             random.choice((1, 1, 2, 4)),
         )
         self._note("members", [it.name for it in ring])
         self._writers = [self._start() for _ in range(WRITERS)]
-        self._create(existing=random.random() < 0.6, is_first=True)
+        first, second = FOLLOWERS
+        self._create(first, existing=random.random() < 0.6)
+        if random.random() < 0.3:
+            self._create(second)
         steps = {
             **dict.fromkeys((self._kill_one, self._pause_one, self._storm, self._load), 3),
             **dict.fromkeys((self._crash, self._set_clocks, self._lose), 2),
             self._fill: 4,
+            self._index: 2 * self._application.is_typed,
             **dict.fromkeys((self._move, self._forget, self._drop), 1),
         }
         for step in random.choices([*steps], [*steps.values()], k=STEPS):
             step()
-            if self._feed.may_have_gap or random.random() < 0.6:
+            if any(it.may_have_gap for it in self._feeds.values()) or random.random() < 0.6:
                 self._settle()
         self._settle()
-
-    @property
-    def _feed(self) -> Following:
-        return self._application.feed
 
     def _note(self, event: str, detail: object = "") -> None:
         self.happened[event] += 1
@@ -147,10 +155,14 @@ class FeedRun:
     # --- processes --------------------------------------------------------------------------------
 
     def _start(self) -> Program:
-        region = self._random.choice(self._ring.nodes).config.region
-        program = Program(self._ring, self._random, self._stutter_share, region=region)
-        if self._random.random() < 0.3:
-            self._set_clock(program.process, self._random.choice(SKEWS_MS))
+        random, member = self._random, self._random.choice(self._ring.nodes)
+        if random.random() < self._worker_share:
+            program = Program(self._site.worker_of(member), random, self._stutter_share, member)
+        else:
+            client = self._ring.client(region=member.config.region)
+            program = Program(client, random, self._stutter_share)
+        if random.random() < 0.3:
+            self._skew(program)
         self._programs.append(program)
         return program
 
@@ -158,20 +170,29 @@ class FeedRun:
         if program.process.alive:
             self._ring.cluster.kill(program.process)
         program.discard_tasks()
-        for group in (self._programs, self._writers, self._followers):
+        self._followers.pop(program, None)
+        for group in (self._programs, self._writers):
             if program in group:
                 group.remove(program)
 
     def _follow(self, feed: Following, feed_id: int | None) -> Program:
         program = self._start()
         program.start(self._application.follow(program, feed, feed_id))
+        self._followers[program] = feed
         return program
 
+    def _followers_of(self, feed: Following) -> list[Program]:
+        return [program for program, it in self._followers.items() if it is feed]
+
     def _restart_programs(self) -> None:
+        """Replace those that were killed, and the workers of hosts that are gone."""
+        for it in [it for it in self._programs if it.member not in (None, *self._ring)]:
+            self._kill(it)
         while len(self._writers) < WRITERS:
             self._writers.append(self._start())
-        while len(self._followers) < FOLLOWERS:
-            self._followers.append(self._follow(self._feed, self._feed.id))
+        for name, feed in self._feeds.items():
+            while len(self._followers_of(feed)) < FOLLOWERS[name]:
+                self._follow(feed, feed.id)
 
     def _stop_followers(self) -> None:
         """They close in good order, or are killed."""
@@ -215,21 +236,22 @@ class FeedRun:
 
     # --- the feed ---------------------------------------------------------------------------------
 
-    def _create(self, *, existing: bool = True, is_first: bool = False) -> None:
-        application = self._application
-        if existing and is_first:
+    def _create(self, name: str, *, existing: bool = True) -> None:
+        application, is_first = self._application, name not in self._feeds
+        if existing and not self._feeds:
             self._orders.batch_put({it[1]: application.new_value(it) for it in PLAIN_KEYS})
         if existing:
             self._burst(6)
             self._burst(4, "puts")
         options = {"existing": existing, "queues": self._queues, "timeout": 60}
-        self._die_in("creators killed", lambda it: it.create_feed(FEED, **options))
-        info = self._orders.create_feed(FEED, **options)
+        self._die_in("creators killed", lambda it: it.create_feed(name, **options))
+        info = self._orders.create_feed(name, **options)
         self._note("creations", info)
         if info.state != "ready":
             raise Finding(f"a new feed is not ready: {info}")
-        application.feed = Following(info.id, FeedCopy(application.writes))
-        self._followers = [self._follow(self._feed, None)] if is_first else []
+        self._feeds[name] = feed = Following(name, info.id, FeedCopy(application.writes))
+        if is_first:
+            self._follow(feed, None)
         self._restart_programs()
         self._burst(6)
 
@@ -237,7 +259,7 @@ class FeedRun:
         """Now and then, another process begins the operator's next call, and is killed."""
         if self._random.random() < 0.25:
             program = self._start()
-            program.start(call(program.kv.atomic(BUCKET)))
+            program.start(call(self._application.bucket_of(program.kv)))
             self._advance(self._random.random() ** 2 * 0.3)
             if program.tasks:
                 self._note(event, program.name)
@@ -249,41 +271,59 @@ class FeedRun:
         self._ring.heal()
         self._restart_programs()
         self._catch_up()
-        if self._feed.has_gap:
-            self._make_again()
+        while ended := [it for it in self._feeds.values() if it.has_gap]:
+            if self._last_loss:
+                self._note(f"gaps after {self._last_loss}")
+            if not all(it.may_have_gap for it in self._feeds.values()):
+                self._note("feeds that outlive another")
+            self._make_again(ended[0])
             self._catch_up()
+        self._last_loss = ""
 
     def _catch_up(self) -> None:
-        feed = self._feed
         self._finish_writes()
 
         def findings() -> list[str]:
-            return [] if feed.has_gap else [*feed.copy.of_end(items_of(self._operator))]
+            whole = [it for it in self._feeds.values() if not it.has_gap]
+            items = self._application.items_of(self._operator) if whole else {}
+            return [f"{text} ({it.name})" for it in whole for text in it.copy.of_end(items)]
 
         if not self._wait(lambda: not findings(), 0.5):
             judge(findings())
         self._raise_errors()
-        judge(feed.copy.of_refusals())
-        self._note("checks", "a gap" if feed.has_gap else feed.copy.items)
+        for feed in self._feeds.values():
+            judge(feed.copy.of_refusals())
+            self._note("checks", (feed.name, "a gap" if feed.has_gap else feed.copy.items))
 
-    def _make_again(self) -> None:
+    def _make_again(self, old: Following) -> None:
         """The followers of the old feed go on meanwhile, and a late one starts afterwards."""
-        old, application = self._feed, self._application
-        if any(it.state == "lost" for it in self._orders.feeds()):
-            info = self._orders.create_feed(FEED, timeout=60)
+        if any((it.name, it.state) == (old.name, "lost") for it in self._orders.feeds()):
+            info = self._orders.create_feed(old.name, timeout=60)
             self._note("lost feeds created again", info)
             if info.state != "lost":
                 raise Finding(f"a creation hides that a feed is lost: {info}")
-        self._orders.drop_feed(FEED, timeout=60)
-        application.may_refuse = False
-        stale = self._followers
-        self._create()
-        stale.append(self._follow(old, self._random.choice((old.id, self._unnamed(old)))))
+        self._orders.drop_feed(old.name, timeout=60)
+        self._application.may_refuse = False
+        self._check_format()
+        self._create(old.name)
+        self._check_format()
+        self._follow(old, self._random.choice((old.id, self._unnamed(old))))
+        stale = self._followers_of(old)
         if not self._wait(lambda: not any(it.tasks for it in stale)):
             raise Finding("a follower of a dropped feed gets no FeedGap")
         self._raise_errors()
         for it in stale:
             self._kill(it)
+
+    def _check_format(self) -> None:
+        """The previous release writes a bucket only if its catalog has format 1. That release would
+        pass a feed by, and has to work again after the last drop."""
+        expected = 2 if self._orders.feeds() else 1
+        for _, catalog in self._operator.atomic(keys.CATALOG_BUCKET.decode()).items():
+            if catalog["format"] != expected:
+                raise Finding(f"a catalog does not have format {expected}: {catalog}")
+            if expected == 1:
+                self._note("catalogs back in format 1")
 
     def _unnamed(self, old: Following) -> int | None:
         """No id, unless the ring is a new one. There, only the id can tell of the earlier feed."""
@@ -293,7 +333,7 @@ class FeedRun:
 
     def _choose_program(self, what: str) -> Program:
         role, group = self._random.choice(
-            [("writers", self._writers), ("followers", self._followers)]
+            [("writers", self._writers), ("followers", [*self._followers])]
         )
         program = self._random.choice(group)
         self._note(f"{role} {what}", program.name)
@@ -322,7 +362,9 @@ class FeedRun:
             self._ring.cut_off(region := self._random.choice(("eu", "us")))
             self._note("regions cut off", region)
         else:
-            self._storms.begin(self._random.choice(self._writers + self._followers).address)
+            self._storms.begin(
+                self._random.choice([*self._writers, *self._followers]).network_address
+            )
         self._burst()
         self._advance(self._random.choice((0.3, 3.0)))
         self._storms.end()
@@ -341,6 +383,10 @@ class FeedRun:
         process.clock.offset_ms = offset_ms
         self._note("clocks set", (process.name, offset_ms))
 
+    def _skew(self, program: Program) -> None:
+        if not program.member:  # a worker has its member's clock
+            self._set_clock(program.process, self._random.choice(SKEWS_MS))
+
     def _set_clocks(self) -> None:
         """A backlog gathers meanwhile, whose stamps are not in the order of its versions."""
         random = self._random
@@ -349,7 +395,7 @@ class FeedRun:
             member = random.choice(self._ring.nodes)
             self._set_clock(member.session.process, random.choice(SKEWS_MS) // 4)
         for writer in self._writers:
-            self._set_clock(writer.process, random.choice(SKEWS_MS))
+            self._skew(writer)
         self._burst()
         self._finish_writes()
         self._restart_programs()
@@ -364,18 +410,32 @@ class FeedRun:
             member = self._random.choice([it for it in ring if it.config.region == region])
             self._note("leaves", member.name)
             member.leave()
+            self._restart_programs()
+
+    def _index(self) -> None:
+        """An index comes and goes. It shares the catalog and the fence of the feeds."""
+        self._burst()
+        self._orders.create_index(Index("number", field="number"), timeout=60)
+        self._note("indexes beside a feed")
+        self._burst(6)
+        self._orders.drop_index("number", timeout=60)
+
+    def _feed_to_end(self) -> Following:
+        feed = self._random.choice([*self._feeds.values()])
+        feed.may_have_gap = True
+        return feed
 
     def _drop(self) -> None:
         self._burst()
-        self._feed.may_have_gap = True
-        self._die_in("droppers killed", lambda it: it.drop_feed(FEED, timeout=60))
-        self._note("drops", self._orders.drop_feed(FEED, timeout=60))
-        self._expect_gap("a dropped feed")
+        feed = self._feed_to_end()
+        self._die_in("droppers killed", lambda it: it.drop_feed(feed.name, timeout=60))
+        self._note("drops", (feed.name, self._orders.drop_feed(feed.name, timeout=60)))
+        self._expect_gap(feed, "a dropped feed")
 
-    def _expect_gap(self, feed: str) -> None:
+    def _expect_gap(self, feed: Following, subject: str) -> None:
         self._restart_programs()
-        if not self._wait(lambda: self._feed.has_gap):
-            raise Finding(f"no follower of {feed} gets FeedGap")
+        if not self._wait(lambda: feed.has_gap):
+            raise Finding(f"no follower of {subject} gets FeedGap")
 
     def _gather_backlog(self, size_bytes: int) -> None:
         """Nobody follows, and the values of six puts have this size together."""
@@ -390,15 +450,15 @@ class FeedRun:
     def _forget(self) -> None:
         """The backlog passes its bound, and the writers go on."""
         self._settle()
-        self._feed.may_have_gap = True
-        self._orders.create_feed(FEED, max_backlog=BACKLOG_BYTES_MIN, timeout=60)
+        feed = self._feed_to_end()
+        self._orders.create_feed(feed.name, max_backlog=BACKLOG_BYTES_MIN, timeout=60)
         refused = self.happened["writes refused"]
         self._gather_backlog(2 * BACKLOG_BYTES_MIN)
         self._note("backlogs beyond the bound")
         if refused != self.happened["writes refused"]:
             raise Finding("a forgotten feed stops a writer")
         self._burst(4)
-        self._expect_gap("a feed beyond its bound")
+        self._expect_gap(feed, "a feed beyond its bound")
 
     def _fill(self) -> None:
         """In a full ring, followers drain the backlog, or the feed can be dropped."""
@@ -408,28 +468,38 @@ class FeedRun:
         self._gather_backlog(self._random.choice((0, 0, BACKLOG_BYTES_MIN)))
         self._site.fill(is_full=True)
         self._note("full disks")
-        self._feed.may_have_gap |= self._has_large_values
+        for feed in self._feeds.values():
+            feed.may_have_gap |= self._has_large_values
+        refused = self.happened["writes refused"]
         self._burst(4)
-        if self._random.random() < 0.3:
+        if is_dropping := self._random.random() < 0.3:
             self._note("drops in a full ring")
             self._drop()
         self._restart_programs()
         self._catch_up()
+        if refused < self.happened["writes refused"]:
+            self._note("writes refused by a full ring")
+        if not is_dropping and any(it.has_gap for it in self._feeds.values()):
+            self._note("feeds lost in a full ring")
         return self._site.fill(is_full=False)
 
     def _lose(self) -> None:
         site, random = self._site, self._random
         self._burst()
-        self._feed.may_have_gap = self._application.may_refuse = True
+        self._application.may_refuse = True
+        for feed in self._feeds.values():
+            feed.may_have_gap = True
         losses = [site.recover, site.abandon, site.found_again]
         losses = [] if site.has_regions else random.sample(losses, len(losses))
         if self.happened["joins"] or self.happened["recover"]:  # the founders are no longer known
             losses = [it for it in losses if it != site.found_again]
         if loss := next((it for it in losses if it()), None):
             self._note(loss.__name__, f"{len(self._ring)} members are left")
+            self._last_loss = loss.__name__
+            self._restart_programs()
             self._burst(6)
-            if random.random() < 0.5:  # the application starts again
-                self._note("starts", self._orders.create_feed(FEED, timeout=60))
+            for name in self._feeds if random.random() < 0.5 else ():  # the application starts
+                self._note("starts", self._orders.create_feed(name, timeout=60))
 
     def _load(self) -> None:
         """Save the ring with a backlog, and load that once the backlog is acknowledged."""
@@ -439,6 +509,7 @@ class FeedRun:
         with patch.object(keys, "_TRANSIENT", random.choice(((), (), keys._TRANSIENT))):
             backup.create(operator, self._folder, share=1.0)
             backup.export_to(operator, export := io.BytesIO(), share=1.0)
+        self._note("backups")
         self._settle()
         self._burst(6)
         match way := random.choice(("restores", "restores of a selection", "imports", "drills")):
@@ -458,7 +529,8 @@ class FeedRun:
         with Ring(1, partitions=2) as ring:
             ring.advance(self._ring.seconds)
             backup.restore(ring[0], self._folder)
-            if (info := ring[0].atomic(BUCKET).create_feed(FEED)).state != "lost":
-                raise Finding(f"a feed is not lost in a restored ring: {info}")
+            for name in self._feeds:
+                if (info := ring[0].atomic(BUCKET).create_feed(name)).state != "lost":
+                    raise Finding(f"a feed is not lost in a restored ring: {info}")
             if any(ring[0].atomic("dynamokv.feeds").partition_keys()):
                 raise Finding("a restore brings back the rows of a feed")

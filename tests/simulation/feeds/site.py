@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+from itertools import count
 from random import Random
 from typing import Final
 from unittest.mock import patch
 
+from dynamokv.api.scopes import scope_of
+from dynamokv.config import ClientConfig
 from dynamokv.limits import MiB
-from dynamokv.testing import Ring
+from dynamokv.protocol.base.effects import Effect, Event, Ready
+from dynamokv.testing import Ring, SimulatedClient, SimulatedNode
+from dynamokv.testing.session import SimulatedSession
 from dynamokv.testing.simulation.cluster import Cluster
+from dynamokv.testing.simulation.process import Process
 from tests.simulation.catalogs import site
+from tests.simulation.local_socket import LocalSocket, start_worker
 
 LAYOUTS: Final = (
     *({"members": 1}, {"members": 2, "n": 1}, {"members": 3, "n": 2}),
@@ -31,11 +38,30 @@ class Site(site.Site):
         cluster = _ClusterWithVolumes if self.has_volumes else Cluster
         with patch("dynamokv.testing.ring.Cluster", cluster):
             self.ring = Ring(seed=seed, partitions=site.PARTITIONS, **layout)
-        self._random = random
+        self._random, self._worker_numbers = random, count(1)
+        for it in self.ring:
+            self._share(it.session.process)
+        self.ring.cluster.watchers.append(self._share_once_ready)
 
     @property
     def _hosts(self):
         return self.ring.nodes
+
+    def _share(self, member: Process) -> None:
+        member.local_endpoint = LocalSocket(self.ring.cluster.local, member).endpoint
+
+    def _share_once_ready(self, process: Process, _: Event | None, effects: list[Effect]) -> None:
+        if not process.ready and process.committer and Ready in map(type, effects):
+            self._share(process)
+
+    def worker_of(self, member: SimulatedNode) -> SimulatedClient:
+        """A new process that shares this member, as the worker of a web server does. It survives
+        the member's restarts."""
+        name, config = f"w{next(self._worker_numbers)}", ClientConfig(nodes=(member.address,))
+        process = start_worker(self.ring.cluster, name, member.session.machine)
+        session = SimulatedSession(member.session.run, process)
+        self.ring.cluster.run_until(lambda: process.ready)
+        return SimulatedClient(session, scope_of(config, process.clock), config)
 
     def abandon(self) -> bool:
         return not self.has_volumes and super().abandon()

@@ -62,6 +62,14 @@ _EDITS = {
     "a restore writes the rows of a feed": Edit(
         "dynamokv.bulk.ring_writes:RingWrites.add", "DERIVED", "DERIVED[:2]"
     ),
+    "a catalog keeps format 2 after the drop of its last feed": Edit(
+        "dynamokv.api.atomic.bucket_catalog:BucketCatalog.as_value", " if feeds else value", ""
+    ),
+    "a backlog has no bound": Edit(_FEEDS + "bounds:check", "> feed.stored.max_backlog:", "> inf:"),
+    "a writer gives up a feed, and does not tell its followers": Edit(
+        _FEEDS + "bounds:_give_up", '"lost"', '"ready"'
+    ),
+    "a change lacks its expiry": Edit(_FEEDS + "records:_NewRecord.add", "new.expires_ms", "0"),
 }
 
 FEEDS = tuple(Mutant(name, edit, "feeds") for name, edit in _EDITS.items())
