@@ -134,8 +134,8 @@ STALE_READS = (
         "a lease counts from its arrival",
         Edit(
             "dynamokv.protocol.extensions.leases.holder.holder:LeaseHolder.on_granted",
-            "grantor.after = message.number",
-            "grantor.after = message.number\n"
+            "grantor.last_request = message.number",
+            "grantor.last_request = message.number\n"
             "    sent = self._state.clock.monotonic(), self._state.clock.wall_ms()",
         ),
         "simulation/schedules/test_leases.py::test_a_grant_is_late",
