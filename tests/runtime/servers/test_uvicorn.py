@@ -30,7 +30,7 @@ def server(steps, monkeypatch):
     fresh = {"_server": None, "_has_stopped": False, "_handles": WeakSet()}
     for name, value in {**fresh, "delayers": type(uvicorn.delayers)()}.items():
         monkeypatch.setattr(uvicorn, name, value)
-    uvicorn._capture.cache_clear()
+    uvicorn._find_capture_signals.cache_clear()
     before = signal.getsignal(signal.SIGTERM)
     yield Server(None)
     signal.signal(signal.SIGTERM, before)
