@@ -45,7 +45,7 @@ from dynamokv.import_export.readers import (
     dynamodb_reader,
     json_reader,
 )
-from dynamokv.import_export.readers.dynamodb_envelopes import has_typed_items
+from dynamokv.import_export.readers.dynamodb_detection import has_typed_items
 from dynamokv.import_export.readers.file_input import (
     Entries,
     IncompleteSource,

@@ -30,12 +30,11 @@ import json
 import re
 import reprlib
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from decimal import Decimal
 from typing import Any, Final
 
 from dynamokv.import_export.readers.dynamodb_types import TYPE_TAG, is_typed
-from dynamokv.import_export.readers.file_input import ENTRY_CHARACTERS_MAX, FAULTS, Text, TooLarge
+from dynamokv.import_export.readers.file_input import ENTRY_CHARACTERS_MAX, Text, TooLarge
 from dynamokv.import_export.readers.json_reader import members, next_value, parts
 from dynamokv.import_export.readers.model_indexes import (
     INDEX_LISTS,
@@ -55,9 +54,6 @@ DEPTH_MAX: Final = 4
 START_CHARACTERS: Final = 1024
 """Of a value, to tell what it is: an attribute's name and its type, with any indentation."""
 
-PLAIN_MEMBERS_MAX: Final = 16
-"""An object with more members beside its typed items is a map of keys, and no envelope."""
-
 _PUTS: Final = ("PutRequest", "Put")
 _OTHER_REQUESTS: Final = ("DeleteRequest", "Delete", "Update", "ConditionCheck")
 _WRAPPERS: Final = ("Item", *_PUTS, *_OTHER_REQUESTS)
@@ -69,13 +65,12 @@ _WITHOUT_LISTS: Final = frozenset(
 """Members that are never searched for lists of items."""
 _BY_TABLE: Final = ("RequestItems", "Responses", "UnprocessedItems")
 """Members whose own members are named after tables."""
-_TYPED_VALUE: Final = re.compile(rf'\{{\s*"{TYPE_TAG}"\s*:')
-_LIST_OF_ITEMS: Final = re.compile(
-    rf'\[\s*\{{\s*(?:"(?:{"|".join(_WRAPPERS)})"\s*:\s*\{{|"[^"]*"\s*:\s*{_TYPED_VALUE.pattern})'
+TYPED_VALUE: Final = re.compile(rf'\{{\s*"{TYPE_TAG}"\s*:')
+"""The start of a typed value, such as ``{"S":``."""
+LIST_OF_ITEMS: Final = re.compile(
+    rf'\[\s*\{{\s*(?:"(?:{"|".join(_WRAPPERS)})"\s*:\s*\{{|"[^"]*"\s*:\s*{TYPED_VALUE.pattern})'
 )
-_START_OF_AN_ITEM: Final = re.compile(
-    rf'\A\{{\s*"Item"\s*:\s*\{{\s*"[^"]*"\s*:\s*{_TYPED_VALUE.pattern}|{_LIST_OF_ITEMS.pattern}'
-)
+"""The start of a list whose first element is a typed item, or a wrapper such as ``{"Put": {``."""
 _EXACT: Final = json.JSONDecoder(parse_float=Decimal)  # rounds no number
 _GENERAL_NAME: Final = re.compile(r"(?i)items|(table)?data|TableFacets|rows|records|results?|pages")
 _TABLE_NAME: Final = re.compile(r"(?i)table(_?name)?")
@@ -201,13 +196,13 @@ def _holds_items(text: Text, name: str, depth: int) -> bool:
     start = text.look_ahead(START_CHARACTERS)
     if name in ("Items", "TableData") and (not depth or re.match(r"\[\s*[{\]]", start)):
         return True
-    return bool(_LIST_OF_ITEMS.match(start))
+    return bool(LIST_OF_ITEMS.match(start))
 
 
 def _may_hold_lists(text: Text, name: str) -> bool:
     if text.skip_space() not in ("[", "{") or name in _WITHOUT_LISTS:
         return False
-    return not _TYPED_VALUE.match(text.look_ahead(START_CHARACTERS))
+    return not TYPED_VALUE.match(text.look_ahead(START_CHARACTERS))
 
 
 def _check_single_item(found: dict[str, Any], searched: str | None) -> None:
@@ -244,46 +239,3 @@ def _unwrapped(table: str, where: str, found: Any) -> FoundItem:
         found = found[wrapper]
         request = wrapper if wrapper in _OTHER_REQUESTS else request
     return FoundItem(table, where, found, request)
-
-
-def has_typed_items(start: str, keys: tuple[str, ...]) -> bool:
-    """Whether a document that begins like this is DynamoDB's JSON.
-
-    ``keys`` are the key columns that the user has named. If the first object has one of them, its
-    value decides: ``{"id": {"S": "a"}}`` is an item, and ``{"id": "a"}`` a plain row. Without key
-    columns, an object with ``key`` or ``value`` is an entry of dynamokv's own format. And an item
-    without an envelope may as well be a map of keys to values, and is taken for one.
-    """
-    start = start.removeprefix("[").lstrip()
-    if not start.startswith("{"):
-        return False
-    text = Text.of(start)
-    envelopes = Envelopes()
-    has_typed_member = False
-    plain_members = 0
-    with suppress(*FAULTS):  # the text may end anywhere
-        for name in members(text):
-            if name in (keys or ("key", "value")):
-                text.skip_space()
-                return bool(keys) and bool(_TYPED_VALUE.match(text.look_ahead(START_CHARACTERS)))
-            value = next_value(text)
-            has_typed_member |= is_typed(value)
-            if not _TYPED_VALUE.search(json.dumps(value)):
-                plain_members += 1
-            if not keys and plain_members > PLAIN_MEMBERS_MAX:
-                return False
-    may_be_map = has_typed_member and not keys
-    with suppress(*FAULTS):
-        for item in envelopes.in_object(Text.of(start)):  # the first item decides
-            if envelopes.keys:  # only a model declares keys
-                return True
-            typed = item.typed.get("Key") if item.request else item.typed
-            return _resembles_item(typed) and not may_be_map
-    # The text may end within the first item.
-    return bool(envelopes.keys or (keys and _START_OF_AN_ITEM.search(start)))
-
-
-def _resembles_item(found: Any) -> bool:
-    """An item with a malformed attribute counts too, so that it is refused for that attribute."""
-    attributes = [*found.values()] if type(found) is dict else []
-    return any(map(is_typed, attributes)) and all(type(it) is dict for it in attributes)
