@@ -94,18 +94,19 @@ class CommonConfig:
     """The settings that members and clients both have."""
 
     cluster: str = "dynamokv"
-    """Name of the ring, checked at join and connect. Give each ring of a network its own."""
+    """Name of the ring. A process with another name cannot join or connect, so give each ring in
+    your network a different name."""
 
     zone: str | None = None
-    """Failure domain, such as a rack. The owners of a key are in distinct zones if there are
-    enough.
+    """Name of a group of members that may fail together, such as a rack. The ring puts the copies
+    of a key into different zones, if it has enough zones.
 
     Reads prefer the owners that answer soonest, and among those the ones in this process's zone. A
     client's atomic reads ignore the zone. Processes measure distances, with or without zones."""
 
     region: str | None = None
-    """Datacenter of this process. Each region stores ``n`` copies of every key. Default: the ring's
-    first region.
+    """Datacenter of this process. Each region stores ``n`` copies of every key. By default, the
+    process belongs to the ring's first region.
 
     Upper and lower case are the same name. A member never changes its region."""
 
@@ -116,7 +117,7 @@ class CommonConfig:
     this process serves with the first."""
 
     secret_file: Path | None = None
-    """A file that contains the secret, instead of ``secret``.
+    """A file that contains the ring's shared secret. Use it instead of ``secret``.
 
     Changes to the file apply without a restart, except that a member serves with the secret that
     was first in the file when it started."""
@@ -138,13 +139,13 @@ class CommonConfig:
     A longer one rides out a pause of a member."""
 
     in_flight_max: int = limits.IN_FLIGHT_MAX
-    """Maximum number of requests in flight.
+    """Maximum number of requests that this process has in progress at once.
 
     Above the limit, this process's own calls queue, and a member refuses the requests of others
     with ``Overloaded``. Requests at ``ONE`` may exceed this limit and the next by an eighth."""
 
     in_flight_bytes_max: int = field(default=_DefaultBytes(limits.IN_FLIGHT_BYTES_MAX))
-    """Maximum total bytes of the keys, values and replies in flight.
+    """Maximum total size of the keys, values and replies of the requests in progress.
 
     Above the limit, calls queue or raise ``Overloaded``. Increase the limit for many concurrent
     large values, if memory allows. A member's default shrinks in a small container."""
@@ -155,13 +156,15 @@ class CommonConfig:
     Above the limit, the least recently used copy is evicted. 0 turns copies off."""
 
     local_copies_bytes_max: int = limits.LOCAL_COPIES_BYTES_MAX
-    """Maximum total bytes of the local copies, as they are stored.
+    """Maximum total size of the values that buckets with ``max_stale`` keep in this process,
+    counted in their encoded form.
 
     The decoded values take extra memory: as much again for text and bytes, several times as much
     for lists and dicts."""
 
     read_loans: bool = True
-    """Whether this process borrows and lends often-read keys for local reads.
+    """Whether this process may keep often-read keys of other members in its own memory, and lets
+    other processes do that with its keys.
 
     It borrows keys that it does not own, to read them from its own memory. Only members lend. A
     write of a lent key waits for its borrowers."""
@@ -220,8 +223,8 @@ class NodeConfig(CommonConfig):
     """
 
     address: str = _NotGiven(FREE_PORT)
-    """``host:port`` to bind; port 0 picks a free one. With ``seeds``, the default is usually
-    ``auto``.
+    """The ``host:port`` at which the member listens. Port 0 picks a free port. If you set
+    ``seeds``, the default is usually ``auto``.
 
     The port is 7401 unless given, and ``Node.address`` has the one that was picked. ``auto`` is the
     seed that is an address of this host, or else the address from which this host reaches the
@@ -229,12 +232,12 @@ class NodeConfig(CommonConfig):
     either the seeds are processes of this machine, or neither a secret nor ``insecure`` is set."""
 
     advertise: str | None = None
-    """``host:port`` that peers connect to, if not ``address``: behind NAT, or when binding 0.0.0.0
-    or an interface such as ``eth0``."""
+    """The ``host:port`` that other processes connect to, if it differs from ``address``. Set it
+    behind NAT, or if ``address`` names 0.0.0.0 or an interface such as ``eth0``."""
 
     seeds: tuple[str, ...] = ()
-    """Addresses of members to contact when joining, the same on every member. Default: start a ring
-    of one.
+    """Addresses at which a starting member looks for the ring. Give all members the same list.
+    Without seeds, the member starts a ring of its own.
 
     The port is 7401 unless given, and the order does not matter. The seed that sorts first as a
     string founds the ring.
@@ -275,14 +278,14 @@ class NodeConfig(CommonConfig):
     out."""
 
     weight: int = 1
-    """Relative share of the data, 1 to 100.
+    """This member's share of the data, relative to the other members' weights: 1 to 100.
 
     A member of weight 2 stores about twice as much as one of weight 1, but at most one copy of each
     key. Spreading a key's copies evenly over the zones takes priority over weights."""
 
     insecure: bool = False
-    """Without a secret, admit other users of this machine, and allow a non-loopback address: every
-    process that can reach the port can then read and write all data."""
+    """Lets a member without a secret listen on a network address, and admit other users of its
+    machine. Every process that can reach the port can then read and write all data."""
 
     durability: Durability = Durability.FSYNC
     """When writes are synced to disk: ``fsync``, ``interval`` or ``os``.
@@ -296,8 +299,8 @@ class NodeConfig(CommonConfig):
     A power cut can lose this many seconds of writes on this member."""
 
     hedge_after: float = 0.03
-    """Maximum seconds that a read waits for a near owner before it also asks another (a hedged
-    read).
+    """Maximum seconds that a read waits for a nearby owner, before it also asks another owner (a
+    hedged read).
 
     The delay is shorter if the owners usually answer sooner. At most a tenth of the reads are
     hedged, fewer with a higher value.
@@ -306,8 +309,8 @@ class NodeConfig(CommonConfig):
     added to the delay."""
 
     read_lease: float = limits.READ_LEASE_SECONDS
-    """Seconds that a lease for local reads lasts; longer between distant members. 0 turns this
-    member's leases and loans off.
+    """Seconds for which an owner may answer reads by itself, before it has to renew its lease.
+    Leases between distant members last longer. 0 turns this member's leases and loans off.
 
     Under leases, a member answers reads by itself. When a member dies, writes wait once for a
     little more than a lease lasts. Keep it above four round trips between the members.
@@ -326,9 +329,9 @@ class NodeConfig(CommonConfig):
     more for rings that may exceed 150 members."""
 
     n: int = 3
-    """Replication factor: the number of owners of each key in each region. At ``QUORUM``, 3
-    tolerate one failed member, and 5 tolerate two. It only founds a ring: afterwards the ring's own
-    ``n`` applies, which ``change_n`` changes."""
+    """Replication factor: the number of members that store each key, in each region. At ``QUORUM``,
+    3 copies tolerate one failed member, and 5 tolerate two. The setting applies only when the ring
+    is founded. To change ``n`` later, call ``change_n``."""
 
     expect_members: int | None = None
     """Number of members to wait for before a new ring is founded.
@@ -349,8 +352,9 @@ class NodeConfig(CommonConfig):
     complete."""
 
     remove_after: float | None = None
-    """Seconds after which the ring removes a member that stays away, if no write that a quorum has
-    acknowledged can be lost, and three members remain, or ``n`` if that is less.
+    """Seconds after which the ring removes a member that stays away. The ring waits longer if the
+    removal could lose a write that a quorum has acknowledged, or would leave fewer than three
+    members (or fewer than ``n``, if that is less).
 
     If that member returns, it sets its old data aside and joins as a new one. Give all members the
     same value, longer than a reboot takes. Default: never."""
@@ -411,7 +415,8 @@ class NodeConfig(CommonConfig):
     A put with an outdated context that would exceed the cap raises ``TooManySiblings``."""
 
     max_clock_drift: float = limits.CLOCK_DRIFT_MAX_MS / 1000
-    """Seconds that a peer's timestamp may be ahead of this member's clock.
+    """Seconds by which another member's clock may be ahead of this member's, before this member
+    refuses its writes.
 
     Writes with later timestamps are refused."""
 
@@ -428,7 +433,8 @@ class NodeConfig(CommonConfig):
     """Rate limits for individual buckets, such as ``carts=100/s; sessions=500/s``."""
 
     background_bytes_per_second: int | None = None
-    """Maximum bytes per second for repair, hinted handoff and data transfers.
+    """Maximum bytes per second for background work: repairs, the delivery of missed writes, and
+    moves of data.
 
     A row counts as its size plus 2 KiB, or plus 128 bytes in a stream. Default: no limit. With or
     without one, the rate drops while requests or the event loop are slow.
@@ -445,7 +451,8 @@ class NodeConfig(CommonConfig):
     Otherwise partitions move row by row."""
 
     tree_check_interval: float | None = None
-    """Seconds between two scrubs, which each check one partition for damage. Default: all weekly.
+    """Seconds between two scrubs. Each scrub checks one partition for damage. By default, every
+    partition is checked once a week.
 
     A scrub reads the whole partition, and compares it with its Merkle tree. A shorter interval
     finds disk corruption sooner, but reads more."""
@@ -461,20 +468,21 @@ class NodeConfig(CommonConfig):
     Anti-entropy repairs the writes that do not fit."""
 
     tombstone_grace: float = limits.TOMBSTONE_GRACE_SECONDS
-    """Seconds before a tombstone or an expired value may be collected. Keep it above any clock skew
-    and request timeout.
+    """Seconds for which the ring keeps the record of a deleted or expired value, at least. Keep it
+    above the largest difference between clocks, and above the longest timeout of a call.
 
     All members must agree to the collection. A shorter period frees space sooner."""
 
     rollback_to: str | None = None
-    """``"0.9.0"``, the previous release, to keep a rollback to it possible.
+    """The number of the previous release, as a string. It keeps the ring able to go back to that
+    release, whose number is in ``status()["rollback"]["to"]``.
 
     While any member has this setting, the upgrade cannot be finished. A ring that is founded with
     it admits members of that release."""
 
     memtable_bytes: int = field(default=_DefaultBytes(32 * limits.MiB))
-    """Bytes of new rows in memory before they are written to an SSTable; up to three memtables of
-    this size are held.
+    """Bytes of new writes that the engine collects in memory (a memtable), before it writes them to
+    a data file. It holds up to three memtables at once.
 
     A smaller one restarts faster, and a larger one writes less to disk.
 
@@ -488,12 +496,12 @@ class NodeConfig(CommonConfig):
     The default shrinks in a small container."""
 
     memory_bytes_max: int | None = None
-    """Maximum bytes of memory for the data of a member without ``data_dir``; if unset, half of a
-    container's memory limit.
+    """Maximum bytes of memory for the data of a member without ``data_dir``. In a container with a
+    memory limit, the default is half of that limit.
 
-    At the limit, new data is refused; reads and deletes go on. That half also replaces a value that
-    the container could not hold. It also applies to a shared member in ``/dev/shm``, and to a
-    ``data_dir`` on tmpfs.
+    At the limit, new data is refused; reads and deletes go on. Half of the container's limit is also
+    used if you set more than the container could hold. The limit also applies to a shared member in
+    ``/dev/shm``, and to a ``data_dir`` on tmpfs.
 
     Hints may take an eighth of the limit. Repair and tombstones may exceed the limit by an eighth.
     """
@@ -515,8 +523,8 @@ class NodeConfig(CommonConfig):
     about a second."""
 
     engine: EngineSetting = None
-    """``lsm``, ``memory``, ``rocksdb``, or your own storage engine. Default: ``lsm`` with
-    ``data_dir``, or else ``memory``.
+    """The storage engine: ``lsm``, ``memory``, ``rocksdb``, or your own. The default is ``lsm`` if
+    there is a ``data_dir``, and otherwise ``memory``.
 
     Your own is a path such as ``myapp.store.MyEngine`` or ``myapp.store:MyEngine``, the name of an
     entry point in the group ``dynamokv.engines``, or a class or function that takes the data
