@@ -499,9 +499,9 @@ class NodeConfig(CommonConfig):
     """Maximum bytes of memory for the data of a member without ``data_dir``. In a container with a
     memory limit, the default is half of that limit.
 
-    At the limit, new data is refused; reads and deletes go on. Half of the container's limit is also
-    used if you set more than the container could hold. The limit also applies to a shared member in
-    ``/dev/shm``, and to a ``data_dir`` on tmpfs.
+    At the limit, new data is refused; reads and deletes go on. Half of the container's limit is
+    also used if you set more than the container could hold. The limit also applies to a shared
+    member in ``/dev/shm``, and to a ``data_dir`` on tmpfs.
 
     Hints may take an eighth of the limit. Repair and tombstones may exceed the limit by an eighth.
     """
