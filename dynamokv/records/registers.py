@@ -81,6 +81,10 @@ class Register(NamedTuple):
         """Whether the request that made this version is among the last ones."""
         return any(made == version for _, made, _ in _APPLIED.iter_unpack(self.applied))
 
+    def highest_version(self) -> int:
+        """That of the value, or of a later hold that has left the value as it was."""
+        return max([self.version, *(made for _, made, _ in _APPLIED.iter_unpack(self.applied))])
+
     def youngest_ms(self) -> int:
         """No request that was applied to the key began later than this."""
         remembered = _APPLIED.iter_unpack(self.applied)

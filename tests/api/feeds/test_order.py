@@ -1,11 +1,14 @@
 """Only committed changes arrive, none is skipped, and those of a key first arrive in order."""
 
+import asyncio
+
 import pytest
 
 from dynamokv.api.feeds import queue_readers, stamps
 from dynamokv.api.feeds.queues import BATCH_RECORDS_MAX, RecordPages
 from dynamokv.api.feeds.stamps import StampClock
 from dynamokv.causality.hlc import time_at
+from dynamokv.testing import Ring
 from dynamokv.wire.messages.atomic import COMMIT, HOLD
 from tests.api.atomic.callers import SteppedCaller
 from tests.api.feeds.following import drained, feed_of, story
@@ -69,6 +72,31 @@ def test_a_stamp_that_is_ahead_or_far_behind_does_not_commit(orders, monkeypatch
     pages = RecordPages(feed_of(orders, "audit").queues[0].records, 0, size=10)
     [record] = orders._run(pages.rest())
     assert version - time_at(1000) < record.stamp <= version
+
+
+@pytest.mark.slow
+def test_versions_rise_within_a_shared_commit_while_the_hybrid_clock_is_ahead():
+    """Such a clock only counts. The writes of a shared commit got the versions just below that of
+    their hold, and so below that of a change of the expiry just before them."""
+
+    async def count():
+        bucket = orders.asyncio
+        await asyncio.gather(bucket.expire("hot", 700), *(bucket.incr("hot") for _ in range(8)))
+
+    with Ring(1) as ring:
+        orders = ring[0].atomic("orders")
+        orders["hot"] = 0
+        orders.create_feed("search", queues=1)
+        hybrid = ring[0].session.running().state.hybrid
+        hybrid.pass_by(hybrid.last + time_at(9000))
+        orders.expire("hot", 500)
+        orders.expire("hot", 600)
+        asyncio.run(count())
+        changes = drained(orders)
+    versions = [it.version for it in changes]
+    assert [it.new for it in changes[-9:]] == [*range(9)]
+    assert versions[-1] - versions[-2] == 1  # they have shared a commit
+    assert versions == sorted({*versions})
 
 
 class StoppedClock:

@@ -105,6 +105,12 @@ def test_the_youngest_request_may_be_remembered_or_dropped():
     assert with_request(register, dated, time_at(60), 0, oldest=0, most=2).youngest_ms() == 70
 
 
+def test_the_highest_version_may_be_that_of_a_hold_which_has_kept_the_value():
+    assert REGISTER.highest_version() == REGISTER.version
+    held = with_request(REGISTER, TOKENS[0], REGISTER.version + 5, 0, oldest=0, most=2)
+    assert held.highest_version() == REGISTER.version + 5
+
+
 def test_only_a_register_without_content_is_emptied():
     register = Register(bytes(atomic.BALLOT_BYTES), 1, 0, 0, b"", b"")
     _, applied = register.requests_with(bytes(atomic.TOKEN_BYTES), 1, 0, 0, 1)

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from dynamokv import limits
+from dynamokv.causality.hlc import time_at
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.paxos.decision import decide
 from dynamokv.protocol.extensions.paxos.holding import Fenced
@@ -167,6 +168,21 @@ def test_a_refusal_rules_out_a_first_attempt_that_is_on_a_minority():
     assert ring.ask(one, write(b"\0lost", again=True)).cause == Cause.INDEXED
     key = one.state.ring.locate(read().names[0])[0]
     assert one.engine.get(key) == other.engine.get(key) is not None
+
+
+@pytest.mark.slow
+def test_a_hold_leaves_room_above_the_last_hold_of_its_key():
+    """A feed gives those numbers to the writes that share the hold."""
+    ring = CacheRing()
+    fence(ring, 1)
+    assert fences(ring)
+    hybrid = ring.coordinator.state.hybrid
+    hybrid.pass_by(hybrid.last + time_at(5000))  # from now on, it only counts
+    versions = []
+    for _ in range(2):
+        versions.append(ring.ask(ring.coordinator, naming(1, new=None)).version)
+        ring.ask(ring.coordinator, release(Release.APPLY))
+    assert versions[0] + limits.TRANSACTIONS_AT_ONCE <= versions[1] <= hybrid.last
 
 
 def test_a_client_that_reaches_no_member_gets_no_fence():
