@@ -105,7 +105,8 @@ class Monitor:
                 else:
                     found[name] = await _ask(store, name)
             if "metrics" in found:
-                found["metrics"] = found["metrics"] | self._backlogs.figures(store)
+                backlogs = self._backlogs.figures(store, found["status"])
+                found["metrics"] = found["metrics"] | backlogs
         except DynamoKVError as error:
             return web.failure(path, error)
         query = scope.get("query_string", b"").decode("latin-1")

@@ -2,7 +2,8 @@
 
 Rules:
     - The topology has a fence for each bucket with feeds or stored indexes. Only those buckets are
-      asked, so in a ring without any, no key is read.
+      asked. A new feed raises a fence, so after a reading that has found no feed, nothing is sent
+      until the fences change.
     - Measuring takes a majority of owners, and a scrape has to work without one. So a scrape gets
       the last reading with its age, and only starts the next.
 """
@@ -19,6 +20,7 @@ from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.api.plumbing.handles import BaseStore
 from dynamokv.errors import DynamoKVError
+from dynamokv.wire.status import Status
 
 if TYPE_CHECKING:
     from dynamokv.api.feeds.backlogs import FeedInfo
@@ -53,21 +55,31 @@ class FeedBacklogs:
     def __init__(self) -> None:
         self._began = -inf
         self._last: tuple[list[FeedInfo], float] = [], -inf  # with the time at which it began
+        self._fences_without_feeds: dict[bytes, int] = {}
 
-    def figures(self, store: object) -> dict[str, Any]:
+    def figures(self, store: object, status: Status) -> dict[str, Any]:
         """``feeds`` and ``feeds_measured_ago``, to add to a store's metrics. Empty unless a reading
-        has found a feed. It never waits."""
-        if not isinstance(store, BaseStore) or (ring := Internals(store)).known_topology() is None:
+        has found a feed. It never waits. ``status`` is the one that the store has just returned."""
+        if not isinstance(store, BaseStore):
+            return {}
+        ring = Internals(store)
+        if (topology := ring.known_topology()) is None:
             return {}
         feeds, measured = self._last
-        if (now := ring.clock.monotonic()) >= self._began + READING_SECONDS:
+        now = ring.clock.monotonic()
+        is_outdated = topology.epoch < status["epoch"]  # an idle client hears of no new topology
+        may_have_feeds = feeds or is_outdated or dict(topology.fences) != self._fences_without_feeds
+        if may_have_feeds and now >= self._began + READING_SECONDS:
             self._began = now
-            ring.start_in_background(self._read(ring.scope, now))
+            ring.start_in_background(self._read(ring.scope, now, is_outdated=is_outdated))
         found = [it._asdict() | {"behind": is_behind(it)} for it in feeds]
         return {"feeds": found, "feeds_measured_ago": now - measured} if found else {}
 
-    def _read(self, scope: Scope, began: float) -> Call[None]:
+    def _read(self, scope: Scope, began: float, *, is_outdated: bool) -> Call[None]:
         with suppress(DynamoKVError):  # the last reading stays, and its age grows
-            # The topology of an idle worker or client lags. A raise to 0 only fetches it.
-            yield from raise_fence(scope.atomic("", None, None), catalog_version=0)
-            self._last = (yield from known_feeds(scope, READING_SECONDS)), began
+            if is_outdated:  # raising a fence to 0 changes nothing, and fetches the topology
+                yield from raise_fence(scope.atomic("", None, None), catalog_version=0)
+            fences = scope.catalogs.ring().fences
+            feeds = yield from known_feeds(scope, READING_SECONDS)
+            self._last = feeds, began
+            self._fences_without_feeds = {} if feeds else fences

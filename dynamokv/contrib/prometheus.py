@@ -148,7 +148,7 @@ class Collector:
                 metrics = self._ring.read(self._store, status)
             else:
                 metrics = self._store.metrics()
-            return families(status, metrics | self._backlogs.figures(self._store))
+            return families(status, metrics | self._backlogs.figures(self._store, status))
         except (QuorumError, Overloaded, JoinTimeout):
             return iter([_ready(False)])
 

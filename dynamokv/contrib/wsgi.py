@@ -82,7 +82,8 @@ class Monitor:
                 else:
                     found[name] = web.question(self._store, name)()
             if "metrics" in found:
-                found["metrics"] = found["metrics"] | self._backlogs.figures(self._store)
+                backlogs = self._backlogs.figures(self._store, found["status"])
+                found["metrics"] = found["metrics"] | backlogs
         except DynamoKVError as error:
             return web.failure(path, error)
         return web.answer(path, found, query, self._level)

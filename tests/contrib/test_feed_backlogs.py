@@ -4,6 +4,7 @@ import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
 import dynamokv
+from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.cli.status import WholeRing
 from dynamokv.contrib import asgi, feed_backlogs
 from dynamokv.contrib.feed_backlogs import READING_SECONDS, FeedBacklogs
@@ -52,33 +53,44 @@ def test_a_scrape_never_waits_and_keeps_the_last_reading_in_an_outage():
     with Ring(3) as ring:
         fill(ring[1])
         ring.advance(2)
-        backlogs = FeedBacklogs()
-        assert backlogs.figures(ring[0]) == {}
+        backlogs, status = FeedBacklogs(), ring[0].status()
+        assert backlogs.figures(ring[0], status) == {}
         ring.advance(1)
-        [feed] = backlogs.figures(ring[0])["feeds"]
+        [feed] = backlogs.figures(ring[0], status)["feeds"]
         assert (feed["changes"], feed["age"] >= 2) == (1, True)
         ring.partition([0])
         for _ in range(3):
             ring.advance(READING_SECONDS)
             before = ring.seconds
-            figures = backlogs.figures(ring[0])
+            figures = backlogs.figures(ring[0], status)
             assert (figures["feeds"], ring.seconds) == ([feed], before)
         assert figures["feeds_measured_ago"] > 3 * READING_SECONDS
         ring.heal()
         ring[1].atomic("orders").drop_feed("<b>")
         for _ in range(3):
             ring.advance(READING_SECONDS)
-            figures = backlogs.figures(ring[0])
+            figures = backlogs.figures(ring[0], status)
         assert figures == {}
 
 
-def test_a_ring_without_feeds_coordinates_no_request_for_a_scrape():
-    with Ring(1) as ring:
-        ring[0].atomic("orders").put("a", 1)
-        before = ring[0].metrics()["requests"]
-        assert FeedBacklogs().figures(ring[0]) == {}
-        ring.advance(1)
-        assert ring[0].metrics()["requests"] == before
+def test_a_scrape_sends_nothing_until_the_ring_has_a_feed(monkeypatch):
+    def scrape():
+        ring.advance(READING_SECONDS)
+        return backlogs.figures(client, client.status())
+
+    def counted(self, call):
+        readings.append(call)
+        start(self, call)
+
+    backlogs, readings, start = FeedBacklogs(), [], Internals.start_in_background
+    monkeypatch.setattr(Internals, "start_in_background", counted)
+    with Ring(1) as ring, ring.client() as client:
+        assert (scrape(), scrape(), readings) == ({}, {}, [])
+        ring[0].atomic("orders").create_index(dynamokv.Index("city", field="city"))
+        assert (scrape(), scrape(), scrape(), len(readings)) == ({}, {}, {}, 1)
+        ring[0].atomic("orders").create_feed("search")
+        scrape()
+        assert [it["name"] for it in scrape()["feeds"]] == ["search"]
 
 
 def test_a_worker_and_a_client_learn_of_a_feed_that_another_has_created(tmp_path, monkeypatch):
