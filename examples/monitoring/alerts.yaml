@@ -86,3 +86,23 @@ groups:
         annotations:
           summary: "Writes of {{ $labels.instance }} wait for the holder of a read lease again and again"
           description: "The status of this member names it under read_leases, paused."
+      - alert: DynamokvFeedBehind
+        # Each instance reports all feeds of the ring.
+        expr: max by (bucket, feed) (dynamokv_feed_behind) == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The feed {{ $labels.feed }} of the bucket {{ $labels.bucket }} is an hour behind, or at a quarter of its bound"
+          description: "Start or speed up its followers, or drop it: docs/guides/feeds.md, The backlog has a bound."
+      - alert: DynamokvFeedNearlyLost
+        expr: max by (bucket, feed) (dynamokv_feed_backlog_ratio) > 0.75
+        labels: {severity: page}
+        annotations:
+          summary: "The feed {{ $labels.feed }} of the bucket {{ $labels.bucket }} is at {{ $value | humanizePercentage }} of the backlog at which it is lost"
+          description: "Start its followers. To gain time, raise the bound with python -m dynamokv feed RING create --max-backlog."
+      - alert: DynamokvFeedLost
+        expr: max by (bucket, feed) (dynamokv_feed_lost) == 1
+        labels: {severity: page}
+        annotations:
+          summary: "The feed {{ $labels.feed }} of the bucket {{ $labels.bucket }} lacks changes"
+          description: "Empty what was built from it, drop it, and create it again: docs/guides/feeds.md, Keeping a copy."

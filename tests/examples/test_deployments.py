@@ -149,7 +149,8 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
 
 def known_metrics() -> set[str]:
     with dynamokv.join(durability="os", region="eu") as kv:
-        status, metrics = kv.status(), kv.metrics()
+        feed = kv.atomic("orders").create_feed("search")._asdict() | {"behind": False}
+        status, metrics = kv.status(), kv.metrics() | {"feeds": [feed], "feeds_measured_ago": 0}
     metrics["storage_used_fraction"] = 0.5  # which a member in memory does not have
     text = exposition(status, metrics)[1].decode()
     return {line.split("{")[0].split()[0] for line in text.splitlines() if line[0] != "#"}
