@@ -22,7 +22,7 @@ from dynamokv.api.atomic import bucket_catalog as catalogs
 from dynamokv.api.atomic.bucket_catalog import BucketCatalog, StoredFeed
 from dynamokv.api.atomic.fences import load_repaired
 from dynamokv.api.feeds.changes import Change
-from dynamokv.api.feeds.lifecycle import check_bucket, check_name
+from dynamokv.api.feeds.lifecycle import check_bucket, check_id, check_name
 from dynamokv.api.feeds.queue_readers import QueueReader
 from dynamokv.api.feeds.queues import Feed, RecordName
 from dynamokv.api.feeds.rosters import Roster
@@ -56,10 +56,7 @@ class FeedConsumer:
     ) -> None:
         check_bucket(scope)
         check_name(name)
-        if feed_id is not None and type(feed_id) is not int:
-            raise errors.UsageError(
-                f"feed_id must be the id of a feed, or None, not {errors.repr_of(feed_id):.60}"
-            )
+        check_id(feed_id)
         self._lease_ms = milliseconds("lease", lease)
         if not LEASE_MS_MIN <= self._lease_ms <= LEASE_MS_MAX:
             raise errors.UsageError(f"lease must be between 0.1 seconds and a day, not {lease!r}")

@@ -76,6 +76,14 @@ def check_name(name: str) -> None:
         )
 
 
+def check_id(feed_id: int | None) -> None:
+    """Raise ``UsageError`` unless this can be the argument ``feed_id``."""
+    if feed_id is not None and type(feed_id) is not int:
+        raise errors.UsageError(
+            f"feed_id must be the id of a feed, or None, not {errors.repr_of(feed_id):.60}"
+        )
+
+
 def stored_feeds(scope: Scope, timeout: Duration | None) -> Call[list[FeedInfo]]:
     """``AtomicBucket.feeds``."""
     check_bucket(scope)
@@ -113,9 +121,12 @@ def create_feed(
     return change.create(existing, queues, max_backlog)
 
 
-def drop_feed(session: Access, scope: Scope, name: str, timeout: Duration | None) -> Call[bool]:
+def drop_feed(
+    session: Access, scope: Scope, name: str, feed_id: int | None, timeout: Duration | None
+) -> Call[bool]:
     """``AtomicBucket.drop_feed``."""
-    return _FeedChange(session, scope, name, "is not dropped", timeout).drop()
+    check_id(feed_id)
+    return _FeedChange(session, scope, name, "is not dropped", timeout).drop(feed_id)
 
 
 class _FeedChange:
@@ -220,10 +231,19 @@ class _FeedChange:
             yield from self._delete_keys(catalog)  # of a feed that was lost with its catalog
         return catalog
 
-    def drop(self) -> Call[bool]:
-        """Return once the feed is gone: whether there was one."""
+    def drop(self, feed_id: int | None) -> Call[bool]:
+        """Return once the feed is gone: whether there was one. A feed with another id stays."""
+
+        def is_spared(catalog: BucketCatalog) -> bool:
+            stored = catalog.feed(self._name)
+            return stored is not None and feed_id not in (None, stored.id)
+
         yield from self._persist(partial(load_repaired, self._scope))
-        catalog = yield from self._change(lambda it: it.with_feed_dropping(self._name))
+        catalog = yield from self._change(
+            lambda it: it if is_spared(it) else it.with_feed_dropping(self._name)
+        )
+        if is_spared(catalog):
+            return False
         if (stored := catalog.feed(self._name)) is not None:
             catalog = yield from self._finish_drop(catalog, stored)
         elif catalog.version:

@@ -119,6 +119,18 @@ def test_a_drop_removes_all_and_gives_followers_a_gap(simulated, orders):
     assert not orders.drop_feed("search")
 
 
+def test_a_drop_with_an_id_spares_a_feed_that_was_made_again(orders):
+    first = orders.create_feed("search").id
+    assert orders.drop_feed("search", feed_id=first)
+    assert not orders.drop_feed("search", feed_id=first)
+    second = orders.create_feed("search").id
+    orders["a"] = 1
+    assert not orders.drop_feed("search", feed_id=first)
+    with pytest.raises(UsageError, match="feed_id"):
+        orders.drop_feed("search", feed_id=str(second))
+    assert story(drained(orders, feed_id=second)) == {"a": [(None, 1)]}
+
+
 def test_a_feed_that_was_made_again_is_followed_only_by_its_id(orders):
     with orders.changes("search") as running:
         first = running.feed_id
