@@ -29,44 +29,40 @@ from dynamokv import (
     Overloaded,
     QuorumError,
     SerializationError,
-    UsageError,
 )
 from dynamokv.api.atomic.calls import decode
-from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.for_adapters.internals import Internals, stored_contents
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.bulk.plain_values import JSON_TYPES, plain, stored
 from dynamokv.cli import connection
-from dynamokv.cli.indexes import EXIT_INCOMPLETE, add_bucket, warn_of_ordinary_keys
+from dynamokv.cli.bucket_actions import EXIT_INCOMPLETE, BucketActions, warn_of_ordinary_keys
 from dynamokv.cli.status_feeds import feeds_table, how_to_start_again, subject_of
 from dynamokv.cli.text import show
 from dynamokv.cli.watch import CHECK_SECONDS, reader_is_gone, say
 from dynamokv.config import parsing
-from dynamokv.import_export.entries import _expiry
+from dynamokv.import_export.entries import expiry_field
 
 IDLE_SECONDS: Final = 2.0
 """Time between two checks for a closed pipe. Each also costs a poll of all queues."""
 
-_OPTIONS: Final = {
-    "list": (),
-    "create": ("existing", "queues", "max_backlog", "timeout"),
-    "follow": ("feed_id", "until_empty"),
-    "drop": ("timeout",),
-}
-"""Each action, and its own options."""
+_ACTIONS: Final = BucketActions(
+    noun="feed",
+    example="search --bucket orders",
+    options={
+        "list": (),
+        "create": ("existing", "queues", "max_backlog", "timeout"),
+        "follow": ("feed_id", "until_empty"),
+        "drop": ("feed_id", "timeout"),
+    },
+)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    connection.add_ring(parser)
+    _ACTIONS.add_arguments(parser)
     add = parser.add_argument
-    actions = "list (the default), create, follow or drop"
-    # With nargs="?", Python 3.11 would refuse these two after an option.
-    add("action", default="list", metavar="[ACTION]", help=actions).required = False
-    add("name", metavar="[NAME]", help="the name of the feed").required = False
-    add_bucket(parser, required=False)
     add(
         "--existing",
         action="store_true",
-        default=None,
         help="create: begin with a copy of each item that the bucket has",
     )
     add(
@@ -91,12 +87,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--feed-id",
         type=int,
         metavar="ID",
-        help="follow: the id that create has printed; needed if the feed was made again",
+        help="follow, drop: only the feed with this id, which create has printed. follow needs it "
+        "if the feed was made again",
     )
     add(
         "--until-empty",
         action="store_true",
-        default=None,
         help="follow: end once the feed has no backlog (default: go on until Ctrl-C)",
     )
 
@@ -109,23 +105,10 @@ def _size(word: str) -> int:
 
 
 def run(arguments: argparse.Namespace) -> int:
-    _check_arguments(arguments)
+    _ACTIONS.check(arguments)
     act = {"list": _list, "create": _create, "follow": _follow, "drop": _drop}[arguments.action]
     with connection.connected(arguments, [arguments.ring]) as client:
         return act(client, arguments)
-
-
-def _check_arguments(arguments: argparse.Namespace) -> None:
-    if (action := arguments.action) not in _OPTIONS:
-        raise UsageError(f"after the ring comes list, create, follow or drop, not {action!r}")
-    for other, options in _OPTIONS.items():
-        for it in options:
-            if vars(arguments)[it] is not None and it not in _OPTIONS[action]:
-                raise UsageError(f"--{it.replace('_', '-')} belongs to {other}, not to {action}")
-    if action == "list" and arguments.name is not None:
-        raise UsageError("list takes no NAME: select a bucket with --bucket")
-    if action != "list" and None in (arguments.name, arguments.bucket):
-        raise UsageError(f"name the feed and its bucket, as in: {action} search --bucket orders")
 
 
 def _list(client: connection.Store, arguments: argparse.Namespace) -> int:
@@ -142,7 +125,7 @@ def _create(client: connection.Store, arguments: argparse.Namespace) -> int:
     warn_of_ordinary_keys(client, arguments, "a feed")
     feed = _bucket(client, arguments).create_feed(
         arguments.name,
-        existing=bool(arguments.existing),
+        existing=arguments.existing,
         queues=arguments.queues,
         max_backlog=arguments.max_backlog,
         timeout=arguments.timeout,
@@ -156,8 +139,11 @@ def _create(client: connection.Store, arguments: argparse.Namespace) -> int:
 
 
 def _drop(client: connection.Store, arguments: argparse.Namespace) -> int:
-    existed = _bucket(client, arguments).drop_feed(arguments.name, timeout=arguments.timeout)
-    text = "is dropped" if existed else "does not exist"
+    feed_id = arguments.feed_id
+    bucket = _bucket(client, arguments)
+    existed = bucket.drop_feed(arguments.name, feed_id=feed_id, timeout=arguments.timeout)
+    absent = "does not exist" if feed_id is None else f"does not exist with the id {feed_id}"
+    text = "is dropped" if existed else absent
     show(arguments, f"{subject_of(arguments.bucket, arguments.name)} {text}", {"dropped": existed})
     return 0
 
@@ -169,7 +155,7 @@ def _follow(client: connection.Store, arguments: argparse.Namespace) -> int:
             suppress(KeyboardInterrupt),
             bucket.changes(arguments.name, feed_id=arguments.feed_id) as follower,
         ):
-            for batch in _batches(bucket, follower, until_empty=bool(arguments.until_empty)):
+            for batch in _batches(bucket, follower, until_empty=arguments.until_empty):
                 print("\n".join(json.dumps(_plain_change(it)) for it in batch), flush=True)
     except FeedGap as gap:
         if gap.feed_id is None:
@@ -217,12 +203,13 @@ def _plain_change(change: Change[Any]) -> dict[str, Any]:
     found = {"key": plain(change.key, JSON_TYPES), "version": change.version}
     if change.partition_key is not None:
         found = {"partition_key": plain(change.partition_key, JSON_TYPES)} | found
+    old, new = stored_contents(change)
     if not change.inserted:
-        found["old"] = _plain_value(change._stored_old)
+        found["old"] = _plain_value(old)
     if not change.deleted:
-        found["new"] = _plain_value(change._stored_new)
+        found["new"] = _plain_value(new)
     flags = {"inserted": change.inserted, "deleted": change.deleted, "is_copy": change.is_copy}
-    return found | _expiry(round((change.expires or 0) * 1000)) | flags
+    return found | expiry_field(round((change.expires or 0) * 1000)) | flags
 
 
 def _plain_value(content: bytes) -> Any:

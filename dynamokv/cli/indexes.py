@@ -1,10 +1,7 @@
 """The command ``index``: lists, creates, checks and drops the stored indexes of atomic buckets.
 
 Rules:
-    - ``--bucket`` has no default. A forgotten one would index the unnamed bucket, and succeed.
-    - An option of another action is refused, so that ``check --unique`` does not pass for a test.
     - Items are named by the arguments that ``get`` and ``put`` take for them.
-    - An index overlooks the ordinary bucket of the same name, so a warning names that.
     - The exit status tells an index that lacks items from a command that has failed.
 """
 
@@ -32,36 +29,26 @@ from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.ordered.sort_keys import is_sort_key, sort_key_parts
 from dynamokv.api.plumbing.calls import Key
 from dynamokv.api.serializers.key_names import shown
-from dynamokv.bulk.bucket_scope import bucket_scope
 from dynamokv.bulk.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
+from dynamokv.cli.bucket_actions import EXIT_INCOMPLETE, BucketActions, warn_of_ordinary_keys
 from dynamokv.cli.index_functions import no_function
-from dynamokv.cli.other_buckets import PAGE_MS, SAMPLE_KEYS
 from dynamokv.cli.text import ProgressBar, printable, quoted, table
 
-EXIT_INCOMPLETE: Final = 4
-"""Exit status for an index that lacks items, so that a script can tell it from an error."""
-
-_OPTIONS: Final = {
-    "list": (),
-    "create": ("field", "each", "sort_by", "unique", "timeout"),
-    "check": ("repair",),
-    "drop": ("timeout",),
-}
-"""Each action, and its own options."""
+_ACTIONS: Final = BucketActions(
+    noun="index",
+    example="email --bucket users",
+    options={
+        "list": (),
+        "create": ("field", "each", "sort_by", "unique", "timeout"),
+        "check": ("repair",),
+        "drop": ("timeout",),
+    },
+)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    connection.add_ring(parser)
-    # With nargs="?", Python 3.11 would refuse these two after an option.
-    parser.add_argument(
-        "action",
-        default="list",
-        metavar="[ACTION]",
-        help="list (the default), create, check or drop",
-    ).required = False
-    parser.add_argument("name", metavar="[NAME]", help="the name of the index").required = False
-    add_bucket(parser, required=False)
+    _ACTIONS.add_arguments(parser)
     source = parser.add_mutually_exclusive_group()
     source.add_argument("--field", metavar="PATH", help="create: index this field, as address.city")
     source.add_argument("--each", metavar="PATH", help="create: index each element of this list")
@@ -85,34 +72,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def add_bucket(parser: argparse.ArgumentParser, *, required: bool) -> None:
-    """The option that names a bucket. ``--atomic`` is implied, but is accepted and ignored."""
-    parser.add_argument(
-        "--bucket", required=required, metavar="NAME", help="the atomic bucket; '' has no name"
-    )
-    parser.add_argument("--atomic", action="store_true", help=argparse.SUPPRESS)
-
-
 def run(arguments: argparse.Namespace) -> int:
-    _check_arguments(arguments)
+    _ACTIONS.check(arguments)
+    if arguments.action == "create" and arguments.field is None and arguments.each is None:
+        raise UsageError("create needs --field PATH, or --each PATH for the elements of a list")
     act = {"list": _list, "create": _create, "check": _check, "drop": _drop}[arguments.action]
     with connection.connected(arguments, [arguments.ring]) as client:
         return act(client, arguments)
-
-
-def _check_arguments(arguments: argparse.Namespace) -> None:
-    if (action := arguments.action) not in _OPTIONS:
-        raise UsageError(f"after the ring comes list, create, check or drop, not {action!r}")
-    for other, options in _OPTIONS.items():
-        for it in options:
-            if vars(arguments)[it] not in (None, False) and it not in _OPTIONS[action]:
-                raise UsageError(f"--{it.replace('_', '-')} belongs to {other}, not to {action}")
-    if action == "list" and arguments.name is not None:
-        raise UsageError("list takes no NAME: select a bucket with --bucket")
-    if action != "list" and None in (arguments.name, arguments.bucket):
-        raise UsageError(f"name the index and its bucket, as in: {action} email --bucket users")
-    if action == "create" and arguments.field is None and arguments.each is None:
-        raise UsageError("create needs --field PATH, or --each PATH for the elements of a list")
 
 
 def _list(client: connection.Store, arguments: argparse.Namespace) -> int:
@@ -215,23 +181,6 @@ def bucket_with_index(client: connection.Store, arguments: argparse.Namespace) -
 def _bucket(client: connection.Store, arguments: argparse.Namespace) -> AtomicBucket[Any]:
     warn_of_ordinary_keys(client, arguments, "an index")
     return client.atomic(fsencode(arguments.bucket))
-
-
-def warn_of_ordinary_keys(
-    client: connection.Store, arguments: argparse.Namespace, subject: str
-) -> None:
-    """Warn if a sample of the keys shows ordinary ones in the bucket of the arguments."""
-    ring = Internals(client)
-    name = fsencode(arguments.bucket)
-    with suppress(QuorumError, Overloaded):
-        if bucket_scope(ring.scope, name, atomic=False).prefix in ring.bucket_prefixes(
-            SAMPLE_KEYS, PAGE_MS
-        ):
-            print(
-                f"dynamokv: this bucket has ordinary keys, and {subject} covers only atomic ones: "
-                "write them with --atomic, as in `import --atomic`, or with kv.atomic()",
-                file=sys.stderr,
-            )
 
 
 def index_named(stem: str | bytes) -> str:

@@ -21,7 +21,8 @@ from dynamokv import IndexMatch
 from dynamokv.api.ordered.sort_keys import SortKeyPart
 from dynamokv.bulk.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
-from dynamokv.cli.indexes import add_bucket, bucket_with_index, item_named
+from dynamokv.cli.bucket_actions import add_bucket
+from dynamokv.cli.indexes import bucket_with_index, item_named
 from dynamokv.cli.keys import parse_limit
 from dynamokv.cli.sort_keys import parse_parts
 from dynamokv.cli.text import printable, quoted

@@ -128,7 +128,7 @@ def entries_of(
     if kind_of(name) is KeyKind.COUNTER:
         if (count := counters.count_in(name, record, wall_ms)) is None:
             return []
-        return [place | {"value": count.value} | _expiry(count.expires_ms) | {"counter": True}]
+        return [place | {"value": count.value} | expiry_field(count.expires_ms) | {"counter": True}]
     # For a set, this is the merge of its siblings.
     merged = sets.set_of(record, wall_ms)
     found = list[dict[str, Any]]()
@@ -136,7 +136,7 @@ def entries_of(
         if merged and stored_sets.is_set(version.value):
             for items in sets.parts_of(merged.state.items):
                 value = _plain_set(scope, items, types)
-                found.append({"value": value} | _expiry(merged.expires_ms) | {"set": True})
+                found.append({"value": value} | expiry_field(merged.expires_ms) | {"set": True})
         elif not version.tombstone:
             found.append(_fields_of(scope, version, is_atomic_name(name), types))
         elif found:
@@ -172,7 +172,7 @@ def _fields_of(
         value = plain(_importable(scope, _decoded(scope, version.value, atomic)), types)
     except (SerializationError, TypeError):
         value = stored(version.value.removeprefix(evictable.HEADER))
-    found = {"value": value} | _expiry(version.expires_ms)
+    found = {"value": value} | expiry_field(version.expires_ms)
     if version.value.startswith(evictable.KINDS if atomic else evictable.HEADER):
         found["evict"] = True
     return found | {"atomic": True} if atomic else found
@@ -216,7 +216,7 @@ def _place_of(name: bytes, types: frozenset[type]) -> dict[str, Any]:
     return (bucket or {"bucket": None}) | {"partition_key": partition_key, "sort_key": key}
 
 
-def _expiry(expires_ms: int) -> dict[str, Any]:
+def expiry_field(expires_ms: int) -> dict[str, Any]:
     """The field for the expiry time, if there is one."""
     if not expires_ms:
         return {}
