@@ -87,7 +87,7 @@ CLEAR_MARKS_MAX: Final = 64
 """Caches that are cleared and not yet swept. Each is in the ring record, which all members get."""
 
 INDEXED_BUCKETS_MAX: Final = 256
-"""Buckets with stored indexes. Each has a fence in the ring record, which all members get."""
+"""Buckets with indexes or feeds. Each has a fence in the ring record, which all members get."""
 
 CLEAR_LENGTHS_MAX: Final = 4
 """A clear mark may cover only the keys of certain lengths, and names at most this many lengths. The

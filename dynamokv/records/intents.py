@@ -56,7 +56,7 @@ class WriteIntent(NamedTuple):
         old, new_version, began_ms: the content before the transaction, the key's version after a
             commit, and when the hold began. The member that takes the hold sets them.
         is_committed: in the primary's intent, the transaction has committed.
-        catalog_version: of the stored indexes that the writer has kept; 0 for none. Only a request
+        catalog_version: of the bucket's catalog that the writer knows; 0 for none. Only a request
             has it. It is not stored.
     """
 

@@ -1,7 +1,8 @@
 """The catalog of a bucket: the definitions of its stored indexes and feeds, in one atomic key.
 
-Writers, queries and builds ``load`` it. ``create_index`` and ``drop_index`` ``change`` it by
-compare-and-set, with the steps of ``BucketCatalog``. ``docs/formats/indexes.md`` has the format.
+Writers, queries, builds and followers ``load`` it. The calls that create or drop an index or a feed
+``change`` it by compare-and-set, with the steps of ``BucketCatalog``. ``docs/formats/indexes.md``
+has the format.
 
 ::
 
@@ -361,7 +362,8 @@ def catalog_name(scope: Scope) -> bytes:
 
 def fence_of(scope: Scope) -> int:
     """A bucket's fence, as far as this process knows. A read of the catalog updates it."""
-    return scope.catalogs.ring().fences.get(split_name(scope.prefix)[0], 0)  # type: ignore[no-any-return]
+    fences: dict[bytes, int] = scope.catalogs.ring().fences
+    return fences.get(split_name(scope.prefix)[0], 0)
 
 
 def new_version(scope: Scope) -> int:
@@ -411,8 +413,8 @@ def catalog_in(scope: Scope, content: bytes) -> BucketCatalog:
         return catalog_from(calls.decode(catalogs_of(scope), content))
     except errors.SerializationError as error:
         raise errors.SerializationError(
-            f"the indexes of the bucket {scope.bucket!r} cannot be read ({error}): the key "
-            f"{catalog_key(scope)!r} of the atomic bucket {CATALOG_BUCKET.decode()!r} was "
+            f"the indexes and feeds of the bucket {scope.bucket!r} cannot be read ({error}): the "
+            f"key {catalog_key(scope)!r} of the atomic bucket {CATALOG_BUCKET.decode()!r} was "
             "overwritten. Put its value back, or restore a backup into a new ring"
         ) from None
 
@@ -421,7 +423,7 @@ def catalog_from(value: Any) -> BucketCatalog:
     """The inverse of ``BucketCatalog.as_value``, with the errors of ``catalog_in``."""
     if type(value) is dict and type(value.get("format")) is int and value["format"] > FORMAT:
         raise errors.UpgradeRequired(
-            "a later release has defined the indexes of this bucket: upgrade dynamokv here"
+            "a later release has defined indexes or feeds of this bucket: upgrade dynamokv here"
         )
     try:
         indexes = (StoredIndex(**it | {"sort_by": (*it["sort_by"],)}) for it in value["indexes"])
@@ -431,7 +433,7 @@ def catalog_from(value: Any) -> BucketCatalog:
             return _within_limits(catalog)
     except (TypeError, LookupError, ValueError):
         pass
-    raise errors.SerializationError("the value is no catalog of indexes")
+    raise errors.SerializationError("the value is no catalog of a bucket")
 
 
 def _is_valid(catalog: BucketCatalog) -> bool:

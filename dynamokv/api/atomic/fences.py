@@ -28,7 +28,7 @@ def raise_fence(scope: Scope, catalog_version: int) -> Call[None]:
     of this process only under that record, so they take no write of an earlier ballot afterwards.
 
     Raises:
-        UsageError: too many buckets have stored indexes.
+        UsageError: too many buckets have stored indexes or feeds.
         Unavailable: the voters have not agreed within the scope's timeout. They still may.
     """
     return _change_fence(scope, catalog_version, lifts=False)
@@ -87,5 +87,5 @@ def _change_fence(scope: Scope, version: int, *, lifts: bool) -> Call[None]:
         if type(reply) is Failed and reply.code == FailedCode.USAGE:
             raise error_of(reply)
         yield PAUSE_SECONDS
-    text = "the voters have not agreed on the bucket's indexes in time: start those that are down"
-    raise Unavailable(1, 0, (), f"{text}, and repeat the call")
+    text = "the voters have not agreed on the bucket's indexes and feeds in time"
+    raise Unavailable(1, 0, (), f"{text}: start those that are down, and repeat the call")

@@ -1,8 +1,8 @@
 """A handle's cache of bucket catalogs, which is ``Scope.catalogs``.
 
-A *catalog* has the definitions of a bucket's stored indexes. Writes use the cached one, so that
-they need not read it first. Whether it is still right depends on the topology, so the cache also
-gives access to the ring of its handle.
+A *catalog* has the definitions of a bucket's stored indexes and feeds. Writes use the cached one,
+so that they need not read it first. Whether it is still right depends on the topology, so the cache
+also gives access to the ring of its handle.
 """
 
 from __future__ import annotations

@@ -31,8 +31,8 @@ class Cause(IntFlag):
     OWNERS_LOST = 256
     """Most owners are down, and not expected back. The detail has the advice to recover."""
     INDEXED = 512
-    """The writer does not know the stored indexes of the bucket. The write is certainly not
-    applied, whatever became of its earlier attempts. The caller loads the indexes."""
+    """The writer does not know the indexes and feeds of the bucket. The write is certainly not
+    applied, whatever became of its earlier attempts. The caller loads the bucket's catalog."""
 
 
 NO_CAUSE: Final = Cause(0)

@@ -1,8 +1,9 @@
-"""The messages that raise or lift the fence of a bucket with stored indexes. They are served by
-``protocol/membership/agreeing/fences.py``.
+"""The messages that raise or lift the fence of a bucket with stored indexes or feeds. They are
+served by ``protocol/membership/agreeing/fences.py``.
 
-A bucket's *catalog* lists its stored indexes. Its *fence*, in the topology, is the lowest version
-of the catalog that a writer must know. Owners refuse other writers, which would bypass an index.
+A bucket's *catalog* lists its indexes and feeds. Its *fence*, in the topology, is the lowest
+version of the catalog that a writer must know. Owners refuse other writers, which would bypass an
+index or a feed.
 """
 
 from __future__ import annotations

@@ -105,8 +105,8 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
     beside the owners, even if that makes more than ``n``: any of them may have the last copy of a
     write. They all compare their copies, and later moves bring their number to ``n``.
 
-    Stored indexes may lack entries after such a loss. ``next_era`` raises each bucket's fencing
-    token, which marks them as outdated.
+    After such a loss, indexes may lack entries, and feeds changes. ``next_era`` raises each
+    bucket's fencing token, which marks them as outdated.
     """
     left = [m.node_id for m in record.members if m.state != MemberState.LOST and record.may_own(m)]
     owners = list(record.owners)
