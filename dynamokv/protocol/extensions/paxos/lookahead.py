@@ -1,12 +1,17 @@
-"""Lookahead: runs phase 1 of Paxos before any write needs it, if the acceptors are far away.
+"""Lookahead: runs phase 1 of Paxos for all partitions, before any write needs it.
 
 The *owners* (replicas) of a partition are the acceptors for its atomic keys. The first of them is
 the *coordinator*, which proposes. A ballot covers a whole partition.
 
-A Prepare costs a write one more round trip, and each partition needs one for each ballot. Between
-regions, the first thousand writes after a start or a move would take twice as long. So once a write
-has waited for a far owner, its coordinator prepares all its other partitions in the background, as
-a leader of Multi-Paxos does when it is elected.
+Each partition needs a Prepare for each ballot, so again after a start, a move or a new index. If
+writes make these Prepares one by one, each costs a round trip and an fsync at every owner, and
+breaks up the batch of its write. So a coordinator prepares all its partitions together in the
+background, as a leader of Multi-Paxos does when it is elected. That lists all their atomic keys, so
+it waits for one of two signs that it will pay:
+
+- A write has waited for a far owner. The next thousand writes would take twice as long too.
+- Writes have created keys in ``COLD_PARTITIONS_MIN`` unprepared partitions. Keys are hashed, so
+  further new keys, such as index entries, will soon reach all the others.
 
 For each partition it sends an ordinary Prepare of a key that is never written. When a majority has
 promised, ``PartitionPrepares`` learns from them which keys this member has missed. A Prepare that
@@ -39,10 +44,13 @@ PREPARES_MAX: Final = 128
 """Prepares under way at once. They bypass flow control. An owner that lacks the sender's topology
 queues them, and that queue (``limits.PARKED_MAX``) must keep room for other requests."""
 
+COLD_PARTITIONS_MIN: Final = 8
+"""With fewer, the application may use only a handful of atomic keys, such as a few locks."""
+
 
 class Lookahead:
-    """One member's passes over its partitions. ``RegisterUpdater`` calls ``begin`` whenever the
-    Prepare of a write has needed a far owner."""
+    """One member's passes over its partitions. After the Prepare of a write, ``RegisterUpdater``
+    calls ``begin`` if that has needed a far owner, or ``on_new_key`` if the key had no record."""
 
     def __init__(self, state: ExtendedState, partitions: PartitionPrepares) -> None:
         self._state = state
@@ -54,6 +62,19 @@ class Lookahead:
         # The topology version under which the last pass began, and when another may replace it.
         self._version = 0
         self._retry_at = -inf
+        # The partitions in which new keys have needed a Prepare, under this topology version.
+        self._cold: tuple[int, set[int]] = 0, set()
+
+    def on_new_key(self, partition: int) -> list[Effect]:
+        """Note a partition that was not prepared for a new key. Begin a pass after enough."""
+        if self._cold[0] != self._state.ring.version:
+            self._cold = self._state.ring.version, set()
+        _, partitions = self._cold
+        partitions.add(partition)
+        if len(partitions) < COLD_PARTITIONS_MIN:
+            return []
+        partitions.clear()
+        return self.begin()
 
     def begin(self) -> list[Effect]:
         """Begin a pass over all partitions, unless one has just begun for these owners."""

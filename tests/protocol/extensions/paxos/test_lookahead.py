@@ -1,11 +1,13 @@
 """A coordinator whose majority is far prepares its partitions before they are written."""
 
+from itertools import count
+
 import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.paxos import lookahead
 from dynamokv.protocol.extensions.paxos.partition_prepare import RETRY_SECONDS
-from dynamokv.records.keys import partition_of
+from dynamokv.records.keys import atomic_name, partition_of
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import Nack, Prepare
@@ -14,6 +16,7 @@ from tests.protocol.extensions.paxos.requests import write
 from tests.protocol.extensions.paxos.test_partition_prepare import FIVE, PartitionPreparer
 from tests.protocol.open_calls import awaited
 from tests.protocol.single_node import of, only, sent
+from tests.ring.records import ring_record, with_all_voters
 
 ROUND_TRIP = 0.15
 
@@ -55,6 +58,37 @@ def test_a_coordinator_whose_majority_is_near_prepares_nothing_ahead():
     one = FarCoordinator()
     one.state.round_trips.measure(one.peers[0], 0.001)
     assert not one.look_ahead()
+
+
+class NearCoordinator(FarCoordinator):
+    def __init__(self):
+        super().__init__(topology=with_all_voters(ring_record(3, n=3, partitions=64)))
+        for peer in self.peers:
+            self.state.round_trips.measure(peer, 0.001)
+        self.others.add(self.partition)
+
+    def create_key_in_next_partition(self):
+        """Returns the partitions that it then prepares ahead."""
+        self.partition = self.others.pop()
+        names = (atomic_name(b"", b"new %d" % number) for number in count())
+        self.names = (it for it in names if partition_of(self.row_of(it)) == self.partition)
+        return self.prepares_in(self.prepare_new_key()).keys()
+
+
+def test_new_keys_in_enough_partitions_have_all_others_prepared_together():
+    """After ``create_index``, hundreds of writes paid a Prepare for each of their entries."""
+    one = NearCoordinator()
+    for _ in range(lookahead.COLD_PARTITIONS_MIN - 1):
+        assert not one.create_key_in_next_partition()
+    assert one.create_key_in_next_partition() == one.others != set()
+
+
+def test_new_keys_under_an_earlier_topology_do_not_count():
+    one = NearCoordinator()
+    for _ in range(lookahead.COLD_PARTITIONS_MIN - 1):
+        one.create_key_in_next_partition()
+    one.state.ring.version += 1
+    assert not one.create_key_in_next_partition()
 
 
 def test_a_far_prepare_of_a_key_that_exists_begins_the_partition_prepare_too():
