@@ -133,6 +133,9 @@ class Ring(Closing):
     def __len__(self) -> int:
         return len(self.nodes)
 
+    def _describe(self) -> str:
+        return f"of {len(self)} members, seed {self.seed}"
+
     def nodes_in(self, place: str) -> tuple[SimulatedNode, ...]:
         """Return the current members of a region or a zone. Raises ``UsageError`` if there is no
         such place."""

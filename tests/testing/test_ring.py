@@ -19,6 +19,11 @@ def ring() -> Iterator[Ring]:
         yield found
 
 
+def test_a_ring_can_be_shown(ring: Ring) -> None:
+    """``repr`` raised ``NotImplementedError``, as in pytest's report of a failed test."""
+    assert repr(ring) == "<Ring of 3 members, seed 0>"
+
+
 def test_every_call_is_the_real_one(ring: Ring) -> None:
     a, b, c = ring
     receipt = a.put("key", {"n": 1}, consistency="ALL")
