@@ -21,6 +21,7 @@ from typing import Any, Protocol, TypeVar
 from dynamokv.api.plumbing.sessions.lifecycle import ConnectionState
 from dynamokv.api.plumbing.sessions.scheduler import Scheduler
 from dynamokv.api.plumbing.sessions.turnstile import Turnstile
+from dynamokv.errors import UsageError
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.runtime.latency import Latencies
 from dynamokv.runtime.reports.owners import RunningProcess
@@ -109,7 +110,7 @@ class Access(abc.ABC):
 
     def requests(self, messages: list[Any]) -> Coroutine[Any, Any, list[Any]]:
         """Run requests concurrently, for a task. If that is cancelled, the replies are dropped."""
-        raise NotImplementedError("this session is blocking, and cannot be awaited")
+        raise UsageError("this session is blocking, and cannot be awaited")
 
     async def connect(self) -> None:
         """For a task: open a handle that opens at its first call. Raises as ``running`` does."""
@@ -117,7 +118,7 @@ class Access(abc.ABC):
 
     def open_soon(self) -> ConnectionState:
         """Begin to ``connect`` in the background. Any thread may call, and none waits."""
-        raise NotImplementedError("this session is open from its start")
+        raise UsageError("this session is open from its start")
 
     def tie(self, receiver: Stoppable) -> None:  # noqa: B027
         """Stop a receiver when this handle closes, even if its connection stays open. Raises
@@ -143,11 +144,11 @@ class Access(abc.ABC):
 
     def admit_thread(self) -> object:
         """Raise unless this thread may block until the handle's event loop answers."""
-        raise NotImplementedError("only asyncio handles have a blocking view")
+        raise UsageError("only asyncio handles have a blocking view")
 
     def await_on_loop(
         self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None
     ) -> T:
         """Run a coroutine function of the handle, and block until it returns. Raises
         ``TimeoutError`` after ``seconds``."""
-        raise NotImplementedError("only asyncio handles have a blocking view")
+        raise UsageError("only asyncio handles have a blocking view")
