@@ -420,5 +420,7 @@ def test_a_rate_limited_batch_ends_at_its_timeout(ring, kv, key):
     bucket, began = indexed(kv, key, BY_VALUE), ring.seconds
     result = bucket.batch_put(dict.fromkeys("abcdefghij", 1), timeout=1, partial=True)
     assert result
-    assert {*map(type, result.errors.values())} == {RateLimited}
+    kinds = Counter(map(type, result.errors.values()))
+    assert kinds.pop(RateLimited)
+    assert kinds in ({}, {Overloaded: 1})  # the deadline may pass in the middle of one write
     assert ring.seconds - began < 1.3
