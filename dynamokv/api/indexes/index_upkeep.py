@@ -261,11 +261,12 @@ class IndexUpkeep:
         """That of the trial of a declared name, or of a pair of an index and a class or None."""
         if (result := self._results.get(subject)) is not None:
             return result
-        result, until = self._scope.catalogs.trials.get((self._prefix, subject), (None, 0))
+        trials: dict[Hashable, tuple[TrialResult, float]] = self._scope.catalogs.trials
+        result, until = trials.get((self._prefix, subject), (None, 0))
         if result is None or (until < inf and until <= self._scope.clock.monotonic()):
             self._is_untried = True
             raise _Untried
-        return result  # type: ignore[no-any-return]
+        return result
 
     def _make_trials(self, *, doubts_problems: bool) -> Call[bool]:
         """Make the trials that a write needs. Returns whether there was one."""

@@ -450,6 +450,4 @@ def _to_repeat(step: Any) -> Any:
     """The reply after which a call sends these requests again, with the same tokens."""
     if type(step) is list:
         return [*map(_to_repeat, step)]
-    if type(step) is m.AtomicBatch:
-        return m.AtomicBatchDone(0, [_SEND_AGAIN] * len(step.names))  # type: ignore[list-item]
     return _SEND_AGAIN if isinstance(step, tuple) else None

@@ -4,8 +4,8 @@ The calls travel as one ``AtomicBatch``, which the runtime splits by owners and 
 (``runtime/calls/atomic_batches.py``). A call that has failed there goes on in ``ask``, with the
 same token. That waits for a transaction which holds the key, finds the bucket's indexes, or raises.
 
-Writes within a transaction, and writes that keep indexes, have no batch to send. Each of them
-passes ``ask`` from its start. The reads of a transaction go to ``scope.intercept`` as one batch.
+Writes that keep indexes have no batch to send, so each of them passes ``ask`` from its start.
+Within a transaction, the batch goes to ``scope.intercept`` and not to the ring.
 """
 
 from __future__ import annotations
@@ -64,11 +64,12 @@ def ask_all(
         )
 
     names = [*calls]
-    if scope.intercept is not None and action is Action.READ and len(names) > 1:
-        answers: list[Answer] = yield from scope.intercept(_reads(names, 0))
+    if scope.intercept is not None and names:
+        batch = _batch_of(calls, action, [NO_TOKEN] * len(names), scope.budget_of(seconds))
+        answers: list[Answer] = yield from scope.intercept(batch)
         return answers
-    writes = action in CHANGES and scope.intercept is None
-    are_transactions = scope.intercept is not None or (writes and has_indexes(scope, names))
+    writes = action in CHANGES
+    are_transactions = writes and has_indexes(scope, names)
     timeout = seconds
     if seconds is None and not are_transactions:
         timeout = scope.budget_ms / 1000 * (1 + (len(names) - 1) // limits.CALLS_AT_ONCE)
@@ -80,18 +81,17 @@ def ask_all(
     now = scope.clock.monotonic
     until = now() + timeout
     tokens = _tokens(scope, action, len(names))
-    encoded = atomic.encode_calls(action, *zip(*calls.values(), strict=True), tokens)  # type: ignore[call-arg]
     latest = scope.pending.latest
     links = (reserved or scope.pending.link(names)).copy() if writes else {}
     try:
-        request = m.AtomicBatch(0, 0, scope.budget_of(timeout), names, encoded)
-        outcomes: list[Any] = (yield request).outcomes
+        request = _batch_of(calls, action, tokens, scope.budget_of(timeout))
+        outcomes = yield from _outcomes_of(request)
         # A read of large values is answered in several steps.
         while rest := [at for at, outcome in enumerate(outcomes) if not outcome]:
             until = now() + timeout if seconds is None else until
             budget_ms = max(1, round((until - now()) * 1000))
-            reply = yield _reads([names[at] for at in rest], budget_ms)
-            for at, outcome in zip(rest, reply.outcomes, strict=True):
+            found = yield from _outcomes_of(_reads([names[at] for at in rest], budget_ms))
+            for at, outcome in zip(rest, found, strict=True):
                 outcomes[at] = outcome
         failed = {}
         for at, (name, outcome) in enumerate(zip(names, outcomes, strict=True)):
@@ -142,6 +142,21 @@ def _must_queue(
     latest = scope.pending.latest
     earlier = [it.ahead for it in reserved.values()] if reserved else map(latest.get, names)
     return any(it.is_indexed for it in filter(None, earlier))
+
+
+def _outcomes_of(batch: m.AtomicBatch) -> Call[list[Any]]:
+    """Send a batch. Returns the encoded outcome of each call, or its ``Failed``."""
+    reply = yield batch
+    # A member that is joining again fails the batch as a whole.
+    return [reply] * len(batch.names) if type(reply) is m.Failed else reply.outcomes
+
+
+def _batch_of(
+    calls: dict[bytes, Options], action: Action, tokens: list[bytes], budget_ms: int
+) -> m.AtomicBatch:
+    contents, expected, ttls_ms = zip(*calls.values(), strict=True)
+    encoded = atomic.encode_calls(action, contents, expected, ttls_ms, tokens)
+    return m.AtomicBatch(0, 0, budget_ms, [*calls], encoded)
 
 
 def _reads(names: list[bytes], budget_ms: int) -> m.AtomicBatch:

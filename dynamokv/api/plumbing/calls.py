@@ -164,7 +164,7 @@ class Scope(NamedTuple):
         lookups: shared by all handles of the process, because adapters open handles of their own.
         cluster: the name of the ring in the settings, which is known before the handle is open.
         intercept: within a transaction, returns the call that answers an atomic request, or a
-            batch of reads.
+            batch of them.
         indexes: the ``DeclaredIndexes`` of the bucket object, if it has any.
         catalogs: what the handle knows of stored indexes.
         pending: the handle's atomic writes that are under way.

@@ -37,8 +37,9 @@ from dynamokv.wire.messages.atomic import (
     AtomicBatch,
     AtomicDone,
     AtomicRequest,
-    calls_of,
+    decode_call,
 )
+from dynamokv.wire.schema import is_write
 
 _RESERVED: Final = "dynamokv."
 
@@ -103,19 +104,24 @@ class PrivateSession(Access):
     def _answer(self, scope: Scope, request: AtomicRequest | AtomicBatch) -> Call[Any]:
         """The call that answers a request of this bucket from the workspace."""
         if isinstance(request, AtomicBatch):
-            return self._answer_reads(scope, request)
+            return self._answer_batch(scope, request)
         # Any action but ``READ``, which is 0, may have to change index entries, if the bucket
         # object declares ``indexes``, or the handle has cached any bucket's catalog of stored ones.
         if request.action and (scope.indexes or scope.catalogs):
             return self._answer_with_indexes(scope, request)
         return self._space.run(partial(self._step, scope, request, None))
 
-    def _answer_reads(self, scope: Scope, batch: AtomicBatch) -> Call[list[Answer]]:
-        """Answer a batch of reads, whose unread keys come from the ring together."""
-        answers: dict[bytes, Answer] = {**(yield from self._space.read_all(batch.names))}
-        reads = {it.names[0]: it for it in calls_of(batch) if it.names[0] not in answers}
-        each = [answer_of(self._answer(scope, read)) for read in reads.values()]
-        answers.update(zip(reads, (yield from together(each)), strict=True))
+    def _answer_batch(self, scope: Scope, batch: AtomicBatch) -> Call[list[Answer]]:
+        """Answer each call of a batch. The unread keys of a read come from the ring together."""
+        answers: dict[bytes, Answer] = {}
+        if not is_write(batch):
+            answers |= yield from self._space.read_all(batch.names)
+        each = {
+            name: answer_of(self._answer(scope, decode_call(name, call, budget_ms=batch.budget_ms)))
+            for name, call in zip(batch.names, batch.calls, strict=True)
+            if name not in answers
+        }
+        answers.update(zip(each, (yield from together([*each.values()])), strict=True))
         return [answers[name] for name in batch.names]
 
     def _answer_with_indexes(self, scope: Scope, request: AtomicRequest) -> Call[AtomicDone]:

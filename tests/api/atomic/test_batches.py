@@ -11,10 +11,11 @@ from dynamokv.api.indexes import indexed_writes
 from dynamokv.api.plumbing.atomic_batch import ask_all
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.api.plumbing.drivers import Wait
-from dynamokv.runtime.calls.pending import Calls
+from dynamokv.runtime.calls.pending import REJOINING, Calls
 from dynamokv.testing import Ring
 from tests.api.simulated_stores import FACES, Face, face_of
 from tests.support.dead_callers import BEFORE, abandon_transfer
+from tests.support.handles import scope_of
 
 MANY = 2 * limits.CALLS_AT_ONCE + 1
 
@@ -323,3 +324,15 @@ def test_calls_of_different_lengths_run_together():
 
     assert run(together([count(n) for n in (2, 0, 3, 1)])) == [2, 0, 3, 1]
     assert asked == [[(2, 0), (3, 0), (1, 0)], [(2, 1), (3, 1)], [(3, 2)]]
+
+
+def test_each_key_gets_the_error_of_a_member_that_is_joining_again(bucket):
+    """The refusal of the whole batch raised ``AttributeError``."""
+    call = atomic_batches.batch_put(scope_of(bucket), {"a": 1, "b": 2}, None, None)
+    next(call)
+    with pytest.raises(StopIteration) as ended:
+        call.send(REJOINING)
+    errors = ended.value.value.errors
+    assert {key: type(it) for key, it in errors.items()} == dict.fromkeys(
+        "ab", dynamokv.Unavailable
+    )
