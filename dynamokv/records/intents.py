@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from enum import IntEnum
+from types import NoneType
 from typing import Final
 
 import cbor2
@@ -20,8 +21,9 @@ import cbor2
 from dynamokv.causality.hlc import WALL_MS_MAX
 from dynamokv.records.keys import is_atomic_name, is_atomic_row
 from dynamokv.records.receipts import is_left_by_delete
+from dynamokv.records.record import last_expiry_ms
 from dynamokv.records.registers import latest
-from dynamokv.util.classes import NamedTuple
+from dynamokv.util.classes import NamedTuple, constructor
 from dynamokv.wire.declaration import U64_MAX
 
 INTENT: Final = b"\x05\xff"
@@ -78,17 +80,31 @@ class WriteIntent(NamedTuple):
         return INTENT + cbor2.dumps([*self] if self.catalog_version else [*self[:-1]])
 
 
+_FIELD_TYPES: Final = [
+    (bytes, bytes, list, int, new, int, int, bytes, int, int, bool, int)
+    for new in (bytes, NoneType)
+]
+"""The types that the fields of a ``WriteIntent`` may have, in their order."""
+
+_new_intent = constructor(WriteIntent)  # for each hold and each release
+
+
 def intent_in(content: bytes) -> WriteIntent | None:
     """The intent; None for any other content. Raises ``ValueError`` if it is malformed."""
     if content[:2] != INTENT:
         return None
     try:
-        intent = WriteIntent(*cbor2.loads(content[2:]))
+        intent = _new_intent(*cbor2.loads(content[2:]))
     except (cbor2.CBORDecodeError, TypeError, ValueError) as error:
         raise ValueError(f"the intent of a transaction is malformed: {error}") from None
     if not _is_valid(intent):
         raise ValueError("the intent of a transaction has an invalid field")
     return intent
+
+
+def is_held_record(record: bytes) -> bool:
+    """Whether this record of an atomic key, or its head, has an intent."""
+    return last_expiry_ms(record) == HELD_MS
 
 
 def without_values(content: bytes) -> bytes:
@@ -116,16 +132,15 @@ def grows_only_briefly(key: bytes, record: bytes) -> bool:
 
 
 def _is_valid(it: WriteIntent) -> bool:
-    if type(it.others) is not list or type(it.is_committed) is not bool:
+    if (*map(type, it),) not in _FIELD_TYPES:
         return False
-    names = [it.primary, *it.others]
-    new = b"" if it.new is None else it.new
-    times = it.patience_ms, it.new_expires_ms, it.old_expires_ms, it.began_ms
-    numbers = *times, it.new_version, it.catalog_version
+    # The union of their bits is negative or too large if any of the numbers is.
+    times = it.patience_ms | it.new_expires_ms | it.old_expires_ms | it.began_ms
     return (
-        {*map(type, (it.id, *names, it.old, new))} == {bytes}
-        and {*map(type, numbers)} == {int}
-        and 0 <= min(numbers) <= max(numbers) <= U64_MAX
-        and all(map(is_atomic_name, names))
-        and not new.startswith(INTENT)
+        0 <= (times | it.new_version | it.catalog_version) <= U64_MAX
+        and is_atomic_name(it.primary)
+        and (
+            not it.others or all(type(name) is bytes and is_atomic_name(name) for name in it.others)
+        )
+        and not (it.new and it.new.startswith(INTENT))
     )

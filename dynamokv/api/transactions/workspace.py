@@ -1,6 +1,6 @@
 """The workspace of one attempt of a transaction: private copies of the keys that it has used.
 
-Requests are applied to these copies by ``decide``, the function with which owners apply them, so no
+Writes are applied to these copies by ``decide``, the function with which owners apply them, so no
 call is written twice. Nothing expires in a copy: only the ring decides that.
 
 A *step* is a plain function that uses ``workspace[name]``. If that key is not read yet, the step is
@@ -24,13 +24,24 @@ from dynamokv.api.plumbing.held_keys import HeldKeys, is_held
 from dynamokv.protocol.extensions.paxos.decision import decide
 from dynamokv.records.intents import intent_in
 from dynamokv.records.registers import Register
-from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.messages.atomic import ANY_VERSION, Action, AtomicDone, AtomicRequest
+from dynamokv.util.classes import NamedTuple, constructor
+from dynamokv.wire.messages.atomic import (
+    ANY_VERSION,
+    READ,
+    WRITE,
+    Action,
+    AtomicDone,
+    AtomicRequest,
+)
 
 if TYPE_CHECKING:
     from dynamokv.api.feeds.queues import Feed
 
 T = TypeVar("T")
+
+# Each key of a transaction passes these.
+_new_done = constructor(AtomicDone)
+_new_register = constructor(Register)
 
 
 class KeyCopy(NamedTuple):
@@ -192,7 +203,10 @@ class Workspace:
         self.named.add(name := request.names[0])
         if len(self.named) > limits.TRANSACTION_KEYS_MAX:
             self.check_size()
-        is_put = request.action == Action.WRITE and request.content and not request.keeps_expiry
+        if request.action == READ:
+            version, content, expires_ms, _ = self[name]
+            return _new_done(0, bool(content), version if content else 0, content, expires_ms), None
+        is_put = request.action == WRITE and request.content and not request.keeps_expiry
         # A put without a condition needs no read of its key.
         is_blind = is_put and request.expected == ANY_VERSION
         is_known = name in self.reads or name in self.writes
@@ -203,7 +217,7 @@ class Workspace:
         self, before: KeyCopy, request: AtomicRequest
     ) -> tuple[AtomicDone, KeyCopy | None]:
         """Apply a request to a copy. Returns the answer, and the new copy or None for no change."""
-        register = Register(
+        register = _new_register(
             ballot=b"",
             version=before.version,
             expires_ms=before.expires_ms,
@@ -224,13 +238,7 @@ class Workspace:
             expires_ms = before.expires_ms
             ttl_ms = before.ttl_ms
         after = KeyCopy(changed.version, changed.content, expires_ms, ttl_ms)
-        return AtomicDone(
-            id=0,
-            applied=outcome.applied,
-            version=outcome.version,
-            content=outcome.content,
-            expires_ms=expires_ms,
-        ), after
+        return _new_done(0, outcome.applied, outcome.version, outcome.content, expires_ms), after
 
     def _read(self, name: bytes) -> Call[AtomicDone]:
         """Read a key from the ring. If a transaction holds it, wait until it is free."""

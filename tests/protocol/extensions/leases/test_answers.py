@@ -27,7 +27,7 @@ from tests.protocol.extensions.leases.leasing import (
     holding,
     replies,
 )
-from tests.protocol.extensions.paxos.requests import read, write
+from tests.protocol.extensions.paxos.requests import hold, read, write
 from tests.protocol.single_node import CLIENT, NAME, failed, only, put_request, sent
 
 
@@ -201,6 +201,21 @@ def test_holders_are_told_of_writes_in_one_notice():
     told = sent(WritesSettled, lone.lease_to(lone.holder_id)).values()
     assert ([len(it.keys) for it in told], notices(lone)) == ([2], {})
     assert all(it.record_digests == digests(*map(lone.store.rows.get, it.keys)) for it in told)
+
+
+@pytest.mark.parametrize(("calls", "told"), [([hold(), hold()], []), ([hold(), write()], [2])])
+def test_holders_are_not_told_of_a_batch_that_only_holds_keys(calls, told):
+    lone = Leasing()
+    lone.holder_id = lone.peers[0]
+    names = (atomic_name(b"", b"%d" % number) for number in range(99))
+    names = [it for it in names if lone.owners_of(it)[0] == lone.me][:2]
+    for lone.name_ in names:
+        lone.put(write(token=b"an earlier write"))
+    lone.lease_to(lone.holder_id)
+    effects = lone.step(e.Request(1, m.AtomicBatch(0, 0, 5000, names, [*map(encode_call, calls)])))
+    lone.durable()
+    assert replies(lone.accept(sent(AcceptAll, effects)[lone.holder_id].id))
+    assert [len(it.keys) for it in notices(lone).values()] == told
 
 
 # --- atomic keys
