@@ -19,6 +19,7 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, level_named_by
+from dynamokv.wire.messages.fences import FenceReply
 
 
 def start_worker(cluster: Cluster, name: str, host: Machine, **settings: Any) -> Process:
@@ -43,6 +44,7 @@ class LocalSocket:
         self._read = frames.FrameReader().messages
         self._member = member
         self._greeted: list[bytes] = []
+        self._level_by_route: dict[bytes, int] = {}
         self._closing = False
         self.endpoint = network.add(member.name, self)
 
@@ -71,16 +73,22 @@ class LocalSocket:
         elif type(message) is m.TopologyRequest and message.id == ASKS_FEATURES:
             send(m.Features(FEATURE_LEVEL))
         elif type(message) is m.TopologyRequest:
-            if not self._closing:
-                gossip = cast(MemberNode, member.core).life.gossip
-                topology = gossip.topology_for(route, level_named_by(message.id))
-                send(m.TopologyReply(message.id, topology))
+            self._level_by_route[route] = level_named_by(message.id)
+            self._send_topology(route, message.id)
         elif self._closing:
             send(m.Refused.closing(message.id))
         else:
             member.calls.submit(message, Answer(send, message.id), has_turn=True)
 
+    def _send_topology(self, route: bytes, id: int) -> None:
+        if not self._closing:
+            gossip = cast(MemberNode, self._member.core).life.gossip
+            topology = gossip.topology_for(route, self._level_by_route[route])
+            self._send(route, m.TopologyReply(id, topology))
+
     def _send(self, route: bytes, message: Any) -> None:
+        if type(message) is FenceReply:  # the worker takes the fence from the topology
+            self._send_topology(route, 0)
         if self._closing and type(message) is m.Failed and message.code in NOT_SERVED:
             message = m.Refused.closing(message.id)
         self.endpoint.send(route, frames.encode_frame(self._head, [message]))
