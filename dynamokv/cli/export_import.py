@@ -207,7 +207,8 @@ def import_arguments(parser: argparse.ArgumentParser) -> None:
     )
     _add_accept_missing(
         parser,
-        "succeed even if some keys of Redis cannot be copied, or a DynamoDB export has no manifest",
+        "succeed even if an export is empty or lacks its end, some keys of Redis cannot be copied, "
+        "or a DynamoDB export has no manifest",
     )
     add_overwrite(parser)
     add_share(parser, 1.0)

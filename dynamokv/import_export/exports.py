@@ -6,8 +6,9 @@ bucket's indexes, and a *large entry* is a cached value over 1 MiB, which is sto
 under its own key, and as parts and a label in a reserved bucket.
 
 Rules:
-    - A failed export ends with an entry that is cut off. Otherwise the reader of a pipe could not
-      tell it from a whole export.
+    - Only an export that has succeeded marks its last entry (``positions.py``). So an import
+      notices an export that was killed, and a copy that was cut off.
+    - An export that fails also ends with an incomplete entry, which any other parser refuses too.
     - Only the selected keys are listed, so that their export does not cost as much as that of all.
       The parts of their large entries lie in another bucket, and are read by their names.
     - The definitions of indexes come first, so that an import knows them before their items.
@@ -43,6 +44,7 @@ from dynamokv.bulk.snapshot import SnapshotLost
 from dynamokv.bulk.snapshot_rows import OrdinaryRows
 from dynamokv.errors import UsageError
 from dynamokv.import_export.entries import entries_of
+from dynamokv.import_export.positions import marked
 from dynamokv.records import record as records
 from dynamokv.records.keys import ROW_PREFIX_BYTES, atomic_name, is_atomic_name, partition_of
 from dynamokv.records.part_names import PARTS_BUCKET, part_names
@@ -74,7 +76,7 @@ def export_to(
 
     If a key has several concurrent values (siblings), each gets an entry, oldest first. The
     siblings of a set are merged. If the export fails, the file ends with an incomplete entry, so
-    that no reader takes it for a whole export.
+    that no reader takes it for a whole export. An import also notices a file that is cut off later.
 
     Its atomic keys are of one instant, from a snapshot. It logs a warning if it may miss sloppy
     writes that still wait in hints.
@@ -125,8 +127,11 @@ def export_to(
 
 
 class EntryWriter:
-    """Writes rows to a file, as entries. If its ``with`` block fails, it ends the file with an
-    incomplete entry. Raises ``UsageError`` for an invalid file or format."""
+    """Writes rows to a file, as entries. Raises ``UsageError`` for an invalid file or format.
+
+    It holds each entry back until it knows whether that is the last one. If its ``with`` block
+    fails, it ends the file with an incomplete entry.
+    """
 
     def __init__(self, file: BinaryIO, format: str) -> None:
         if isinstance(file, io.TextIOBase) or not hasattr(file, "write"):
@@ -139,20 +144,31 @@ class EntryWriter:
         self._file = file
         self._encode: Callable[[Any], bytes] = _json_line if format == "jsonl" else cbor2.dumps
         self._types = JSON_TYPES if format == "jsonl" else CBOR_TYPES
+        self._held: dict[str, Any] = {}
+        self._count = 0  # of entries, including the held one
 
     def __enter__(self) -> EntryWriter:
         return self
 
     def __exit__(self, failure: object, *_: object) -> None:
-        if failure:
-            with suppress(OSError, TypeError, ValueError):  # the file itself may have failed
-                self._file.write(self._encode(_FAILED)[:-2])  # cut off on purpose
+        if not failure:
+            self._write_held(is_last=True)
+            return
+        with suppress(OSError, TypeError, ValueError):  # the file itself may have failed
+            self._file.write(self._encode(_FAILED)[:-2])  # cut off on purpose
 
     def write(self, name: bytes, record: bytes, scope: Scope) -> bool:
         """Write the entries of a storage name and its record. Returns whether there are any."""
-        if entries := entries_of(scope, name, record, self._types):
-            self._file.write(b"".join(map(self._encode, entries)))
+        entries = entries_of(scope, name, record, self._types)
+        for entry in entries:
+            self._write_held(is_last=False)
+            self._held = entry
+            self._count += 1
         return bool(entries)
+
+    def _write_held(self, *, is_last: bool) -> None:
+        if self._held:
+            self._file.write(self._encode(marked(self._held, self._count, is_last=is_last)))
 
 
 class _Export:

@@ -30,8 +30,8 @@ from dynamokv.bulk.plain_values import JSON_TYPES
 from dynamokv.bulk.progress import KEYS_A_REPORT, Progress, Report, Restored
 from dynamokv.bulk.ring_writes import RingWrites
 from dynamokv.errors import UsageError
-from dynamokv.import_export import tables
-from dynamokv.import_export.advice import NeedsOption, option
+from dynamokv.import_export import positions, tables
+from dynamokv.import_export.advice import ACCEPT_MISSING, NeedsOption, option
 from dynamokv.import_export.entries import (
     FirstEntry,
     OnFirst,
@@ -139,7 +139,8 @@ def import_from(
         backslashes: how many a ``COPY`` has written for one, 2 or 4. Needed only if it has any.
         as_listed: a ``COPY`` has no header, and its columns have the order of ``columns``.
         table: the table to import, if DynamoDB's JSON has several.
-        accept_missing: take a DynamoDB export without manifests. For Redis, see ``import_redis``.
+        accept_missing: take the beginning of an export, an empty file, or a DynamoDB export without
+            manifests. For Redis, see ``import_redis``.
         overwrite: replace the keys that already exist in the ring. By default, they are skipped.
         share: the fraction of time spent sending requests, above 0 and at most 1.
         progress: called with a ``Progress`` after every 1,024 keys.
@@ -147,7 +148,8 @@ def import_from(
 
     Raises:
         UsageError: an argument or an entry of the file is invalid. The message gives the entry's
-            line or number; all earlier entries were imported. Or a stored index has failed.
+            line or number; all earlier entries were imported. Or the file is empty, or an export
+            that was cut off. Or a stored index has failed.
         BackupError: the file cannot be read.
         TooManySiblings: all keys were written, except those that the ring does not take whole.
         QuorumError, Overloaded: the ring did not answer for two minutes.
@@ -351,15 +353,17 @@ class _ImportSource:
         return self._items.read_export(files)
 
     def _read_file(self, atomic: bool) -> Entries:
-        if self._accept_missing:
-            raise UsageError(
-                "--accept-missing applies to a Redis server or a folder, not to a file"
-            )
         if isinstance(self._file, Path):
             self._unread = self._file = self._stack.enter_context(opened(self._file))
         if self.format in ("json", "jsonl", "dynamodb"):
             self._recognise(Text(self._content()))
         self._check_options()
+        may_be_export = self.format in ("jsonl", "json", "cbor") and not self._schema.keys
+        if self._accept_missing and not may_be_export:
+            raise UsageError(
+                "--accept-missing applies to a Redis server, a folder or an export, not to this "
+                "file: omit it"
+            )
         if self.format == "dynamodb":
             self._adopt_keys(self._items.survey(lambda: [self._content()]))
         expires = self._schema.expires
@@ -368,12 +372,15 @@ class _ImportSource:
         if atomic and not (self._schema.keys or self.format == "dynamodb"):
             _check_atomic(self._parse(self._content()))
         content = self._content(is_last_pass=True)
-        # An export of an empty ring is an empty file, and so is a ``COPY`` of an empty table.
-        is_table = self._schema.keys or self.format in ("csv", "dynamodb")
-        if not content.head and is_table and self.format != "cassandra":
+        # A program that fails at once leaves an empty file. But so does a ``COPY`` of no rows.
+        if not (content.head or self._accept_missing or self.format == "cassandra"):
+            cure = f". If there was no key to export, pass {ACCEPT_MISSING}"
             raise UsageError(
                 "the file is empty: check that the program that wrote it has succeeded"
+                + (cure if may_be_export else "")
             )
+        if may_be_export:
+            return positions.unmarked(self._parse(content), accept_missing=self._accept_missing)
         return self._parse(content)
 
     def _content(self, *, is_last_pass: bool = False) -> PeekableFile:

@@ -613,5 +613,6 @@ def test_the_commands_read_a_backup_without_a_ring(tmp_path: Path, capsys) -> No
         backup.create(ring[0], place)
     for command, *words in (["get", "ada"], ["keys", "--atomic"], ["export"]):
         assert main([command, place, *words, "--bucket", "users"]) == 0
-    entry = '{"bucket": "users", "key": "ada", "value": "Ada", "atomic": true}'
-    assert capsys.readouterr().out.splitlines() == ["Ada", "ada", entry]
+    entry = '{"bucket": "users", "key": "ada", "value": "Ada", "atomic": true'
+    last = ', "export_position": "last"}'
+    assert capsys.readouterr().out.splitlines() == ["Ada", "ada", entry + last]

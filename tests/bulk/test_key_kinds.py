@@ -15,6 +15,7 @@ from dynamokv.bulk import counters, ring_writes
 from dynamokv.import_export.entries import row_of
 from dynamokv.records.key_kinds import item_key
 from dynamokv.testing import Ring
+from tests.import_export.test_exchange import without_positions
 
 GOLDEN = (Path(__file__).parents[1] / "golden" / "export-v3.jsonl").read_bytes()
 ITEM = {"partition_key": "p", "sort_key": "s", "value": 1}
@@ -25,7 +26,7 @@ slow = pytest.mark.slow
 
 def exported(kv, **options):
     backup.export_to(kv, file := io.BytesIO(), share=1, **options)
-    return file.getvalue()
+    return without_positions(file.getvalue())
 
 
 def load(kv, *entries, **options):

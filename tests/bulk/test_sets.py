@@ -185,6 +185,7 @@ def test_an_export_shows_the_items(source):
     found = {entry["key"]: entry for entry in map(json.loads, exported(source[0]))}
     assert found.keys() == {"ada", "bob"}
     assert found["bob"].pop("expires")
+    assert found["bob"].pop("export_position")
     assert found["bob"] == {
         "bucket": "carts",
         "key": "bob",

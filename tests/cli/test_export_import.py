@@ -68,7 +68,7 @@ def test_a_stopped_export_leaves_the_old_file_and_nothing_else(
 
 def test_a_file_that_the_shell_has_opened_is_not_replaced(kv, tmp_path: Path, capfd) -> None:
     kv.put("a", 1)
-    file, entry = tmp_path / "all.jsonl", '{"key": "a", "value": 1}\n'
+    file, entry = tmp_path / "all.jsonl", '{"key": "a", "value": 1, "export_position": "last"}\n'
     file.write_text("earlier\n")
     with file.open("a") as opened:
         assert main(["export", kv.address, f"/dev/fd/{opened.fileno()}"]) == 0

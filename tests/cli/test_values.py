@@ -170,4 +170,4 @@ def test_an_export_keeps_the_mode_and_the_link_of_its_file(kv, tmp_path: Path, m
     assert main(["export", kv.address, str(link)]) == 0
     assert link.is_symlink()
     assert stat.S_IMODE(file.stat().st_mode) == mode
-    assert json.loads(file.read_text()) == {"key": "key", "value": 1}
+    assert json.loads(file.read_text())["value"] == 1

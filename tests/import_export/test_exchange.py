@@ -7,6 +7,7 @@ import io
 import json
 import math
 import pickle
+import re
 import zlib
 from collections.abc import Iterator
 from datetime import UTC, date, datetime
@@ -55,11 +56,16 @@ def other() -> Iterator[Ring]:
         yield found
 
 
-def exported(kv: Any, format: str = "jsonl") -> bytes:
+def exported(kv: Any, format: str = "jsonl", **selection: Any) -> bytes:
     file = io.BytesIO()
-    count = backup.export_to(kv, file, format=format, share=1)
+    count = backup.export_to(kv, file, format=format, share=1, **selection)
     assert count == 0 or file.tell()
     return file.getvalue()
+
+
+def without_positions(export: bytes) -> bytes:
+    """JSON Lines as the versions before 6 have them."""
+    return re.sub(rb', "export_position": (\d+|"last")}\n', b"}\n", export)
 
 
 def load(kv: Any, data: bytes | str, **options: Any) -> backup.Restored:
@@ -91,14 +97,14 @@ def test_all_values_survive(kv: Any, other: Ring, format: str) -> None:
 
 def test_people_can_read_it(kv: Any) -> None:
     kv.bucket("carts").put("ada", ["tea", "Brötchen"])
-    assert exported(kv).decode() == (
+    assert without_positions(exported(kv)).decode() == (
         '{"bucket": "carts", "key": "ada", "value": ["tea", "Brötchen"]}\n'
     )
 
 
 def test_other_systems_can_read_it(kv: Any) -> None:
     kv.put("photo", b"\xff\xd8")
-    assert cbor2.loads(exported(kv, "cbor")) == {"key": "photo", "value": b"\xff\xd8"}
+    assert cbor2.loads(exported(kv, "cbor"))["value"] == b"\xff\xd8"
 
 
 @pytest.mark.sampled
@@ -202,7 +208,7 @@ def test_keys_that_a_ring_has_stay(kv: Any) -> None:
 
 def test_a_file_is_left_open(kv: Any) -> None:
     file = io.BytesIO(b"")
-    assert backup.import_from(kv, file).written == 0
+    assert backup.import_from(kv, file, accept_missing=True).written == 0
     assert not file.closed
 
 
@@ -496,10 +502,10 @@ def test_a_selection_that_matches_nothing_fails_the_export(export: Any) -> None:
 @pytest.mark.parametrize("format", FORMATS)
 def test_a_failed_export_cannot_be_taken_for_a_whole_one(kv: Any, format: str) -> None:
     def interrupt(progress: backup.Progress) -> None:
-        if progress.keys:
+        if progress.keys == 2:
             raise KeyboardInterrupt
 
-    kv.put("a", 1)
+    kv.batch_put({"a": 1, "b": 2})
     file = io.BytesIO()
     with pytest.raises(KeyboardInterrupt):
         backup.export_to(kv, file, format=format, share=1, progress=interrupt)

@@ -8,7 +8,7 @@ from dynamokv import UsageError, backup
 from dynamokv.import_export import siblings
 from dynamokv.testing import Ring
 from tests.documents import ROOT
-from tests.import_export.test_exchange import exported, load
+from tests.import_export.test_exchange import exported, load, without_positions
 
 
 @pytest.fixture
@@ -30,14 +30,14 @@ def lines(*changes):
 def test_a_golden_file_that_is_imported_twice_is_exported_unchanged(kv, version, overwrite):
     assert load(kv, golden(version)).written == 3
     assert load(kv, golden(version), overwrite=overwrite).written == 3 * overwrite
-    assert sorted(exported(kv).splitlines()) == golden(version).splitlines()
+    assert sorted(without_positions(exported(kv)).splitlines()) == golden(version).splitlines()
 
 
 def test_a_restore_keeps_the_order_of_values_beside_a_set(kv, tmp_path):
     load(kv, golden(2))
     backup.create(kv, tmp_path)
     backup.restore(kv, tmp_path, overwrite=True)
-    assert sorted(exported(kv).splitlines()) == golden(2).splitlines()
+    assert sorted(without_positions(exported(kv)).splitlines()) == golden(2).splitlines()
 
 
 @pytest.mark.slow

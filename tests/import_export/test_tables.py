@@ -244,7 +244,7 @@ def test_keys_have_their_documented_form(format: str, kind: str, cell, key, sort
         ("", {"format": "csv"}, "empty"),
         ("", {"key_column": "id"}, "empty"),
         ("", DYNAMODB, "empty"),
-        ({"key": "a", "value": 1}, {"accept_missing": True}, "--accept-missing applies"),
+        ({"id": "a"}, {"accept_missing": True, "key_column": "id"}, "--accept-missing applies"),
         ("id\na", COPY | {"as_listed": True}, "--as-listed needs"),
         ("a,2020-01-02 03:04:05", COPY | {"columns": "id, t timestamp"}, "column 't'"),
     ],

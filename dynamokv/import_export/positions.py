@@ -1,0 +1,64 @@
+"""The field ``export_position``, by which an import notices that an export was cut off.
+
+An export that is cut between two entries is still valid JSON Lines or CBOR. A header and a trailer
+would reveal the cut, but would break each program that reads ``line["value"]``. Marks on only the
+first and the last entry would refuse each result of ``grep`` that happens to keep the first line.
+Numbers on all entries would make ``diff`` useless.
+
+So an export numbers its first ten entries, and marks its last one::
+
+    {"key": "ada", "value": 1, "export_position": 1}
+    {"key": "bob", "value": 2, "export_position": 2}
+    {"key": "eve", "value": 3, "export_position": "last"}
+
+An import refuses entries that begin with these numbers, without a gap, and lack the last entry. A
+gap shows that someone has filtered the file, and a file without numbers is no export.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from dynamokv.import_export.advice import ACCEPT_MISSING
+from dynamokv.import_export.readers.file_input import Entries, IncompleteSource
+
+FIELD: Final = "export_position"
+LAST: Final = "last"
+
+NUMBERED: Final = 10
+"""A filter that takes half of all lines keeps this many first lines once in 1,000 times."""
+
+
+def marked(entry: dict[str, Any], number: int, *, is_last: bool) -> dict[str, Any]:
+    """The entry as an export writes it. The first entry has the ``number`` 1."""
+    position = LAST if is_last else _position_of(number)
+    return entry | {FIELD: position} if position else entry
+
+
+def unmarked(entries: Entries, *, accept_missing: bool) -> Entries:
+    """The entries without their positions. They may be of several exports, as after ``cat``.
+
+    Raises:
+        IncompleteSource: after the last entry, if an export was cut off.
+    """
+    count = 0  # the entries of an export whose end is still to come
+    previous = cut_after = ""
+    for where, entry in entries:
+        position = entry.pop(FIELD, None) if type(entry) is dict else None
+        if position == 1:
+            cut_after = previous if count else cut_after
+            count = 1
+        elif count:
+            count = count + 1 if position == _position_of(count + 1) else 0
+        previous = where
+        yield where, entry
+    if (cut_after := previous if count else cut_after) and not accept_missing:
+        raise IncompleteSource(
+            f"the export is cut off after {cut_after}, because its last entry is missing: export "
+            "or copy it again. If you have selected these entries on purpose, as with head or "
+            f"grep, pass {ACCEPT_MISSING}"
+        )
+
+
+def _position_of(number: int) -> int | None:
+    return number if number <= NUMBERED else None
