@@ -119,8 +119,7 @@ def create(
     pace = Pacer(store, share)
     with closing(open_target(place, writes=True)) as target:
         warn_of_hints(store, "backup")
-        catalog = Catalog(target)
-        backup = _Backup(catalog, Internals(store).clock.wall_ms(), progress)
+        backup = _Backup(Catalog(target), Internals(store).clock.wall_ms(), progress)
         try:
             written = backup.attempt_if_ordinary(OrdinaryRows(store, pace))
             name, manifest = written or read_snapshot(store, pace, backup.attempt, "backup")
@@ -130,13 +129,17 @@ def create(
                 outcome = f". It is kept as {name}, and no older backup was deleted"
                 raise no_snapshot("backup", lost.reason, outcome) from None
             warn_of_no_snapshot("backup", lost.reason)
-        catalog.refresh()
-        catalog.check(manifest)
-        pruned = prune(catalog, name, keep)
-        progress(Progress(1.0, manifest.keys, backup.copied))
-    made = Summary(name, manifest.keys, backup.read, backup.copied, manifest.needed_bytes, pruned)
-    made.consistent = bool(manifest.consistent)
-    return made
+        return backup.finish(name, manifest, keep)
+
+
+def create_without_snapshot(
+    store: BlockingStore, place: str | os.PathLike[str], progress: Report
+) -> Summary:
+    """``create`` for a ring that may itself hold half a transaction, because it was put together
+    from too few stores. The backup is marked as one without a snapshot."""
+    with closing(open_target(place, writes=True)) as target:
+        backup = _Backup(Catalog(target), Internals(store).clock.wall_ms(), progress)
+        return backup.finish(*backup.attempt(RingRows(store, Pacer(store, 1.0))), keep=None)
 
 
 class _Backup:
@@ -163,6 +166,16 @@ class _Backup:
         if rows.has_atomic_rows(b"", without=earlier.unchanged):  # The empty prefix matches all.
             return None
         return self._write(rows, name, earlier)
+
+    def finish(self, name: str, manifest: BackupManifest, keep: int | None) -> Summary:
+        """Check the files of the new backup, and delete the backups that ``keep`` leaves out."""
+        self._catalog.refresh()
+        self._catalog.check(manifest)
+        pruned = prune(self._catalog, name, keep)
+        self._progress(Progress(1.0, manifest.keys, self.copied))
+        made = Summary(name, manifest.keys, self.read, self.copied, manifest.needed_bytes, pruned)
+        made.consistent = bool(manifest.consistent)
+        return made
 
     def _begin(self, rows: RingRows) -> tuple[str, Earlier]:
         catalog = self._catalog

@@ -7,6 +7,7 @@ from typing import BinaryIO
 
 from dynamokv.api.serializers.values import CBOR
 from dynamokv.backup.reader import open_backup
+from dynamokv.backup.torn import why_torn
 from dynamokv.bulk.definitions import CATALOGS
 from dynamokv.bulk.progress import Report
 from dynamokv.bulk.ring_indexes import DERIVED
@@ -14,7 +15,6 @@ from dynamokv.bulk.selection import Keys, Selection
 from dynamokv.errors import NoSnapshot
 from dynamokv.import_export.exports import EntryWriter
 from dynamokv.ports import Serializer
-from dynamokv.records.keys import is_atomic_name
 
 
 def export_backup(
@@ -46,19 +46,14 @@ def export_backup(
     Raises:
         UsageError: an argument is invalid, or a word of the selection matches no key.
         BackupError: the backup does not exist, or cannot be read.
-        NoSnapshot: atomic keys are selected, and the backup had no snapshot.
+        NoSnapshot: several atomic keys are selected, and the backup had no snapshot.
     """
     selection = Selection.of(bucket, key, prefix, partition_key)
     count = 0
     with EntryWriter(file, format) as writer, open_backup(place, name) as reader:
         reader.check(selection)
-        is_torn = reader.manifest.consistent is False and not accept_no_snapshot
-        if is_torn and any(map(is_atomic_name, reader.names(selection))):
-            raise NoSnapshot(
-                f"the backup {reader.name} had no snapshot, so it may hold half a transaction: "
-                "name another one, or pass --accept-no-snapshot (in Python, "
-                "accept_no_snapshot=True)"
-            )
+        if not accept_no_snapshot and (torn := why_torn(reader, selection)):
+            raise NoSnapshot(f"nothing was exported, because {torn}")
         scope = reader.scope._replace(serializer=serializer)
         for stored_name, record in reader.rows(selection, progress):
             if not stored_name.startswith(DERIVED) and writer.write(stored_name, record, scope):

@@ -62,13 +62,29 @@ def abandon_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="also give up the writes of a damaged log, and rows that other owners cannot repair",
     )
+    add_engine(parser)
+
+
+def add_engine(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--engine", help="the member's setting `engine`, if that is not a built-in one"
     )
 
 
-def open_store(directory: Path, command: str) -> LSMEngine:
-    """Open the store of a stopped member for this command. It never creates one."""
+def open_store(directory: Path, setting: str | None) -> StorageEngine:
+    """Open the store of a stopped member with its engine. ``setting`` is that of ``--engine``."""
+    if (marked := read_mark(directory)) in (None, LSM):
+        return _open_default(directory)
+    if setting is None and marked not in BUILT_IN:
+        # A file must not choose what code runs.
+        raise UsageError(
+            f"{directory} belongs to the engine {marked!r}: name its class with --engine"
+        )
+    return open_engine(NodeConfig(data_dir=directory, engine=setting or marked))
+
+
+def _open_default(directory: Path) -> LSMEngine:
+    """This never creates a store."""
     try:
         ours = any(parse_name(path.name) for path in directory.iterdir())
     except OSError as error:
@@ -78,32 +94,16 @@ def open_store(directory: Path, command: str) -> LSMEngine:
         raise UsageError(
             f"{directory} is not a data directory of dynamokv's default (lsm) storage engine"
         )
-    if (marked := read_mark(directory)) not in (None, LSM):
-        raise UsageError(
-            f"{directory} belongs to the engine {marked!r}: {command} only opens 'lsm'"
-        )
     return LSMEngine(directory, background=False)
 
 
 def abandon(arguments: argparse.Namespace) -> int:
     """Lift the quarantine of the partitions that only this member owns, or with ``--accept-loss``
     of all that it owns. That also gives up the writes that its store has lost. Print the losses."""
-    with closing(_open_with_its_engine(arguments.directory, arguments.engine)) as engine:
+    with closing(open_store(arguments.directory, arguments.engine)) as engine:
         lines = _abandon(engine, accept_loss=arguments.accept_loss)
         show(arguments, "\n".join(lines), lines)
     return 0
-
-
-def _open_with_its_engine(directory: Path, setting: str | None) -> StorageEngine:
-    marked = read_mark(directory)
-    if marked in (None, LSM):
-        return open_store(directory, "abandon")
-    if setting is None and marked not in BUILT_IN:
-        # A file must not choose what code runs.
-        raise UsageError(
-            f"{directory} belongs to the engine {marked!r}: name its class with --engine"
-        )
-    return open_engine(NodeConfig(data_dir=directory, engine=setting or marked))
 
 
 def _abandon(engine: StorageEngine, *, accept_loss: bool) -> list[str]:

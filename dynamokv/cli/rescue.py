@@ -12,8 +12,10 @@ Rules:
     - The temporary ring ends open transactions as any ring does: a held key gets its new value only
       if the primary shows a commit. All other held keys are reported, because a store that was not
       named may have that commit.
-    - A damaged table does not prevent the backup of all readable rows. The command then fails, so
-      that nobody takes that backup for a whole one.
+    - Stores that are damaged, or no majority of each partition's owners, may have only half of a
+      transaction. Their backup is marked as one without a snapshot, so that a restore asks first.
+    - A damaged table or log does not prevent the backup of all readable rows. The command then
+      fails, so that nobody takes that backup for a whole one.
 """
 
 from __future__ import annotations
@@ -29,12 +31,14 @@ from typing import Any, Final
 
 import dynamokv
 from dynamokv import backup
+from dynamokv.backup.creation import create_without_snapshot
 from dynamokv.bulk.ring_rows import described
 from dynamokv.cli.backups import TARGET, reporting
-from dynamokv.cli.data_files import open_store
+from dynamokv.cli.data_files import add_engine, open_store
 from dynamokv.cli.text import printable, show
 from dynamokv.errors import CorruptionError
-from dynamokv.ports import Quarantines, Row
+from dynamokv.ports import Quarantines, Row, StorageEngine
+from dynamokv.protocol.replica.doubt import is_damage_stored
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
 from dynamokv.records import keys as row_keys
 from dynamokv.records.intents import WriteIntent, intent_in
@@ -61,22 +65,30 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     about = "data directories of stopped members of one ring, whose copies are merged"
     parser.add_argument("directories", type=Path, nargs="+", metavar="DIRECTORY", help=about)
     parser.add_argument("target", metavar="TARGET", help=TARGET)
+    add_engine(parser)
 
 
 def run(arguments: argparse.Namespace) -> int:
     with TemporaryDirectory(prefix="dynamokv-rescue-") as folder:
         with ExitStack() as stack:
-            opened = (closing(open_store(it, "rescue")) for it in arguments.directories)
-            stores = [*map(stack.enter_context, opened)]
-            config = _found_ring_with(stores, Path(folder))
-            damaged = [str(it.directory) for it in stores if it.quarantined()]
+            stores = {
+                it: stack.enter_context(closing(open_store(it, arguments.engine)))
+                for it in arguments.directories
+            }
+            old = _latest_record(stores)
+            config = _found_ring_with([*stores.values()], old, Path(folder))
+            damaged = [str(path) for path, store in stores.items() if _has_lost_rows(store)]
+            is_whole = not damaged and _are_majority([*stores.values()], old)
         with dynamokv.join(config=config) as member, reporting(sys.stderr) as report:
-            # ``share=1.0``: no pauses, since this ring serves nobody else. Nobody writes to it,
-            # so it needs no snapshot.
-            made = backup.create(
-                member, arguments.target, share=1.0, accept_no_snapshot=True, progress=report
-            )
-    show(arguments, f"{made.name}: {made.keys:,} keys", made._asdict())
+            if is_whole:
+                # ``share=1.0``: no pauses, since this ring serves nobody else.
+                made = backup.create(
+                    member, arguments.target, share=1.0, accept_no_snapshot=True, progress=report
+                )
+            else:
+                made = create_without_snapshot(member, arguments.target, report)
+    text = f"{made.name}: {made.keys:,} keys{'' if made.consistent else ', without a snapshot'}"
+    show(arguments, text, made._asdict() | {"consistent": made.consistent})
     for store in _kept_beside(arguments.directories):
         print(f"{store} may have further writes, and was not named: rescue it too", file=sys.stderr)
     if damaged:
@@ -85,6 +97,12 @@ def run(arguments: argparse.Namespace) -> int:
             f"{', '.join(damaged)}. Only the directories of other members can have those keys"
         )
     return 0
+
+
+def _are_majority(stores: list[StorageEngine], record: RingRecord) -> bool:
+    """Whether these stores include most owners of each partition, and so each committed write."""
+    named = {remembered(it, SystemRng()).identity.node_id for it in stores}
+    return all(2 * len(named.intersection(it)) > len(it) for it in record.owners)
 
 
 def _kept_beside(named: list[Path]) -> list[Path]:
@@ -96,14 +114,20 @@ def _kept_beside(named: list[Path]) -> list[Path]:
     return sorted({it.parent for home in homes for it in home.glob(f"{REMOVED}*/{KEEP}")} - stores)
 
 
-def _found_ring_with(stores: list[LSMEngine], directory: Path) -> dynamokv.NodeConfig:
-    """Found a ring with the data of these stores, and return the settings of its stopped member."""
-    records = [*map(_record_in, stores)]
+def _latest_record(stores: dict[Path, StorageEngine]) -> RingRecord:
+    """The newest ring record of these stores. Raises ``UsageError`` for two different rings."""
+    records = [_record_in(store, path) for path, store in stores.items()]
     if len({it.cluster_id for it in records}) > 1:
         raise dynamokv.UsageError(
             "these directories are of different rings: rescue each ring to a target of its own"
         )
-    old = max(records, key=lambda it: it.epoch)
+    return max(records, key=lambda it: it.epoch)
+
+
+def _found_ring_with(
+    stores: list[StorageEngine], old: RingRecord, directory: Path
+) -> dynamokv.NodeConfig:
+    """Found a ring with the data of these stores, and return the settings of its stopped member."""
     secret: Any = dynamokv.new_secret()
     config = dynamokv.NodeConfig(
         address="127.0.0.1:0",
@@ -117,7 +141,7 @@ def _found_ring_with(stores: list[LSMEngine], directory: Path) -> dynamokv.NodeC
     dynamokv.join(config=config).close()
     with closing(LSMEngine(directory)) as copy:
         # The seed of the hashes decides in which partition a key is looked for.
-        record = replace(_record_in(copy), seed=old.seed, level=old.level)
+        record = replace(_record_in(copy, directory), seed=old.seed, level=old.level)
         # An atomic key can only be read in a later ballot than that of its last write.
         epoch = old.epoch + 1
         record = replace(record, epoch=epoch, versions=(epoch,) * old.partitions)
@@ -148,8 +172,10 @@ def _undecided_in(store: LSMEngine) -> dict[bytes, WriteIntent]:
     return {name: it for name, it in intents.items() if it.id not in committed}
 
 
-def _merge_readable(store: LSMEngine, copy: LSMEngine) -> None:
-    """``_merge``, and again whenever it finds damage, which the store then quarantines."""
+def _merge_readable(store: StorageEngine, copy: LSMEngine) -> None:
+    """``_merge``, and again whenever it finds damage, which the default engine quarantines."""
+    if not isinstance(store, LSMEngine):
+        return _merge(store, copy)
     while True:
         known = store.quarantined()
         try:
@@ -160,7 +186,7 @@ def _merge_readable(store: LSMEngine, copy: LSMEngine) -> None:
                 raise
 
 
-def _merge(store: LSMEngine, copy: LSMEngine) -> None:
+def _merge(store: StorageEngine, copy: LSMEngine) -> None:
     """Merge the records of a store into the copy by their vector clocks, as a replica would."""
     batch = dict[bytes, bytes]()
     size = 0
@@ -174,7 +200,7 @@ def _merge(store: LSMEngine, copy: LSMEngine) -> None:
     copy.apply([*batch.items()], sync=True)
 
 
-def _copies_in(store: LSMEngine) -> Iterator[tuple[bytes, bytes]]:
+def _copies_in(store: StorageEngine) -> Iterator[tuple[bytes, bytes]]:
     """The row keys and records of a store's data and of its hints. A key may come several times."""
     yield from _readable_rows(store, b"", row_keys.END_OF_DATA)
     for row in _readable_rows(store, row_keys.HINTS, row_keys.END_OF_HINTS):
@@ -183,19 +209,28 @@ def _copies_in(store: LSMEngine) -> Iterator[tuple[bytes, bytes]]:
             yield hint.key, hint.content
 
 
-def _readable_rows(store: LSMEngine, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+def _readable_rows(store: StorageEngine, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
     """The rows of a range, without its quarantined parts."""
-    lost = sorted(store.quarantined()) if isinstance(store, Quarantines) else ()
-    for lost_start, lost_end in (*lost, (end, end)):
+    for lost_start, lost_end in (*_quarantined(store), (end, end)):
         if start < (stop := min(lost_start, end)):
             yield from store.scan(start, stop)
         start = max(start, lost_end)
 
 
-def _record_in(store: LSMEngine) -> RingRecord:
+def _has_lost_rows(store: StorageEngine) -> bool:
+    """Whether a table or the write-ahead log of a store is damaged."""
+    is_log_damaged = remembered(store, SystemRng()).damaged or is_damage_stored(store.get)
+    return is_log_damaged or bool(_quarantined(store))
+
+
+def _quarantined(store: StorageEngine) -> list[tuple[bytes, bytes]]:
+    return sorted(store.quarantined()) if isinstance(store, Quarantines) else []
+
+
+def _record_in(store: StorageEngine, directory: Path) -> RingRecord:
     if (record := remembered(store, SystemRng()).topology) is None:
         raise dynamokv.UsageError(
-            f"{store.directory} has no record of a ring, so its keys cannot be read: use the "
+            f"{directory} has no record of a ring, so its keys cannot be read: use the "
             "directory of another member"
         )
     return record

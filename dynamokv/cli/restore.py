@@ -43,7 +43,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--accept-no-snapshot",
         action="store_true",
-        help="take a backup that may hold half a transaction, also to replace values",
+        help="restore atomic keys even if the backup may hold half a transaction",
     )
     add_share(parser, 1.0)
 

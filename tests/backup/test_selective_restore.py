@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import random
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from itertools import count
 
 import pytest
@@ -13,6 +13,7 @@ from dynamokv import REPLACE_NOTHING, BackupError, Index, NoSnapshot, UsageError
 from dynamokv.api.atomic import bucket_catalog
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.large.bucket import LargeBucket
+from dynamokv.backup.reader import open_backup
 from dynamokv.bulk import atomic_writes, ring_writes
 from dynamokv.bulk.snapshot import RingSnapshot, SnapshotLost
 from dynamokv.cli import main
@@ -112,9 +113,9 @@ def test_an_option_that_cannot_apply_is_refused(kv, place, options, named):
     assert contents(kv) == (LIVE, LIVE)
 
 
-def test_a_backup_without_a_snapshot_replaces_values_only_if_that_is_accepted(
-    kv, place, monkeypatch
-):
+def test_half_a_transaction_is_restored_only_if_that_is_accepted(kv, place, monkeypatch):
+    """A restore that only added missing keys went ahead with a warning."""
+
     def refuse(*_):
         lost = SnapshotLost("a member does not answer")
         lost.is_final = True
@@ -123,14 +124,31 @@ def test_a_backup_without_a_snapshot_replaces_values_only_if_that_is_accepted(
     monkeypatch.setattr(RingSnapshot, "take", refuse)
     backup.create(kv, place, share=1, accept_no_snapshot=True)
     good, torn = (it.name for it in backup.find(place))
-    for options in ({"keep_existing": True}, {"name": torn, "exact": True}):
+    for options in ({"keep_existing": True}, {"exact": True}, {"bucket": "devices", "into": "old"}):
         with pytest.raises(NoSnapshot, match=f"--name {good} .* --accept-no-snapshot"):
-            backup.restore(kv, place, **options)
-    assert backup.restore(kv, place, name=torn, keep_existing=True).kept == 2 * len(LIVE)
+            backup.restore(kv, place, name=torn, **options)
+        assert "--accept-no-snapshot" in backup.restore(kv, place, dry_run=True, **options).refusal
+    assert backup.restore(kv, place, bucket="devices", key="same", overwrite=True).unchanged == 1
     assert backup.restore(kv, place, bucket="notes", exact=True).unchanged == len(LIVE)
     assert backup.restore(kv, place, exact=True, accept_no_snapshot=True).unchanged == 2 * len(LIVE)
     backup.restore(kv, place, name=good, exact=True)
     assert contents(kv) == (SAVED, SAVED)
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_a_backup_from_before_snapshots_is_refused_if_it_ran_beside_atomic_writes(
+    tmp_path, is_busy
+):
+    with Ring(2, partitions=4) as ring:
+        ring[0].atomic("bank").batch_put({"ada": 1, "bob": -1})
+        ring.advance(5)
+        name = backup.create(ring[0], tmp_path).name
+        with open_backup(tmp_path) as reader:
+            new = reader.manifest
+        old = new._replace(table=new.table[:-1], began_ms=new.began_ms - 60_000 * is_busy)
+        (tmp_path / name / "manifest").write_bytes(old.encoded())
+        with pytest.raises(NoSnapshot) if is_busy else nullcontext():
+            assert backup.restore(ring[0], tmp_path, bucket="bank", into="old").written == 2
 
 
 def fill(users, emails):

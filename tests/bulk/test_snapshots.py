@@ -64,9 +64,9 @@ def bank(kv, small_files):
     return bank
 
 
-def restored(place, bucket="bank"):
+def restored(place, bucket="bank", **options):
     with Ring(1, partitions=4) as other:
-        backup.restore(other[0], place)
+        backup.restore(other[0], place, **options)
         return dict(other[0].atomic(bucket).items())
 
 
@@ -272,8 +272,7 @@ def test_after_eight_losses_a_backup_is_kept_but_fails(kv, bank, tmp_path, steps
         backup.create(kv, tmp_path)
     assert steps.count(SnapshotStep.PAUSE) == 3 * 8
     assert [it.consistent for it in backup.find(tmp_path)] == [False]
-    assert restored(tmp_path) == ACCOUNTS
-    assert caplog.text.count("no snapshot") == 1
+    assert restored(tmp_path, accept_no_snapshot=True) == ACCOUNTS
     assert [it for it in range(9) if f"attempt {it} of 8" in caplog.text] == [3, 4, 5, 6, 7, 8]
     steps.lose(None)
     made = backup.create(kv, tmp_path)

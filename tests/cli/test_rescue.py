@@ -17,6 +17,7 @@ from dynamokv.protocol.extensions.clearing.sweep import ClearSweep
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
 from dynamokv.records import keys as row_keys
 from dynamokv.records import record as records
+from dynamokv.runtime.startup.set_aside import set_aside
 from dynamokv.storage.lsm.engine import LSMEngine
 from tests.storage.lsm.sstable.tables import flip
 from tests.support.dead_callers import AFTER, BEFORE, abandon_transfer, balances
@@ -175,6 +176,46 @@ def test_a_held_key_follows_its_primary_or_is_reported(
     with dynamokv.join(partitions=4) as kv:
         backup.restore(kv, tmp_path / "saved", keep_existing=True)
         assert balances(kv.atomic("bank").ordered("p")) == saved
+
+
+def test_the_stores_of_a_minority_count_as_a_backup_without_a_snapshot(tmp_path):
+    """One member may have missed half of a transaction, which came back without a word."""
+    first, second = free_addresses(2)
+    settings = {"partitions": 4, "seeds": [first], "leave_on_exit": False}
+    with (
+        dynamokv.join(first, data_dir=tmp_path / "a", **settings) as kv,
+        dynamokv.join(second, data_dir=tmp_path / "b", **settings),
+    ):
+        until(lambda: kv.status()["replicas"] == 2, "both members own all keys")
+        kv.atomic("bank").batch_put(BEFORE, timeout=SECONDS).raise_for_errors()
+        shutil.copytree(
+            tmp_path / "a", tmp_path / "a-alone", ignore=shutil.ignore_patterns("*.sock")
+        )
+        shutil.copytree(
+            tmp_path / "b", tmp_path / "b-alone", ignore=shutil.ignore_patterns("*.sock")
+        )
+    stores = [str(tmp_path / it) for it in ("a-alone", "b-alone")]
+    with dynamokv.join(partitions=4) as new:
+        assert main(["rescue", stores[0], str(tmp_path / "half")]) == 0
+        with pytest.raises(dynamokv.NoSnapshot):
+            backup.restore(new, tmp_path / "half")
+        assert main(["rescue", *stores, str(tmp_path / "whole")]) == 0
+        backup.restore(new, tmp_path / "whole")
+        assert dict(new.atomic("bank").items()) == BEFORE
+
+
+@pytest.mark.parametrize("is_set_aside", [False, True])
+def test_a_store_of_rocksdb_is_saved(tmp_path, is_set_aside):
+    """Messages named ``rescue`` for it, which read only the default engine."""
+    pytest.importorskip("rocksdict")
+    with dynamokv.join(data_dir=tmp_path / "old", engine="rocksdb", partitions=4) as old:
+        old["ada"] = 1
+    if is_set_aside:
+        set_aside(old.config, [], keep=True)
+    store = tmp_path / "old" / ("removed" if is_set_aside else "")
+    assert main(["rescue", str(store), str(tmp_path / "saved")]) == 0
+    with backup.read(tmp_path / "saved") as saved:
+        assert dict(saved.items()) == {"ada": 1}
 
 
 def test_stored_indexes_are_saved(tmp_path):

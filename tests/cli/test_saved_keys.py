@@ -14,6 +14,7 @@ from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.bulk.snapshot import RingSnapshot, SnapshotLost
 from dynamokv.cli import main
 from dynamokv.testing import Ring
+from tests.import_export.test_exchange import without_positions
 
 
 @pytest.fixture(scope="module")
@@ -74,7 +75,7 @@ def test_a_backup_answers_as_its_ring(sources, capsys, words, status) -> None:
     printed = []
     for source in sources:
         assert main([command, source, *rest]) == status
-        lines = capsys.readouterr().out.splitlines()
+        lines = without_positions(capsys.readouterr().out.encode()).splitlines()
         printed.append(lines if "--ordered" in rest else sorted(lines))
     assert printed[0] == printed[1]
     assert printed[0] or status
@@ -123,7 +124,7 @@ def test_the_export_of_a_backup_without_a_snapshot_has_to_be_accepted(
 
     monkeypatch.setattr(RingSnapshot, "take", refuse)
     with Ring(1, partitions=4) as ring:
-        ring[0].atomic("bank").put("ada", 100)
+        ring[0].atomic("bank").batch_put({"ada": 100, "bob": -100})
         ring[0].bucket("plain").put("ada", 1)
         backup.create(ring[0], tmp_path, accept_no_snapshot=True)
     assert main(["export", str(tmp_path)]) == 5

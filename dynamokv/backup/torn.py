@@ -1,0 +1,65 @@
+"""Decides whether the selected keys of a backup may hold half a transaction.
+
+A backup without a snapshot has read its atomic keys at different times. So it may have one key from
+before a transfer and the other from after it. A restore and an export both refuse such keys, unless
+the operator accepts them. Even a restore that only adds missing keys would bring that half back.
+
+Rules:
+    - Ordinary keys take part in no transaction, and a single atomic key always has a committed
+      value. So only a selection with two atomic keys of the application can be torn.
+    - An old manifest does not say whether there was a snapshot, and most such backups are older
+      than transactions. One counts as torn if a selected atomic key was written while it ran.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from itertools import islice
+
+from dynamokv.backup.catalog import Catalog
+from dynamokv.backup.reader import BackupReader
+from dynamokv.bulk.attempts import RISK
+from dynamokv.bulk.changes import PARTS
+from dynamokv.bulk.definitions import CATALOGS
+from dynamokv.bulk.ring_indexes import DERIVED
+from dynamokv.bulk.selection import Selection
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.errors import BackupDamaged
+from dynamokv.records import record as records
+from dynamokv.records.keys import is_atomic_name
+
+
+def why_torn(reader: BackupReader, selection: Selection) -> str:
+    """The reason for a refusal, with its cure; empty if the selected keys are safe to take."""
+    consistent = reader.manifest.consistent
+    if consistent or len([*islice(filter(_is_atomic_key, reader.names(selection)), 2)]) < 2:
+        return ""
+    if consistent is None and not _was_written_meanwhile(reader, selection):
+        return ""
+    better = _last_with_snapshot(reader.catalog)
+    other = f"--name {better} for the last one with a snapshot, or " if better else ""
+    return (
+        f"the backup {reader.name} had no snapshot, so {RISK}: pass {other}--accept-no-snapshot "
+        "(accept_no_snapshot=True)"
+    )
+
+
+def _is_atomic_key(name: bytes) -> bool:
+    return is_atomic_name(name) and not name.startswith((CATALOGS, PARTS, *DERIVED))
+
+
+def _was_written_meanwhile(reader: BackupReader, selection: Selection) -> bool:
+    """The saved record of an atomic key has one version, whose time is that of its last write."""
+    return any(
+        wall_ms_of(records.decode(record).versions[0].dot.time) > reader.manifest.began_ms
+        for name, record in reader.stored(selection.prefixes)
+        if _is_atomic_key(name) and name in selection
+    )
+
+
+def _last_with_snapshot(catalog: Catalog) -> str | None:
+    for name in reversed(catalog.finished):
+        with suppress(BackupDamaged):
+            if catalog.manifest(name).consistent:
+                return name
+    return None
