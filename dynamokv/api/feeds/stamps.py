@@ -22,8 +22,10 @@ from dynamokv import limits
 from dynamokv.causality.hlc import time_at, wall_ms_of
 from dynamokv.ports import Clock
 
-MARGIN_MS: Final = 50
-"""Stamps lie this far in the past, which is more than synchronised clocks differ."""
+MARGIN_MS: Final = 5
+"""Stamps lie this far in the past, so that a clock which is a little ahead loses no attempt. Before
+a follower delivers a change, it waits for the commits whose stamps lie below that change's version.
+So with a longer margin, it would wait for commits that have begun later."""
 
 LAG_MS: Final = 250
 """A stamp that lies further below its versions shows a clock that is behind."""

@@ -138,6 +138,18 @@ def test_a_writer_that_the_floor_has_passed_tries_again(simulated, client, order
         assert [it.key for it in follower.get(0)] == ["slow"]
 
 
+def test_a_change_does_not_wait_for_a_commit_that_has_begun_after_it(simulated, client, orders):
+    with orders.changes("search") as follower:
+        assert follower.get(1) == []
+        orders["quick"] = 1
+        simulated.advance(0.01)
+        slow = SteppedCaller(client, lambda tx: tx[orders].put("slow", 1)).before(COMMIT)
+        began = simulated.seconds
+        assert [it.key for it in follower.get()] == ["quick"]
+        assert simulated.seconds - began < 0.05
+        slow.finish()
+
+
 def test_a_listing_passes_no_record_that_is_held(simulated, client, orders):
     slow = SteppedCaller(client, lambda tx: tx[orders].put("slow", 1)).before(COMMIT).advance()
     simulated.advance(6)
