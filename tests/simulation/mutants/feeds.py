@@ -72,4 +72,12 @@ _EDITS = {
     "a change lacks its expiry": Edit(_FEEDS + "records:_NewRecord.add", "new.expires_ms", "0"),
 }
 
-FEEDS = tuple(Mutant(name, edit, "feeds") for name, edit in _EDITS.items())
+FEEDS = (
+    *(Mutant(name, edit, "feeds") for name, edit in _EDITS.items()),
+    Mutant(
+        "a worker judges the fence of a feed by an old topology",
+        Edit("dynamokv.runtime.shared.server:Workers._answer", "self.announce_topology()", "pass"),
+        "api/feeds/test_workers.py::test_"
+        "a_worker_that_has_missed_the_fence_of_a_feed_does_not_give_it_up",
+    ),
+)
