@@ -30,6 +30,7 @@ from dynamokv.testing import Ring
 from tests.simulation.catalogs.storms import FAULTS, Storms
 from tests.simulation.feeds.application import (
     BUCKET,
+    GET_SECONDS,
     LEASE_SECONDS,
     PLAIN_KEYS,
     WAYS,
@@ -137,7 +138,7 @@ class FeedRun:
             self._create(second)
         steps = {
             **dict.fromkeys((self._kill_one, self._pause_one, self._storm, self._load), 3),
-            **dict.fromkeys((self._crash, self._set_clocks, self._lose), 2),
+            **dict.fromkeys((self._crash, self._set_clocks, self._turn_back, self._lose), 2),
             self._fill: 4,
             self._index: 2 * self._application.is_typed,
             **dict.fromkeys((self._move, self._forget, self._drop), 1),
@@ -397,6 +398,23 @@ class FeedRun:
         for writer in self._writers:
             self._skew(writer)
         self._burst()
+        self._finish_writes()
+        self._restart_programs()
+
+    def _turn_back(self) -> None:
+        """Idle followers raise the floors of their queues, store that with their next batch, and
+        die. Then the writers' clocks go back, so their stamps lie below the floors."""
+        self._finish_writes()
+        self._advance(2 * GET_SECONDS + 0.5)
+        self._burst(4, "puts")
+        self._finish_writes()
+        self._advance(0.1)
+        for it in [*self._followers]:
+            self._kill(it)
+        for it in self._writers:
+            if not it.member:
+                self._set_clock(it.process, min(SKEWS_MS))
+        self._burst(4)
         self._finish_writes()
         self._restart_programs()
 
