@@ -1,15 +1,17 @@
 """Pages of a key listing or a backup from one replica: a digest read (as in Cassandra) whose
 digests are the roots of Merkle trees.
 
-If a quorum of a partition's owners has the same root, each of them has every write that was
-acknowledged at a quorum before the comparison began. So one of them can list the partition alone.
+One owner may have missed writes, so a listing needs a quorum. But if each owner of the quorum sends
+its rows, every row is read twice and has to be merged. Comparing Merkle roots is much cheaper. If a
+quorum of a partition's owners has the same root, each of them has every write that was acknowledged
+at a quorum before the comparison began. So one of them can list the partition alone.
 
 A *fingerprint* is a keyed hash of a root. A backup stores it with the partition's rows, and the
 next backup skips the partition if its fingerprint is the same.
 
-The coordinator of a scan (``scan.py``) takes its ``roots_of`` the page's partitions, and asks the
-other owners through a ``Comparison``. It then calls ``read`` for the partitions before the first
-one that differs.
+The coordinator of a scan (``scan.py``) gets its own roots from ``roots_of``, and asks the other
+owners through a ``Comparison``. It then calls ``read`` for the partitions before the first one that
+differs.
 """
 
 from __future__ import annotations
@@ -32,8 +34,8 @@ some 4 ms of work. It shrinks when background work is throttled."""
 
 
 def roots_of(state: NodeState, partitions: Iterable[int]) -> dict[int, bytes]:
-    """The local Merkle roots of these partitions, up to the first one of which this node is no
-    replica, or has no tree."""
+    """The local Merkle roots of these partitions. They end before the first partition that this
+    node does not replicate, or has no tree for."""
     roots = {}
     for partition in partitions:
         root = state.trees.root(partition)
@@ -64,7 +66,8 @@ class Comparison:
         )
 
     def on_answer(self, peer: NodeId, answer: SameRoots) -> None:
-        # A partition is equal only if each asked owner says so. One without a tree does not.
+        # A partition is equal only if each asked owner lists it. An owner that has no tree for it
+        # does not list it.
         self._differing |= {*self._asked[peer]}.difference(answer.partitions)
 
     def end(self, prefix: bytes) -> int:

@@ -24,8 +24,8 @@ from dynamokv.types import OVERLAPPING, NodeId
 
 def first_owner(state: ProcessState, name: bytes) -> NodeId:
     """The owner that coordinates forwarded puts of this name."""
-    # ``locate`` returns the row key first. That names the partition, whose owners are in order.
-    return state.ring.owners[row_keys.partition_of(state.ring.locate(name)[0])][0]
+    key, _ = state.ring.locate(name)
+    return state.ring.owners[row_keys.partition_of(key)][0]
 
 
 def common_owners(state: ProcessState, name: bytes, put_level: int | None = None) -> Hashable:
@@ -68,7 +68,8 @@ def group(
 
 
 def cut(positions: list[int], sizes: Sequence[int]) -> Iterator[list[int]]:
-    """The longest runs of these positions that fit into a message. Each has one at least."""
+    """Split these positions into the longest runs that fit into a message. Each run has at least
+    one position, however large its size."""
     # ``totals`` are the running sums of the sizes, in which each run's end is found by bisection.
     totals = [*accumulate(map(sizes.__getitem__, positions))]
     start = 0

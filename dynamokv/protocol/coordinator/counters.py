@@ -1,11 +1,14 @@
 """The writes of a PN-counter, a number whose concurrent increments add up: increments, resets, and
 the compaction of old increments. The coordinator of a put calls them to make its new record.
 
-A counter is an ordinary record. Its siblings are its *parts*, and a read adds them up:
+If an increment read the number and wrote it back, one of two concurrent increments would be lost.
+So each coordinator keeps a running total of its own, and a read adds the totals up. That alone
+would let the record grow with every restart of a member, and would allow no reset. So a counter is
+an ordinary record whose siblings, its *parts*, are of three kinds:
 
 - A *share* is the running ``total`` of one *actor*, a member's id in vector clocks, since the time
-  at which it was ``opened``. A share that no increment has changed for its ``rest_ms`` *closes* for
-  ever, and the actor opens a new one.
+  at which it was ``opened``. If no increment changes a share for ``rest_ms`` milliseconds, the
+  share *closes*: it never changes again, and the actor's next increment opens a new one.
 - A *base* is the sum of all shares that closed before a time, its *cut*. To *fold* is to replace
   closed shares with a base, so that the record stays small.
 - A *reset* replaces all parts that it has seen. It has a cut too, just after its own time, and no
@@ -58,11 +61,12 @@ from dynamokv.types import Actor
 from dynamokv.util.classes import NamedTuple
 
 REST_MIN_MS: Final = 10_000
-"""How long an actor's first share may rest. It is short, so that a crash leaves little behind."""
+"""How long an actor's first share stays open without an increment. It is short, so that the shares
+of a member that has crashed can soon be folded."""
 
 REST_MAX_MS: Final = 3_600_000
-"""Each further share may rest twice as long as the last one did, up to this. So rare increments add
-few shares while a member is down, when nothing is folded."""
+"""Each further share stays open for twice the pause that closed the last one, up to this limit.
+Nothing is folded while a member is down, and rare increments would otherwise add a share each."""
 
 
 class SentIncrement(NamedTuple):
@@ -158,19 +162,19 @@ class CounterWrite:
             self._drop([it for it in self.state.versions if it.dot == share.dot])
             self._add(time, share.value, share.expires_ms)
 
-    def reset(self, read: bytes, count: int | None, expires_ms: int) -> None:
-        """Replace all parts with this count, or with none for a delete. ``read`` is the encoded
-        offsets of the parts that the caller has read, some of which this replica may lack."""
+    def reset(self, read_offsets: bytes, count: int | None, expires_ms: int) -> None:
+        """Replace all parts with this count, or with none for a delete. ``read_offsets`` encodes
+        the offsets of the parts that the caller has read, some of which this replica may lack."""
         parts = CounterParts(self.state.versions)
         time = self._next_time()
-        parts.merge_reset(read)
+        parts.merge_reset(read_offsets)
         # ``offsets_after_reset`` brings each actor's offset up to its latest share.
         # Keep an offset only for a share that may still come back. This actor's own cannot grow any
         # more: its next increment opens a new one.
         offsets = {
-            actor: it
-            for actor, it in parts.offsets_after_reset().items()
-            if actor != self._actor and it.closes >= self._horizon
+            actor: offset
+            for actor, offset in parts.offsets_after_reset().items()
+            if actor != self._actor and offset.closes >= self._horizon
         }
         self._drop({*self.state.versions})
         # A base's cut is its maker's horizon, and only a horizon above ``time`` proves that the

@@ -198,7 +198,8 @@ class GetOp(QuorumOperation[NodeState]):
             effects = self._reply(state)
         # The repair does not wait for the late answer of a hedged read. It does wait for a peer
         # that just returned, which may have missed writes.
-        if not self.waiting or (self.hedges and not state.peers.returned):
+        skips_late_answers = self.hedges and not state.peers.returned
+        if not self.waiting or skips_late_answers:
             effects += self._repair(state)
         return effects
 
@@ -221,7 +222,7 @@ class GetOp(QuorumOperation[NodeState]):
             # levels in ``ring.regional`` are left out, because they count each region's owners
             # apart.
             state.after_read(self.began, keys, merged, quorum.yes)
-        # A client that means to write back needs *seals*: the checksums of the contexts.
+        # A client that will put with these contexts needs their checksums, the *seals*.
         seals = seals_of(state, keys, merged) if self.request.sealed else []
         done = GetDone(self.origin.id, self.epoch, quorum.needed, [*quorum.yes], merged, seals)
         return [answer(self.origin, done)]

@@ -1,15 +1,20 @@
 """Keeps an extension of an expiry that races with an update of its key.
 
-An update writes a new version with the expiry that it has read. A touch extends the version that it
-has read. If both have read the same one, the new version would replace the extended one.
+An update writes a new version with the expiry that it has read. A touch extends the expiry of the
+version that it has read. For example, a session expires at 12:00. An update and a touch both read
+it, and the touch extends it to 13:00. The update then writes its new version with 12:00, and the
+session would expire an hour before the time that the touch has promised.
 
-Their quorums have an owner in common, which gets one write before the other. So both writes have
-``keeps_expiry``, and each owner reports a copy with another expiry (``other_expiry``):
+The quorums of the two writes have an owner in common, which gets one write before the other. So
+both writes carry the flag ``keeps_expiry``, at which an owner reports its copy if that has another
+expiry:
 
 - If the touch came first, the update learns of the later expiry.
 - If the update came first, the touch learns of the new version.
 
-Either then extends the new version in a further round, which may in turn meet another update.
+The write that came second then extends the new version in a further round, which may in turn meet
+another update. Its coordinator passes each report to ``note``, and calls ``extend`` before it
+replies.
 """
 
 from __future__ import annotations
@@ -24,20 +29,23 @@ from dynamokv.records.context import context_in
 from dynamokv.wire.messages import PutRequest
 
 ROUNDS_MAX: Final = 4
-"""Further rounds of one write. Puts with a short ``ttl`` could otherwise keep it going for ever."""
+"""The most further rounds of one write. Puts with a short ``ttl`` could otherwise keep it going for
+ever."""
 
 
 class KeptExpiry:
-    """What the owners have reported to one write. A touch is a request without contexts.
+    """What the owners have reported to one update or touch.
 
     Args:
+        request: the write. That of an update has ``contexts``, and that of a touch has none.
         keys: the row key of each name of the request.
     """
 
     def __init__(self, request: PutRequest, keys: list[bytes]) -> None:
         self._expires_ms = request.expires_ms
+        # By key, the context of what an update has read. It is empty for a touch.
         self._tokens = dict(zip(keys, request.contexts, strict=False))
-        # By key, until when an extension has promised it to live.
+        # By key, the latest expiry that a touch has promised.
         self._extended_ms = {} if request.contexts else dict.fromkeys(keys, request.expires_ms)
         self._missed: dict[bytes, bytes] = {}  # by key, the merge of the copies with other writes
         self._rounds = 0
@@ -51,13 +59,16 @@ class KeptExpiry:
                 self._missed[key] = records.join_records(self._missed.get(key), copy)
             # A copy that lacks what the writer has read may have the expiry of an older value.
             if key in self._tokens and dominates(known, context_in(self._tokens[key])):
-                ends = [it.expires_ms for it in records.newest_first(copy)[:1] if not it.tombstone]
-                if (expires_ms := max(ends, default=0)) > self._expires_ms:
+                newest = next(iter(records.newest_first(copy)), None)
+                expires_ms = newest.expires_ms if newest and not newest.tombstone else 0
+                if expires_ms > self._expires_ms:
                     self._extended_ms[key] = max(expires_ms, self._extended_ms.get(key, 0))
 
     def extend(self, writes: WriteSet, wall_ms: int) -> bool:
         """Extend the records that expire too early. Returns whether they need another round."""
-        if self._tokens:  # The expiry that the writer has read may have passed on the way.
+        if self._tokens:
+            # Only a live version can be extended. The expiry that the update has read may have
+            # passed since, so judge its version at a time just before that expiry.
             wall_ms = min(wall_ms, self._expires_ms - 1)
         after = []
         for key, sent in zip(writes.keys, writes.records, strict=True):

@@ -43,9 +43,9 @@ _NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED, m.FailedC
 def is_lost_put(request: Any, answer: m.Failed) -> bool:
     """Whether this failure says that the put's coordinator shut down cleanly before it answered.
 
-    That is a second way into the search, besides the loss of the worker's own member. If the member
-    lives, and the owner to which it has forwarded the put has crashed, there is no search: that
-    needs the owner's answer, and it may stay away.
+    The worker then looks the put up, as it does when its own member is lost. There is no lookup if
+    the member has forwarded the put to an owner that has crashed: the lookup needs that owner's
+    answer, and the owner may never return.
     """
     return m.Cause.STOPPED in answer.cause and type(request) is m.PutRequest
 
@@ -110,7 +110,7 @@ class LostPutLookup:
         self._is_barrier_due = False  # the next question is a barrier, and not a read
         self._has_barrier = False  # one has been acknowledged
         self._repaired: set[bytes] = set()  # replicas that must acknowledge the next barrier
-        self._read_names = 0  # how many names are read so far; large records take several reads
+        self._read_count = 0  # how many names are read so far; large records take several reads
 
     def question(self, left_ms: int) -> m.GetRequest | m.PutRequest:
         """The next read or barrier. It gets half of the time left, so that another attempt is
@@ -123,7 +123,7 @@ class LostPutLookup:
                 budget_ms=budget_ms,
                 level=self._level,
                 sealed=True,
-                names=self._names[self._read_names :],
+                names=self._names[self._read_count :],
             )
         return m.PutRequest(
             id=0,
@@ -168,7 +168,7 @@ class LostPutLookup:
         if not read.records or read.sloppy:
             return Next.GIVE_UP
         sealed = zip(read.records, read.seals, strict=True)
-        shown = dict(zip(self._names[self._read_names :], sealed, strict=False))
+        shown = dict(zip(self._names[self._read_count :], sealed, strict=False))
         for at, name in enumerate(names):
             record, seal = shown.get(name, (b"", b""))
             if at in self.found or not record:
@@ -181,8 +181,8 @@ class LostPutLookup:
             elif self._may_be_applied(at, record):
                 return Next.GIVE_UP
         # The count returns to 0 once all names are read.
-        self._read_names = (self._read_names + len(read.records)) % len(self._names)
-        if self._read_names:
+        self._read_count = (self._read_count + len(read.records)) % len(self._names)
+        if self._read_count:
             return Next.ASK
         if len(self.found) < len(names):
             # Absence proves something only while deletes are remembered, if all owners have

@@ -42,8 +42,9 @@ class PendingOperation(Coordinated, Generic[State]):
         cause: what its ``Failed`` will name, such as an owner that had no room for it.
         sent: what it has sent under its present id, for retransmission.
         stored_bytes: the size of the stored records that it holds after ``start``.
-        is_paced: it has waited for memory already, or is the member's own background request
-            (``waiting.py``). So it is not refused just because incoming messages queue up.
+        is_paced: it has waited for memory already, or is the member's own background request. So it
+            is not refused just because incoming messages queue up. ``waiting.py`` sets this before
+            the start.
     """
 
     epoch = 0

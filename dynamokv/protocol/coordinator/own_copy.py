@@ -1,7 +1,8 @@
 """The special cases in which a get's coordinator cannot read its own copy yet.
 
-Both pass within moments. So the get (``get.py``) is postponed, and starts again shortly. Each
-function also notes its reason in ``quorum``, for the error at the get's deadline.
+Either the member has only just started, or the row is not in memory. Both cases end within moments.
+So the get (``get.py``) is postponed, and starts again shortly. Each function also notes its reason
+in ``quorum``, for the error at the get's deadline.
 """
 
 from __future__ import annotations

@@ -12,10 +12,12 @@ A request enters by ``start``, or by ``enter`` if it is a fast one. ``reply``, `
 pass it its events, and ``_account`` follows each step. An operation that is ``done`` leaves by
 ``end``. If it ``has_failed``, ``retries`` may hold its reply back, and later submit the call anew.
 
-On the way, the table keeps the accounts of the overload protection. A request holds its place and
-its bytes from its start to its end, and each of its messages holds flow-control *credit* until it
-is answered. A read that has replied, and only waits to repair, is *trailing*: it leaves its place
-to other requests, and is dropped first if memory is short.
+The table also keeps the accounts of the overload protection. Admission control limits the number
+and the bytes of pending requests, so each request counts there from its start to its end. Flow
+control limits the unanswered messages to each peer, so each message holds some of that peer's
+*credit* until it is answered. A read that has replied, and only waits for late answers to do its
+read repair, is *trailing*. It no longer counts among the requests, and is dropped first if memory
+is short.
 """
 
 from __future__ import annotations
@@ -50,6 +52,7 @@ SWEEP_SECONDS: Final = 2 * limits.UPKEEP_SECONDS
 within this time. A member ticks at least every ``UPKEEP_SECONDS``, so none is missed."""
 
 _NEVER: Final = (inf, 0)
+"""A timer that never fires, so that the heap of timers is never empty."""
 
 State = TypeVar("State", bound=ProcessState)
 
@@ -326,8 +329,8 @@ class PendingRequests(Generic[State]):
         gone = self._members.difference(state.ring.member_ids)
         self._members = frozenset(state.ring.member_ids)
         for operation in self._all() if gone else ():
-            waits = not isinstance(operation, ForwardOp) and not operation.replied
-            if waits and any(map(operation.waits_for, gone)):
+            needs_quorum = not isinstance(operation, ForwardOp) and not operation.replied
+            if needs_quorum and any(map(operation.waits_for, gone)):
                 self.outdated[operation.id] = state.ring.epoch
 
     # --- Reads that other mechanisms wait for -----------------------------------------------------
@@ -345,7 +348,7 @@ class PendingRequests(Generic[State]):
         return effects
 
     def partitions_read(self, partitions: Collection[int], before: int) -> set[int]:
-        """The ones of these partitions that unanswered reads with ids below ``before`` use.
+        """Which of these partitions are being read by unanswered gets with ids below ``before``.
 
         Tombstone collection waits for those reads, whose repair could bring a deleted value back.
         Earlier reads that only wait to repair are dropped: the next read repairs.
@@ -375,8 +378,8 @@ class PendingRequests(Generic[State]):
         if now + limits.UPKEEP_SECONDS >= self._swept_until:
             self._sweep(now + SWEEP_SECONDS)
         timers = self.timers
-        while timers[0][0] <= now:
-            id = heapq.heappop(timers)[1]
+        while timers[0][0] <= now:  # the time of the earliest timer
+            _, id = heapq.heappop(timers)
             operation = self.full_operation(id)
             if operation is None:
                 continue
@@ -405,7 +408,7 @@ class PendingRequests(Generic[State]):
             self.state.deadlines.idle_until = at
 
     def _drop_timers(self) -> None:
-        """Drop the first timers, while their requests have ended."""
+        """Drop the earliest timers, up to the first whose request id is still pending."""
         timers = self.timers
         while timers[0][1] not in self.operations and timers[0] is not _NEVER:
             heapq.heappop(timers)
@@ -444,7 +447,8 @@ class PendingRequests(Generic[State]):
             if operation.has_failed:
                 return self.retries.intercept(operation, effects)
         elif operation.replied and operation.id not in state.load.admission.trailing:
-            # The read begins to trail. Background work slows down if replies take long.
+            # The read has just replied, and now only waits to repair. The background rate gets its
+            # latency, and slows background work down if replies take long.
             admission = state.load.admission
             began = admission.trail(operation.id)
             state.load.background_rate.answered(now - began)

@@ -95,7 +95,7 @@ class Quorum:
 
     def has_failed_for(self, *reasons: NotAsked) -> bool:
         """Whether an owner has failed for one of these reasons."""
-        return any(why is it for why in self.failed.values() for it in reasons)
+        return any(why is reason for why in self.failed.values() for reason in reasons)
 
     def count_again(self, coordinator: NodeId) -> list[NodeId]:
         """Start a new count, in which the other owners that have acknowledged must answer once

@@ -39,14 +39,15 @@ class QuorumPut(QuorumOperation[NodeState]):
         quorum: who has acknowledged (``yes``) and who has ``failed``. Its ``result`` is ``WON`` at
             W acknowledgements, and ``LOST`` once W is out of reach.
         fallbacks: the unreachable owners, and the members that keep hints for them.
-        stored: the local write is durable, or none is needed.
+        awaits_own_write: the reply has to wait for this node's own disk. It is false once the local
+            write is durable, and if this node stores nothing.
     """
 
     request: PutRequest
     writes: WriteSet
     owner_sets: visibility.OwnerSets
     fallbacks = NO_FALLBACKS
-    stored = False
+    awaits_own_write = True
 
     # --- 1. Create the new version, write it locally, and send it to the other owners -------------
 
@@ -91,8 +92,9 @@ class QuorumPut(QuorumOperation[NodeState]):
     def _create_versions(self, state: NodeState, keys: list[bytes]) -> WriteSet:
         """Give each key a new version, whose vector clock covers the versions that it replaces."""
         if state.reader.working_set.may_retry:
-            # The runtime can still repeat this step for a cold row, but not once versions exist.
-            # So load the rows now that hints for unreachable owners will need.
+            # If a row is not in memory, the runtime fetches it and repeats this step. That is no
+            # longer possible once versions exist. So load the rows now that the hints for
+            # unreachable owners will need.
             others = [it for it in self.owner_sets[0] if it != state.node_id]
             state.hints.require(filter(state.why_not, others), keys)
         writes = WriteSet(keys, make_all(state, self.request, keys), self.request.contexts)
@@ -117,12 +119,11 @@ class QuorumPut(QuorumOperation[NodeState]):
         hints = []
         if self.fallbacks.unreachable:
             # The coordinator keeps hints too, and writes them together with its own copy.
-            rows += (
-                [] if self.stored else self.fallbacks.local_hints(state, self.quorum, self.writes)
-            )
+            if self.awaits_own_write:
+                rows += self.fallbacks.local_hints(state, self.quorum, self.writes)
             hints = self.fallbacks.send_hints(message)
-        # With ``None`` for the rows, it only sends: the local write is done, or none is needed.
-        return replicate(state, self.id, None if self.stored else rows, message, peers) + hints
+        own_rows = rows if self.awaits_own_write else None
+        return replicate(state, self.id, own_rows, message, peers) + hints
 
     def _message(self, state: NodeState, keys: list[bytes], records: list[bytes]) -> Replicate:
         """The message that asks an owner to store these records."""
@@ -138,7 +139,8 @@ class QuorumPut(QuorumOperation[NodeState]):
     def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
         """Count an acknowledgement. This node's own durable write arrives here as well."""
         replica = NodeId(peer)
-        self.stored |= replica == state.node_id
+        if replica == state.node_id:
+            self.awaits_own_write = False
         if replica in self.fallbacks.owner_of:
             self.fallbacks.on_acknowledged(replica)
         else:
@@ -168,7 +170,7 @@ class QuorumPut(QuorumOperation[NodeState]):
         if (result := self.quorum.result) is LOST:
             return self._lose(state)
         # Without the local write, a crash could make this node forget a version that it issued.
-        return self._reply(state) if result is WON and self.stored else []
+        return self._reply(state) if result is WON and not self.awaits_own_write else []
 
     def _lose(self, state: NodeState) -> list[Effect]:
         """W is out of reach."""

@@ -59,17 +59,17 @@ class RangeAnswers(ReadSet):
 
     def question(self, id: int, version: int, budget_ms: int) -> Message:
         """The message that asks another owner for its keys."""
-        it = self._request
+        request = self._request
         return FetchRange(
             id=id,
             version=version,
             budget_ms=budget_ms,
             keys=self.keys,
-            start=it.start,
-            stop=it.stop,
-            reverse=it.reverse,
-            limit=it.limit,
-            wall_ms=it.wall_ms,
+            start=request.start,
+            stop=request.stop,
+            reverse=request.reverse,
+            limit=request.limit,
+            wall_ms=request.wall_ms,
         )
 
     def add(self, state: NodeState, owner: NodeId, message: Message) -> str | None:
@@ -139,14 +139,16 @@ def list_alone(
     request: ListRange,
     leased: Callable[[Origin, list[bytes]], list[bytes]],
 ) -> list[Effect]:
-    """Answer from the own copy, which the caller knows to be current, as under a read lease. No
-    effects if it cannot be read. ``leased`` returns the records of the first of some rows."""
+    """Answer from the own copy, which the caller knows to be current, as under a read lease.
+    Returns no effects if that copy cannot be read. ``leased`` takes row keys, and returns the
+    records of as many of the first ones as it can serve."""
     prefix = state.ring.locate(request.names[0])[0]
     try:
         page = read_range(state, prefix, request)
     except StorageError:
         return []
-    # The doubtful keys of atomic items are deletes, and those of a current copy are chosen.
+    # For atomic items, the doubtful keys are the deleted ones. In a current copy, Paxos has chosen
+    # those deletes, so no doubt is left.
     if is_atomic_row(prefix):
         return [answer(origin, RangeListed(origin.id, page.sort_keys, page.cursor, doubtful=[]))]
     found = leased(origin, [prefix + it for it in page.sort_keys]) if request.with_records else []

@@ -25,7 +25,7 @@ def rank(
     late = now - state.load.hedging.delay
     is_behind = state.load.credit.is_behind
     slow = state.peers.slow
-    # The usual get needs one peer, and is spared the sort if that peer is in order.
+    # The usual get needs one peer, and is spared the sort if that peer answers in time.
     if slow or needed > 1 or (needed and is_behind(ranked[0], late, now)):
         # Owners that owe answers from before ``late`` come last, after those known to be slow.
         ranked.sort(key=lambda it: (is_behind(it, late, now), it in slow))

@@ -6,10 +6,14 @@ versions that neither has replaced (the Dynamo paper's syntactic reconciliation)
 A merge must not bring back a deleted value whose tombstone has been collected. Each partition has a
 *horizon*, a time below which this node has seen every write. If another owner answers with a
 version from below the horizon that the local copy lacks, that version was deleted, and is dropped.
+
 The get calls ``read_local``, sends ``question`` to other owners, passes their answers to ``add``,
-and replies with ``merged``. The question has digests of the local records. An owner whose records
-all match answers ``DigestMatch``, and the very list ``local`` is noted as its answer. So ``is``
-tells such a confirmation. Any other owner sends ``Fetched``, with ``SAME`` for each match.
+and replies with ``merged``. The question has digests of the local records, so that equal records
+need not be sent:
+
+- An owner whose records all match answers ``DigestMatch``. The list object ``local`` itself is then
+  noted as its answer, so ``answer is local`` recognises such a confirmation.
+- Any other owner sends ``Fetched``, with the placeholder ``SAME`` for each record that matches.
 """
 
 from __future__ import annotations
@@ -74,8 +78,8 @@ class ReadSet:
         return True
 
     def add_local(self, node_id: NodeId, local: list[bytes], raised: int) -> None:
-        """Count the local copy. ``raised`` is the number of horizons that this node had adopted
-        when it read the copy, by which ``must_reread`` notices a later one."""
+        """Count the local copy as an answer. ``raised`` is the number of horizons that this node
+        had adopted when it read the copy, by which ``must_reread`` notices a later one."""
         self.local = self.answers[node_id] = local
         self._raised = raised
         self._merged = None
@@ -158,8 +162,9 @@ class ReadSet:
     def _without_deleted(
         self, state: NodeState, found: list[bytes], local: list[bytes]
     ) -> list[bytes]:
-        """The records ``found``, without the versions below the horizon that ``local`` lacks. That
-        says nothing of a key that has moved away, though its horizon may still be here."""
+        """The records ``found``, without the versions below the horizon that ``local`` lacks. A key
+        that has moved away from this node is left as it is: its horizon may still be here, but its
+        local copy proves nothing."""
         return [
             state.horizons.believe(key, it, held)
             if it is not held and is_replica(state.ring, state.node_id, key)

@@ -1,7 +1,10 @@
 """Relays: a write crosses to each other region once, and one of the key's owners there passes it
 on to the others. ``ring.abroad`` are the members of other regions.
 
-Operations know nothing of this. They address each owner, and each owner answers the coordinator
+Sent to each owner directly, the same records would cross the slow link once for each owner behind
+it.
+
+Operations know nothing of relays. They address each owner, and each owner answers the coordinator
 itself. A relay only carries the message. The table of pending requests passes the effects of each
 step through ``note_writes`` and ``through_relays``.
 
@@ -69,7 +72,8 @@ def _is_awaited(message: Any) -> bool:
 
 
 def _may_be_relayed(message: Any) -> bool:
-    """A relay's message cannot ask for the owners' expiries."""
+    """Whether a write may go through a relay. A write that asks the owners to report their expiries
+    may not, because a relay's message cannot carry that question."""
     return _is_awaited(message) and getattr(message, "purpose", None) is not Purpose.EXPIRY
 
 

@@ -1,8 +1,8 @@
 """Request draining: before a member closes, clients turn to other members.
 
-The member notifies its clients, finishes the requests that it has to answer for them, and refuses
-new ones. Otherwise a client could not know whether a write took effect before its coordinator
-stopped.
+If a member just closed its connections, a client could not know whether its last write took effect.
+So the member first notifies its clients, refuses their new requests, and finishes those that it has
+begun. A client takes a refused request to another member.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ HANDED_OVER: Final = having(Trait.HANDED_OVER)
 """The types of requests that a client can take to another member."""
 
 QUIET_POLLS: Final = 10
-"""Clients have moved on if none has called during this many polls. Polls count, and not seconds,
-because a loop that stalls hears nothing meanwhile."""
+"""Clients have moved on if none has called during this many calls of ``poll_done``. This is no
+number of seconds, because a stalled event loop would let those pass without reading any message."""
 
 
 class RequestDrain:

@@ -1,8 +1,9 @@
 """Retries: a call that finds too few of its key's owners up waits for them, if they have only just
 gone.
 
-A member's restart, or a change of a partition's owners, takes a few seconds. ``may_recover`` tells
-those from a longer outage, in which calls fail at once, so that callers do not pile up.
+A member's restart, or a change of a partition's owners, takes a few seconds, and should not fail
+the application's calls. But if calls also waited during a long outage, their callers would pile up.
+``may_recover`` tells the two cases apart, and in an outage calls fail at once.
 
 Only the process that took the call from the application retries it. It knows the call by a number,
 its *ticket*. Each retry starts from the beginning, because the coordinator may have changed. If
@@ -46,7 +47,8 @@ LAST_ATTEMPT_SECONDS: Final = 0.25
 "perhaps applied"."""
 
 BACKGROUND_TICKETS: Final = -(1 << 62)
-"""The tickets of the core's own requests are below this. They are not retried."""
+"""The tickets of the core's own requests, such as the deletes of eviction, are below this number.
+Such requests are not retried."""
 
 NOT_SERVED: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
 """Too few owners have answered, and nothing was changed."""
@@ -80,19 +82,20 @@ def next_attempt(state: ProcessState, request: Any, deadline: float, *, has_wait
 
 
 def with_advice(state: ProcessState, request: Any, failure: m.Failed) -> m.Failed:
-    """This failure, with the cure if most owners of the request are down, and not expected back,
-    or if the own copy has lost writes."""
+    """Add advice for the operator to a failure, in two cases: this member's own copy has lost
+    writes, or at least half of a key's owners are down and not expected back."""
     if failure.code in NOT_SERVED and state.has_lost_writes(_partitions_of(state, request)):
         own = state.settings.address
         others = [line for line in failure.failed if not line.startswith(f"{own} ")]
         failure = failure._replace(failed=[f"{own} ({NotAsked.IN_DOUBT})", *others])
-    is_new = m.Cause.OWNERS_LOST not in failure.cause  # That cause marks one that has the cure.
-    is_lost = failure.code in NOT_SERVED and any(
+    has_advice = m.Cause.OWNERS_LOST in failure.cause  # The coordinator has added it already.
+    lacks_majority = failure.code in NOT_SERVED and any(
         2 * len(state.peers.up.intersection(owners)) <= len(owners)
         for owners in map(state.ring.owners_of, _partitions_of(state, request))
     )
     # With regions, the missing owners may be healthy behind a broken link, so give no advice.
-    if is_new and is_lost and not state.ring.regional and not may_recover(state, request):
+    may_advise = lacks_majority and not has_advice and not state.ring.regional
+    if may_advise and not may_recover(state, request):
         cure = f"start the members that are down; {recover_advice(state.contact)}"
         detail = f"{failure.detail}; {cure}".removeprefix("; ")
         fits = len(detail.encode()) <= limits.TEXT_BYTES_MAX
@@ -178,6 +181,7 @@ class Retries:
         failure = call.failure
         deadlines = self._deadlines
         now = state.clock.monotonic()
+        # Forget the oldest calls, whose deadlines have passed.
         while deadlines and next(iter(deadlines.values())) < now:
             deadlines.popitem(last=False)
         if _is_repeatable(call):

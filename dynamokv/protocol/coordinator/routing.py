@@ -1,9 +1,12 @@
 """Routing: the order in which a forwarded request tries the key's owners as its coordinator.
 
 A key's *owners* are the N members that store it. Reads go to the nearest owner that has lately
-answered soonest. Writes go to the *first owner*, the head of the key's preference list, so that
-all senders choose the same coordinator. A batch goes to that of its first key, which spreads the
-batches of even one process over all owners. An owner *lags* if it answers later than the others do.
+answered soonest. An owner *lags* if it answers later than the others do.
+
+Writes cannot be spread like that: two puts of a key at different coordinators may become siblings.
+So writes go to the *first owner*, the head of the key's preference list, and all senders choose the
+same coordinator. A batch goes to the first owner of its first key, which spreads the batches of
+even one process over all owners.
 """
 
 from __future__ import annotations
@@ -29,14 +32,17 @@ LOCAL_LEVELS: Final = SINGLES | LOCAL_MAJORITIES
 """The levels that need no far owner: ``ONE``, ``ANY``, ``LOCAL_QUORUM`` and ``SLOPPY_QUORUM``."""
 
 ATOMIC: Final = having(Trait.ATOMIC)
-_TO_FIRST_OWNER: Final = having(Trait.FOR_FIRST_OWNER)
+"""The types of the requests for atomic keys."""
+
 HEDGED: Final = having(Trait.HEDGED)
-"""Sets of message types: the requests for atomic keys, those that go to the first owner, and those
-that may be sent to a second owner while the first has not answered."""
+"""The types of the requests that may be sent to a second owner while the first has not answered."""
+
+_TO_FIRST_OWNER: Final = having(Trait.FOR_FIRST_OWNER)
 
 
 def within_region(ring: RingMap, level: int | None, why: str) -> str:
-    """An error text that says that no owner answers, limited to the owners that the level asks."""
+    """Complete the error text ``why``, which says that no owner answers. If the level counts only
+    the owners in this region, say so, and name a level that counts the others."""
     if not ring.abroad or level not in LOCAL_MAJORITIES:
         return why
     wider = "ANY" if level == Consistency.SLOPPY_QUORUM else "ONE or QUORUM"

@@ -18,8 +18,10 @@ If no owner can coordinate, a fallback member does (``_stand_in``). Three rules 
 exact:
 
 1. It builds the new version on the merge of all its hints for the key, and stores it as a hint.
-2. It writes under an *actor* id (its name in vector clocks) that it drops when it deletes a hint.
-3. The collector of tombstones raises no horizon past a hint that is still undelivered.
+2. It writes under an *actor* id (its name in vector clocks) that it gives up when it deletes a
+   hint. Otherwise its next version would cover the deleted hint's, which no writer has seen.
+3. Tombstones that are newer than an undelivered hint are not collected, so the hint cannot bring a
+   deleted value back.
 """
 
 from __future__ import annotations
@@ -81,10 +83,10 @@ class SloppyPut(PutOp):
     Attributes:
         writes: the keys and their new records.
         quorum: the count of this round. Its ``owners`` are all members that are asked.
-        stored: the local write is durable.
+        awaits_own_write: the reply has to wait for this node's own disk.
         fallbacks: in an ordinary round, the unreachable owners and those that keep their hints.
         abstains: in an ordinary round, this node stores the records but does not count towards W.
-        cause: the flag by which a failure tells its caller's code the reason.
+        cause: the reason of a failure, as a flag that the caller's code can test.
         spreads: the present round counts the first reachable members, and not the owners.
         hinted: the owners for which this node has stored a hint in such a round.
         passed_over: the members that have failed this put, and why.
@@ -165,9 +167,9 @@ class SloppyPut(PutOp):
             return LONG_CONTEXT
         if not self.request.delete:
             return ""
-        # A tombstone has to replace all that its writer means. That fails if the writer has seen
-        # only hints, and nothing that owners hold: then all actors in its token, with that of the
-        # put which returned the token (``own``), have the prefix of fallback members.
+        # A delete must replace the value that the owners hold. It cannot if its writer has seen
+        # only hints. That is the case if all actors in its context are those of fallback members.
+        # The context includes the dot of the put that returned it (``own``).
         actors = [*seen, own.actor] if (own := own_dot(token)) else seen
         return UNSAFE_DELETE if all(it.startswith(FALLBACK_PREFIX) for it in actors) else ""
 
@@ -187,7 +189,7 @@ class SloppyPut(PutOp):
         self.quorum = quorum = first_reachable(state, level, owner_sets[0], self.passed_over)
         self.spreads = True
         self.fallbacks = NO_FALLBACKS
-        self.stored = False
+        self.awaits_own_write = True
         self.abstains = False
         self.writes.split(state.ring, owners=())  # Each member gets all keys.
         other_owners = [it for it in replicas_of(owner_sets[0]) if it != state.node_id]
@@ -235,9 +237,9 @@ class SloppyPut(PutOp):
         add = hints.add_reference if is_owner else hints.add_data
         # The hints of a fallback member are its copy, so it needs one even if no owner is away.
         targets = away if away or is_owner else owners[:1]
-        added = {it: add(it, writes.keys, writes.records) or [] for it in targets}
-        self.hinted = tuple([it for it in targets if added[it]])
-        rows += [row for some in added.values() for row in some]
+        added = {owner: add(owner, writes.keys, writes.records) or [] for owner in targets}
+        self.hinted = tuple([owner for owner in targets if added[owner]])
+        rows += [row for hint_rows in added.values() for row in hint_rows]
         return rows if is_owner or self.hinted else None
 
     # --- Answers, failures and silence ------------------------------------------------------------
@@ -246,7 +248,7 @@ class SloppyPut(PutOp):
         """Pass over the members that are silent, if others can take their places."""
         is_due = self.stage is REPLICATE and self.silent_from <= now < self.deadline
         # Members are passed over only once the own write is durable, or is known to hang.
-        if is_due and (self.stored or state.node_id in state.peers.stalled):
+        if is_due and (not self.awaits_own_write or state.node_id in state.peers.stalled):
             silent = dict.fromkeys(filter(self.waits_for, self.quorum.owners), SILENT)
             if self._pass_over(state, silent):
                 return self._spread(state)
@@ -260,15 +262,16 @@ class SloppyPut(PutOp):
 
     def _advance(self, state: NodeState) -> list[Effect]:
         """After each answer: reply if W is reached, and give the round up if it is out of reach."""
-        waits_for_stall = not self.stored and state.node_id in state.peers.stalled
+        waits_for_stall = self.awaits_own_write and state.node_id in state.peers.stalled
         if waits_for_stall and self.quorum.result is WON:
             # The own disk hangs, so W other members will do. The own copy may still be read, and
             # lacks the write, so the put counts as sloppy.
-            self.spreads = self.stored = True
+            self.spreads = True
+            self.awaits_own_write = False
             self.hinted = self.hinted or tuple(map(NodeId, self.fallbacks.hinted))
         if (result := self.quorum.result) is LOST:
             return self._lose(state)
-        return self._reply(state) if result is WON and self.stored else []
+        return self._reply(state) if result is WON and not self.awaits_own_write else []
 
     def _lose(self, state: NodeState) -> list[Effect]:
         """The round has failed. Go on without its failed members, or else wait for them."""
@@ -287,7 +290,8 @@ class SloppyPut(PutOp):
     def _pass_over(self, state: NodeState, silent: dict[NodeId, str]) -> bool:
         """Give up on the failed members and on these, unless too few others would be left."""
         failed = {**self.passed_over, **self.quorum.failed, **silent}
-        failed.pop(state.node_id, None)  # A copy that is in doubt still keeps this write.
+        # This node stores the write, even if it may have lost earlier ones.
+        failed.pop(state.node_id, None)
         owners, *moved_apart = state.ring.owner_sets(self.writes.keys)
         # Keys with different owners have no common preference list.
         if moved_apart or first_reachable(state, self.request.level, owners, failed).result is LOST:

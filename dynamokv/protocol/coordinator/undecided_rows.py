@@ -39,8 +39,9 @@ def marked(
     *,
     for_backup: bool,
 ) -> dict[bytes, bytes]:
-    """The atomic rows of a merged page that one of their owners has answered otherwise, each with
-    the mark. ``merged`` has the page's records by key, and ``answers`` what each member sent."""
+    """The atomic rows of a merged page for which some owner's copy differs from the merge, each
+    with the mark added. ``merged`` has the page's records by key, and ``answers`` what each member
+    sent."""
     atomic = [*filter(is_atomic_row, merged)]
     undecided = set[bytes]()
     for member, answer in answers.items():

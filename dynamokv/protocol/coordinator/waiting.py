@@ -1,14 +1,19 @@
 """Backpressure at the coordinator: a request for large records waits until they fit into memory.
 
-A small request can hold much memory: a put with a context keeps the key's siblings, and a round of
-Paxos keeps the old value. ``LargeRecords`` bounds that, as a semaphore of bytes. It is *busy* while
-its bound is reached, or some request is deferred. Requests then start through ``start_in_turn``,
-which may defer them. At its turn, a request is routed anew, because the ring and this member may
-have changed meanwhile.
+Admission control counts the bytes of requests, but a small request can hold much memory. A put with
+a context keeps the key's siblings, and a round of Paxos keeps the old value. A thousand small
+updates of values of 1 MiB would hold a gigabyte.
 
-A *barrier* is a write by which a worker learns that all earlier writes are durable, before it
-repeats a put whose answer was lost. So it must not overtake a *paused merge*: a peer's write that
-is too large to merge in one step, and is between two steps.
+So ``LargeRecords``, a semaphore of bytes, bounds the stored records that requests hold. While its
+bound is reached, or some request waits for it, puts and rounds of Paxos start through
+``start_in_turn``. A request with small records starts at once. A request with large records is
+deferred: the runtime keeps it until its bytes are reserved. It is then routed again from the start,
+because the ring and this member may have changed meanwhile.
+
+One kind of small write waits too. Before a worker repeats a put whose answer was lost, it sends a
+*barrier*: a write whose acknowledgement proves that all earlier writes are durable. A peer's large
+write is merged in several steps. If a barrier ran between two of those steps, it would be
+acknowledged before that earlier write is durable.
 """
 
 from __future__ import annotations
@@ -32,32 +37,34 @@ def start_in_turn(
     operation: PendingOperation[MemberState],
     on_turn: Callable[[], object] = lambda: None,
 ) -> list[Effect]:
-    """Start a put or a round of Paxos while the member is busy, or defer its request.
+    """Start a put or a round of Paxos while memory is short, or defer its request.
 
-    Paxos passes ``on_turn``, to forget the request before it comes again.
+    ``on_turn`` is called just before a deferred request is routed again. Paxos uses it to forget
+    the request, which would otherwise seem to arrive twice.
     """
     state = pending.state
     origin = operation.origin
     request = operation.request
     large = state.load.large_records
-    # It need not wait if it has waited already: ``turns`` then has its reservation. Nor does the
-    # member's own background request, whose ticket is below ``BACKGROUND_TICKETS``. The table of
-    # pending requests reads ``is_paced``, and does not refuse such a request for a long queue.
-    operation.is_paced = origin in large.turns or origin.id < BACKGROUND_TICKETS
+    has_reservation = origin in large.turns  # It was deferred before, and now has its turn.
+    is_background = origin.id < BACKGROUND_TICKETS  # the member's own, such as an eviction
+    # The table of pending requests does not refuse a paced request because messages queue up.
+    operation.is_paced = has_reservation or is_background
     if not operation.is_paced:
         keys = state.ring.locate_all(request.names)[0]
         # A put without a context keeps no stored value. A round of Paxos keeps that of each key.
         is_put = type(request) is PutRequest
         kept = compress(keys, request.contexts) if is_put else dict.fromkeys(keys)
         size_bytes = sum([size_of(state.store.peek(key, head=True) or b"") for key in kept])
-        if size_bytes > LARGE_RECORDS_BYTES or (large.merges and _is_barrier(keys)):
+        would_overtake_merge = large.merges and _is_barrier(keys)
+        if size_bytes > LARGE_RECORDS_BYTES or would_overtake_merge:
             return [Defer(origin, request, _ForMemory(large, origin, size_bytes, on_turn))]
     return pending.start(operation, operation.began)
 
 
 def refuse_barrier(state: NodeState, peer: bytes, write: Replicate) -> list[Effect]:
-    """The refusal of a peer's barrier that would overtake a merge, after which the worker sends
-    another. No effects for any other write. ``merges`` counts the merges that have paused."""
+    """Refuse a peer's barrier while an earlier write is only half merged (``merges`` counts those).
+    The worker then sends another barrier. Returns no effects for any other write."""
     if not (state.load.large_records.merges and _is_barrier(write.keys)):
         return []
     return refuse(peer, write.id, RefusedReason.NOT_READY, "earlier writes wait for memory")
@@ -69,7 +76,7 @@ def _is_barrier(keys: list[bytes]) -> bool:
 
 class _ForMemory(WaitCondition):
     """The wait of a request whose stored records have ``size_bytes``. A request with small records
-    waits only if it is a barrier, and then until no merge is paused."""
+    waits only if it is a barrier, and then until no write is half merged."""
 
     def __init__(
         self, large: LargeRecords, origin: Origin, size_bytes: int, on_turn: Callable[[], object]
@@ -79,10 +86,11 @@ class _ForMemory(WaitCondition):
         self._origin = origin
         self._size_bytes = size_bytes
         self._on_turn = on_turn
-        large.add_waiting(1)  # keeps it busy, so that new requests do not take this one's room
+        large.add_waiting(1)  # New requests now queue too, and do not take this one's room.
 
     def may_go(self) -> bool:
-        if self._large.merges and self._size_bytes <= LARGE_RECORDS_BYTES:
+        is_barrier = self._size_bytes <= LARGE_RECORDS_BYTES
+        if is_barrier and self._large.merges:
             return False
         if has_turn := self._large.reserve(self._origin, self._size_bytes):
             self._on_turn()

@@ -5,18 +5,22 @@ by a *dot*: its coordinator's id and logical time.
 
 A put without a context must replace all that was acknowledged before it began. Its coordinator may
 have missed such a write. An owner that has it then reports it as a sibling, and the put is
-*reissued*: its value gets a later dot, with a context that covers the missed write. A set is not
-reported, and so stays.
+*reissued*: its value gets a later dot, with a context that covers the missed write. Owners do not
+report a set that the key holds, so a reissue never replaces one.
 
 An increment of a counter replaces no other writes, but it has to take the counter's expiry. A
 coordinator that has missed the counter's creation or its deletion gives it the wrong one. So owners
 report their whole record, and if the merge of those calls for another expiry, the increment is
 reissued with that expiry and the same total.
 
-The put makes a ``WriteSet``, and sends its ``records``. It passes each owner's report to
-``note_siblings``, and at its quorum calls ``note_wrong_expiries``. If anything is ``missed`` then,
-it calls ``take_finished`` (only for a batch of several calls), ``why_not_reissue`` and ``reissue``,
-and sends the records again. Before any other further attempt, it calls ``merge_locally``.
+The put uses a ``WriteSet`` in these steps:
+
+1. It sends the ``records``, and passes each owner's report to ``note_siblings``.
+2. At its quorum, it calls ``note_wrong_expiries``. If nothing is ``missed`` then, it replies.
+3. Otherwise it calls ``take_finished`` (only for a batch of several calls), ``why_not_reissue`` and
+   ``reissue``, and sends the records again.
+
+Before a further attempt for any other reason, such as new owners, it calls ``merge_locally``.
 
 A *token* is a context as the application holds it. A writer gives one, and gets a new one back. An
 increment gives the constant ``INCREMENT`` in its place.
@@ -89,7 +93,7 @@ class WriteSet:
             # Drop the keys without a record, and the repetitions of a key. Its last record includes
             # the earlier ones. It takes the place of the first, as in the fast path's message, to
             # which the answers refer.
-            last = {keys[at]: at for at, it in enumerate(made) if type(it) is NewVersion}
+            last = {keys[at]: at for at, one in enumerate(made) if type(one) is NewVersion}
             self._keep(last.values())
         self.missed: dict[int, Context] = {}
         self.counters: dict[bytes, bytes] = {}
@@ -184,8 +188,8 @@ class WriteSet:
         """Move the keys that have missed nothing to a write set with a reply of its own. So the
         calls that share this batch need not wait for the reissue of another call's key.
 
-        Both replies have an entry for every key. Those of the other reply have the code
-        ``ELSEWHERE``, at which the runtime, which answers each call, lets that call wait on.
+        Both replies have an entry for every key. A key that the other reply answers has the code
+        ``ELSEWHERE``, at which the runtime lets that key's call go on waiting.
         """
         finished = copy(self)
         missed = self.missed

@@ -136,12 +136,14 @@ class FastPut(FastWrite):
     awaits_own_disk = True
 
     def full(self, state: ExtendedState) -> PutOp:
-        """The general operation that takes over. It is not started, but put into the state in
-        which it waits for acknowledgements: ``writes`` has the records that were sent, ``quorum``
-        the answers so far, and ``stored`` says whether the local write is durable."""
+        """The general operation that takes over. It is not started, but put into the state in which
+        it waits for acknowledgements: ``writes`` has the records that were sent, ``quorum`` the
+        answers so far, and ``awaits_own_write`` says whether the local write is still under way."""
         kind = SloppyPut if needs_no_owner(self.request) else PutOp
         put = kind(self.id, self.origin, self.request, self.began)
         put.writes = WriteSet(self.keys, self.versions, self.request.contexts)
         put.epoch, put.owner_sets, put.quorum = self.epoch, (self.owners,), self.quorum(state)
-        put.stage, put.stored, put.turn = REPLICATE, state.node_id in self.yes, self.turn
+        put.stage = REPLICATE
+        put.awaits_own_write = state.node_id not in self.yes
+        put.turn = self.turn
         return put
