@@ -1,11 +1,13 @@
 """Hides the atomic keys of a cache that was cleared, until a background sweep has deleted them.
 
-Clearing a cache adds a ``ClearMark``, a range tombstone, to the topology (the agreed record of the
-ring). The mark names a key prefix, and the *epoch* (version) of the topology that adds it.
+To delete each atomic key takes a round of Paxos, which is too slow for ``clear()`` to wait for. So
+clearing a cache only adds a ``ClearMark``, a range tombstone, to the topology (the agreed record of
+the ring). The mark names a key prefix, and the *epoch* (version) of the topology that adds it.
+Readers apply the marks: Paxos passes the registers that it reads through ``emptied``, and a listing
+passes its rows through ``as_listed``.
 
-The clear returns once the members know the mark. But it does not wait for all: the mark lists as
-``absent`` those that it went on without. Paxos passes the registers that it reads through
-``emptied``, and a listing passes its rows through ``as_listed``.
+``clear()`` returns once the members know the mark. If it has to go on without some members, the
+mark lists them as ``absent``.
 
 An atomic key is stored as a Paxos *register*: its value, its ballot, and the last requests that
 were applied to it. A ballot begins with the epoch under which it was taken, and ends with the actor
@@ -13,8 +15,8 @@ id that identifies its proposer. So a mark of epoch 7 hides a value that was wri
 of epoch 6, but not one of epoch 7. No clock takes part.
 
 A key that a transaction holds has an *intent* as its value: the old and the new value, and whether
-the transaction has committed. A mark clears these values, and never the intent itself. That may be
-the only record of a commit, without which the transaction's other keys would be undone.
+the transaction has committed. A mark clears these values, and never the intent itself. The intent
+may be the only record of a commit, without which the transaction's other keys would be undone.
 """
 
 from __future__ import annotations
@@ -32,11 +34,14 @@ from dynamokv.ring.record import ClearMark
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire.messages.clears import CLEARED_MS
 
+_EPOCH_BYTES = 8
+"""The length of the epoch with which a ballot begins."""
+
 
 def _clearing(marks: Sequence[ClearMark], key: bytes, ballot: bytes) -> list[ClearMark]:
     """The marks that clear what was written to a row under this ballot."""
     name = key[ROW_PREFIX_BYTES:]
-    epoch = int.from_bytes(ballot[:8])
+    epoch = int.from_bytes(ballot[:_EPOCH_BYTES])
     return [mark for mark in marks if epoch < mark.epoch and mark.covers(name)]
 
 

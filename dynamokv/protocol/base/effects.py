@@ -7,11 +7,17 @@ tuples: they are made by the million, and tests compare them.
 Most events are *completions*. The core attaches one to a write, as in ``Write(rows, Written(7))``,
 and gets it back unchanged once the rows are durable. So its fields are the core's notes to itself.
 
-The *topology* is the record that names each partition's owners (replicas), and its *epoch* rises
-with every change. A *stream* copies a partition to a new owner, in *blocks* of rows, from which the
-receiver builds a *table* of its store. A *read lease* lets its holder answer reads from its own
-copy. The store *quarantines* a key range whose file is corrupt: reads of it fail until it is
-repaired. An *actor* id stands for a member in vector clocks.
+The descriptions below use these terms:
+
+- The *topology* is the record that names each partition's owners (replicas). Its *epoch* rises with
+  every change.
+- A *ticket* is the number that identifies a call of the application.
+- A *stream* copies a partition to a new owner, in *blocks* of rows. From those, the receiver builds
+  a *table* of its store.
+- A *read lease* lets its holder answer reads from its own copy.
+- The store *quarantines* a key range whose file is corrupt: reads of that range fail until it is
+  repaired.
+- An *actor* id stands for a member in vector clocks.
 """
 
 from __future__ import annotations
@@ -308,10 +314,10 @@ class HorizonsGone(NamedTuple):
     """Invalid *horizons* are deleted from the disk. A horizon is the time up to which a partition's
     tombstones may be collected, and becomes invalid if the member loses data.
 
-    Invalidations are numbered, and ``doubts`` is the number of the last one that this write covers.
+    Invalidations are numbered. ``last_drop`` is the number of the last one that this write covers.
     """
 
-    doubts: int
+    last_drop: int
 
 
 class SweepRefused(NamedTuple):
@@ -487,7 +493,7 @@ class Ready(NamedTuple):
 
 
 class NewRing(NamedTuple):
-    """This client or worker belongs to another ring now. Nothing of the old one holds any more."""
+    """This client or worker belongs to another ring now. The old ring's keys and locks are gone."""
 
 
 class AskAnyRing(NamedTuple):
@@ -583,23 +589,24 @@ class Requeue(NamedTuple):
 
 
 class WaitCondition(abc.ABC):
-    """What a deferred message waits for. Those with the same ``resource`` take turns, so only the
-    first is asked often."""
+    """What a deferred message waits for. Messages whose conditions have the same ``resource`` form
+    a queue, and only the first one's condition is polled."""
 
     resource: object = None
 
     @abc.abstractmethod
     def may_go(self) -> bool:
-        """Asked again and again, while no earlier message holds this one up. If it is true, the
-        message is routed anew at once."""
+        """Whether the message may be routed again now. The runtime polls this while no earlier
+        message holds this one up."""
 
     def end(self) -> None:  # noqa: B027
         """The message waits no more: it was served, refused or cancelled."""
 
 
 class Defer(NamedTuple):
-    """Let a message wait, for which nothing has been done yet. The runtime keeps the later puts
-    of its keys behind it, and sees to its timeout and its cancellation."""
+    """Hold a message back until ``wait`` lets it go. The core has done nothing for it yet. The
+    runtime keeps later puts of the same keys behind it, and handles its timeout and its
+    cancellation."""
 
     origin: Origin
     message: Message

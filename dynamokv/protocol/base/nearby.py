@@ -1,5 +1,8 @@
 """Keeps repair traffic local: copies come from the nearest owner, and cross between regions once.
 
+Links between data centres are slow, and their traffic is paid for. If each owner were repaired from
+any other, the same record would cross such a link once for each owner behind it.
+
 A *region* is a data centre with its own replicas. Members of this member's region are nearer than
 those of other regions, which are listed in ``ring.abroad``. Within a region, and in a ring without
 regions, the measured round trip decides.
@@ -39,7 +42,8 @@ def delegates(ring: RingMap, peers: Peers, partition: int) -> dict[str, NodeId]:
     """
     up = [owner for owner in ring.owners_of(partition) if owner in peers.up]
     by_region = ring.record.by_region(up).items()
-    return {name: min(its, key=peers.full.__contains__) for name, its in by_region if its}
+    is_full = peers.full.__contains__
+    return {region: min(owners, key=is_full) for region, owners in by_region if owners}
 
 
 def pass_on(

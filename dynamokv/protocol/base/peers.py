@@ -30,8 +30,8 @@ class Peers:
             them. They also count as ``full``.
         stopping: those that have announced their shutdown, and the time by which it should be over.
         in_doubt: those that have said that they may have lost writes.
-        unheard: those that have yet to say how far this member had written before its restart.
-            Their answers show whether it has started from an outdated disk.
+        unheard: the peers that have not yet said how far this member had written before its
+            restart. Their answers show whether this member has started from an outdated disk.
         displaced: those at whose address a different process answered the last time.
         seen_up: those that have been up before.
         greeted_by: those whose own connection to this process has worked.

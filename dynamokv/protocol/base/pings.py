@@ -19,9 +19,9 @@ class Pings:
         self._state = state
         self._asked: dict[bytes, list[float]] = {}
         self._turn = 0  # selects the member that ``upkeep`` pings next
-        self._calls = state.requests.last_id  # the argument of the last ``upkeep``
+        self._activity = state.requests.last_id  # the argument of the last ``upkeep``
 
-    def time(self, questions: list[Effect]) -> list[Effect]:
+    def note_sent(self, questions: list[Effect]) -> list[Effect]:
         """Note that these questions are sent now, and return them."""
         now = self._state.clock.monotonic()
         for question in questions:
@@ -32,8 +32,8 @@ class Pings:
         return questions
 
     def on_answer(self, member: bytes) -> list[Effect]:
-        """Record the round trip of an answer. Returns another ping if a new member seems far away,
-        because a pause of either process may have caused that."""
+        """Record the round trip of an answer. If a new member seems far away, return another ping:
+        one of the two processes may only have paused."""
         state = self._state
         asked = self._asked.get(member)
         if not asked:
@@ -41,20 +41,19 @@ class Pings:
         # An answer names no question, but a connection keeps their order, so take the oldest. If
         # that one was lost, the time is too long, which does no harm.
         is_unsure = state.round_trips.measure(member, state.clock.monotonic() - asked.pop(0))
-        return self.time([Send(member, state.features.question)]) if is_unsure else []
+        return self.note_sent([Send(member, state.features.question)]) if is_unsure else []
 
     def on_peer_down(self, member: bytes) -> None:
         """The questions on a broken connection are lost."""
         self._asked.pop(member, None)
 
-    def upkeep(self, calls: int) -> list[Effect]:
+    def upkeep(self, activity: int) -> list[Effect]:
         """Once a second, ping one member in turn, and those whose round trips seem to rise.
-        ``calls``: a number that changes with each call of the application."""
+        ``activity``: a number that changes with each call of the application."""
         state = self._state
-        before = self._calls
-        self._calls = calls
-        if calls == before:
+        if activity == self._activity:
             return []  # an idle client sends nothing
+        self._activity = activity
         up = [member for member in state.ring.member_ids if member in state.peers.up]
         self._turn += 1
         due = [
@@ -62,4 +61,4 @@ class Pings:
             for at, member in enumerate(up)
             if at == self._turn % len(up) or member in state.round_trips.rising
         ]
-        return self.time([Send(member, state.features.question) for member in due])
+        return self.note_sent([Send(member, state.features.question) for member in due])

@@ -1,7 +1,8 @@
 """Time slicing for background work and listings that read the store on the event loop.
 
-Requests wait while the loop reads. So each such task reads through ``ReadBudget.page``, one page
-in a step, and these rules hold for all of them:
+Requests wait while the loop reads, so a task that read a whole partition at once would stall them
+all. Each such task therefore reads through ``ReadBudget.page``, one page in a step, and these rules
+hold for all of them:
 
     - A page ends at a number of rows, of bytes, or of seconds, whichever comes first. Rows alone
       are no bound if values are large, and bytes are none if the disk is slow.
@@ -10,8 +11,8 @@ in a step, and these rules hold for all of them:
       background. If that is its first row, it raises ``WouldBlock``, and the task tries again
       later.
     - Some engines cannot tell which rows are cold. Then all tasks together wait for the disk during
-      at most ``DISK_SHARE`` of the time. One that has waited *rests* until that holds again. Later
-      reads of other tasks do not prolong its rest, so none starves.
+      at most ``DISK_SHARE`` of the time. A task that has waited *rests* until the total is within
+      that share again. Later reads of other tasks do not prolong its rest, so none starves.
 
 The *background rate* is the token bucket that each task asks for a turn before it moves data. It
 gives a resting task none. If a peer drives the task, the answer is held back instead (``paced``),
@@ -106,7 +107,7 @@ class ReadBudget(Mechanism):
         self._deadlines = deadlines
         self._blocked = clock.blocked_timer() if isinstance(clock, TimesBlocking) else None
         self._blocked_before = 0.0
-        # The time at which all waits so far are within the share.
+        # The time at which all waits for the disk so far will be within ``DISK_SHARE``.
         self._paid_at = -inf
         # The messages that ``paced`` holds back, each list with the time at which it is sent.
         self._held: deque[tuple[float, list[Effect]]] = deque()

@@ -73,8 +73,9 @@ class RpcCaller(Generic[Subject]):
         ignores: the types of answers that leave a call open. ``Refresh`` says that the peer has a
             newer topology, on whose arrival most callers cancel their calls anyway.
         on_repeat: gets the subject of a request that is sent again.
-        require: gets a call and its answer first, and may raise ``WouldBlock``. The call then stays
-            open, and the answer comes again.
+        require: gets a call and its answer before ``on_outcome`` does, to load the rows that the
+            outcome needs. If it raises ``WouldBlock``, the call stays open, and the runtime
+            delivers the answer again once the rows are in memory.
 
     Attributes:
         open: its calls that await an outcome, by subject.

@@ -42,9 +42,10 @@ class UnacknowledgedWrites:
 
     def send_times(self) -> Iterator[tuple[NodeId, float]]:
         """The owners that may lack writes, with the times at which those were sent."""
-        sent = ((write, at) for write, (at, _) in self._sent.items())
-        for (owner, _), at in chain(sent, self._lost.items(), self._repairing.items()):
-            yield NodeId(owner), at
+        for (owner, _id), (sent_at, _keys) in self._sent.items():
+            yield NodeId(owner), sent_at
+        for (owner, _partition), sent_at in chain(self._lost.items(), self._repairing.items()):
+            yield owner, sent_at
 
     def on_sent(self, owner: bytes, id: int, keys: Sequence[bytes], now: float) -> None:
         self._sent.setdefault((owner, id), (now, keys))
@@ -56,7 +57,7 @@ class UnacknowledgedWrites:
         self._lose(self._sent.keys() & {(owner, id)})
 
     def on_peer_down(self, peer: bytes) -> None:
-        self._lose([write for write in self._sent if write[0] == peer])
+        self._lose([(owner, id) for owner, id in self._sent if owner == peer])
 
     def on_compared(self, owner: NodeId, partition: int) -> None:
         """A comparison has succeeded: the owner has all that this node had when it began."""
@@ -66,7 +67,8 @@ class UnacknowledgedWrites:
         self, now: float, ready: Container[NodeId], running: Container[Replica]
     ) -> list[Replica]:
         """Return the replicas that have lost writes and are to be compared now, and mark them as
-        repairing. One waits if its owner is not ``ready``, or its comparison is ``running``."""
+        repairing. A replica waits if its owner is not ``ready``, or its comparison is
+        ``running``."""
         self._lose([it for it, (at, _) in self._sent.items() if at + OVERDUE_SECONDS <= now])
         if now >= self._retry_at:
             # A comparison that has neither succeeded nor is running is scheduled again.

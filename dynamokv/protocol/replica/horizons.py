@@ -309,9 +309,9 @@ class HorizonTable:
         return [Write(self._reader.stage(rows), HorizonsGone(self._drops)), *effects]
 
     def on_gone(self, gone: HorizonsGone) -> list[Effect]:
-        """The store has deleted the horizon rows that had been dropped when this write was
-        issued. ``gone.doubts`` is the serial number of the latest drop at that time."""
-        self.dropped = {p: number for p, number in self.dropped.items() if number > gone.doubts}
+        """The store has deleted the horizon rows that had been dropped when this write was issued.
+        ``gone.last_drop`` is the serial number of the latest drop at that time."""
+        self.dropped = {p: number for p, number in self.dropped.items() if number > gone.last_drop}
         return []
 
 
