@@ -11,8 +11,9 @@ Rules:
     - A batch of writes *claims* its keys in the order of writes until each has its outcome, so no
       later write overtakes a retry. A key with an earlier write under way waits for that, alone.
     - A group that a busy member or queue refuses is sent again after a pause, until the deadline.
-    - A group that fails as a whole is retried in smaller groups. But first one key of each of its
-      partitions goes alone, because only a single request can win a partition's Paxos ballot.
+    - After a group has failed as a whole, one key of each of its partitions goes alone, because
+      only a single request can win a partition's Paxos ballot. That usually is the cure, so the
+      rest follows as one group. After further failures, it is retried in smaller groups.
     - A call that may have been applied is marked as a retry. Its key recognises it by its token.
     - A cancelled write that was sent may still be applied, so it keeps its claim until its answer.
     - A read ends early once it has ``BATCH_BYTES_MAX``, and the remaining outcomes are empty. Its
@@ -51,7 +52,7 @@ FEW_CALLS: Final = 4
 those with the other callers' requests."""
 
 RETRY_PARTS: Final = 4
-"""A failed group is retried in this many parts. So five rounds isolate a key that fails them."""
+"""The parts of a group that has failed again. Five such splits isolate a key that fails them."""
 
 _SEND_AGAIN: Final = (m.FailedCode.REGROUP, m.FailedCode.REPEAT)
 
@@ -80,6 +81,7 @@ class _BatchCall:
         left: how many outcomes are missing.
         answer_bytes: the size of the others.
         requests: those that are unanswered.
+        retried: the positions of the calls whose group has failed before.
     """
 
     def __init__(
@@ -96,6 +98,7 @@ class _BatchCall:
         self.answer_bytes = 0
         self.lanes: list[_BatchLane] = []
         self.requests: dict[_SentGroup, None] = {}
+        self.retried: set[int] = set()
 
     def request_for(self, group: Group, budget_ms: int) -> m.AtomicRequest | m.AtomicBatch:
         if len(group) == 1:
@@ -328,15 +331,17 @@ class AtomicBatches:
             self._settle(batch, lane, group, [failed] * len(group))
 
     def _retry(self, batch: _BatchCall, lane: _BatchLane, group: Group) -> None:
-        """Put a failed group back into its lane, in smaller ones."""
+        """Put a failed group back into its lane."""
         ring = self._state.ring
         partitions = ring.partitions_of(map(batch.names.__getitem__, group))
         alone = {*dict(zip(partitions, group, strict=True)).values()}
         if ring.record.level <= BASE_LEVEL and atomic.is_retry(batch.calls[group[0]]):
             alone.update(group)  # A member of 0.9.0 takes all calls of a batch for first attempts.
         lane.send_alone(sorted(alone))
+        parts = RETRY_PARTS if group[0] in batch.retried else 1
+        batch.retried.update(group)
         for route in self._by_route(batch, [at for at in group if at not in alone]):
-            lane.send_next(route, ceil(len(group) / RETRY_PARTS))
+            lane.send_next(route, ceil(len(group) / parts))
 
     def _settle(
         self, batch: _BatchCall, lane: _BatchLane | None, group: Group, outcomes: Iterable[Any]

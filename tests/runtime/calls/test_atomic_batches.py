@@ -2,6 +2,7 @@
 
 from concurrent.futures import Future
 from dataclasses import replace
+from math import ceil
 from random import Random
 
 import pytest
@@ -11,6 +12,7 @@ from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.retries import Retries
 from dynamokv.records.keys import atomic_name
 from dynamokv.ring.record import BASE_LEVEL
+from dynamokv.runtime.calls.atomic_batches import RETRY_PARTS
 from dynamokv.runtime.calls.write_order import CANCELLED_SECONDS
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode, atomic
@@ -80,6 +82,16 @@ def test_a_failed_group_is_retried_in_groups_after_a_key_of_each_partition(sende
     calls += sender.answer_all()
     assert [call.again for call in calls] == [code is FailedCode.REPEAT] * len(keys)
     assert future.result(0).outcomes == [OUTCOME] * len(keys)
+
+
+def test_a_group_is_split_only_when_it_fails_again(sender):
+    sender.batch(1, sender.keys(400))
+    [before] = sender.sizes()
+    for parts in 1, RETRY_PARTS:
+        sender.answer(FailedCode.REGROUP)
+        alone = sum(len(sender.answer()) for _ in [*sender.sent])
+        assert sender.sizes() == [min(before - alone, ceil(before / parts))]
+        before -= alone
 
 
 def test_no_batch_has_a_retry_while_members_of_the_previous_release_may_serve_it(sender):
