@@ -30,6 +30,7 @@ from dynamokv.api.plumbing.sessions.scheduler import Scheduler
 from dynamokv.api.plumbing.tracing import traced_call
 from dynamokv.errors import UsageError, repr_of
 from dynamokv.runtime.threads.thread import ThreadFuture
+from dynamokv.util import forks
 from dynamokv.util.durations import Duration, in_seconds
 from dynamokv.util.interrupts import ignoring
 from dynamokv.util.threads import check_may_wait
@@ -40,6 +41,9 @@ call_guard: Final[ContextVar[Callable[[Access, Call[Any]], Call[Any]] | None]] =
     "dynamokv_call_guard", default=None
 )
 """Wraps each call that the function of a transaction makes (``transactions/outside_writes.py``)."""
+
+# A process that such a function forks, as for a pool of workers, is not part of the transaction.
+forks.in_child(lambda: call_guard.set(None))
 
 
 def run(session: Access, call: Call[T]) -> T:

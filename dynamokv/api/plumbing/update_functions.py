@@ -11,9 +11,12 @@ from typing import Any, Final
 
 from dynamokv.api.plumbing.markers import apply_to_marker
 from dynamokv.api.serializers.values import PLAIN
+from dynamokv.util import forks
 
 _running: Final[ContextVar[list[bool] | None]] = ContextVar("dynamokv_update", default=None)
 """Emptied when the function returns, because a task that it has started keeps the variable."""
+
+forks.in_child(lambda: _running.set(None))  # a forked child never sees that function return
 
 
 def apply(function: Callable[[Any], Any], found: Any, default: Any) -> tuple[Any, Any]:

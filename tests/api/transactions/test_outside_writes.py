@@ -1,6 +1,8 @@
 """Writes that a transaction's function makes without ``tx``, and nested transactions."""
 
 import asyncio
+import os
+import warnings
 
 import pytest
 
@@ -191,3 +193,28 @@ def test_a_transaction_in_the_function_of_an_update_is_refused(simulated, key, h
     assert [*bank, *orders] == []
     kv.transact(pay)
     assert bank["paid"] == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("caller", ["transact", "update"])
+def test_a_child_that_a_function_forks_can_write(store, bank, caller):
+    """The workers of a pool that was started there could never commit a transaction."""
+
+    def work():
+        with Ring(1, partitions=4) as ring:
+            own = ring[0].atomic("bank")
+            own["a"] = 1
+            return ring[0].transact(lambda tx: tx[own].incr("a"))
+
+    def fork(_):
+        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+            child = os.fork()
+        if not child:
+            status = 0
+            try:
+                status = work()
+            finally:
+                os._exit(status)
+        return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+
+    assert (store.transact(fork) if caller == "transact" else bank.update("a", fork)) == 2
