@@ -114,9 +114,8 @@ class RocksDBEngine:
         cache_bytes: size of the block cache, which also holds indexes and Bloom filters.
         memtable_bytes: size at which a memtable is flushed. Up to two memtables exist.
         bloom_bits: Bloom filter bits per key; 0: no filter.
-        tune: changes RocksDB's options, after this engine has set its own. It must not move files
-            out of the directory, as ``set_wal_dir`` does: when a member sets its store aside, the
-            new store would replay the old one's log.
+        tune: changes RocksDB's options, after this engine has set its own. ``set_wal_dir`` is
+            refused: when a member sets its store aside, the new store would replay the old log.
 
     Attributes:
         forgot: RocksDB's write-ahead log is ``damaged``, or ends within a record, as after a power
@@ -127,7 +126,7 @@ class RocksDBEngine:
             Everything from there on is lost, which may include synced writes.
 
     Raises:
-        ConfigError: rocksdict is not installed.
+        ConfigError: rocksdict is not installed, or ``tune`` moves the log out of the directory.
         DataDirLocked: another engine, of this process or another, has the directory.
         CorruptionError: a file is damaged, missing, or of a newer format.
         DiskFull: the disk is too full to open the database.
@@ -159,6 +158,13 @@ class RocksDBEngine:
         self.damaged = self._mark.damaged
         self.forgot = self.damaged or (directory / FORGOT).exists()
         self._path = Path(self._db.path())
+        # rocksdict cannot read an option back, but an open store always has a log file.
+        if not any(self._path.glob("*.log")):
+            self.close()
+            raise ConfigError(
+                f"tune has moved RocksDB's write-ahead log out of {directory}, so a later store "
+                "could replay it: remove the call of set_wal_dir, which loses no write"
+            )
 
     @property
     def congested(self) -> bool:

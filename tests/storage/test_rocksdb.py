@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import random
+import shutil
 import threading
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -206,3 +208,24 @@ def test_a_reopened_store_has_its_bloom_filters_and_the_new_options(tmp_path: Pa
     assert "filter_policy=bloomfilter" in used
     assert f"capacity : {100 << 20}" in used
     assert f"write_buffer_size={5 << 20}" in used
+
+
+def test_a_log_outside_the_directory_is_refused_and_its_writes_are_kept(tmp_path: Path) -> None:
+    """After a set-aside, the member's new store replayed the log of the old one."""
+    import rocksdict
+
+    def tune(options: rocksdict.Options) -> None:
+        options.set_wal_dir(str(tmp_path / "log"))
+
+    tune(options := rocksdict.Options(raw_mode=True))
+    earlier = rocksdict.Rdict(str(tmp_path / "open"), options)
+    earlier[b"only in the log"] = b"1"
+    earlier.flush_wal(True)
+    for name in ("open", "log"):  # as a killed process leaves them
+        shutil.copytree(tmp_path / name, tmp_path / f"{name}-copy")
+    earlier.close()
+    shutil.copytree(tmp_path / "log-copy", tmp_path / "log", dirs_exist_ok=True)
+    with pytest.raises(dynamokv.ConfigError, match="set_wal_dir"):
+        RocksDBEngine(tmp_path / "open-copy", tune=tune)
+    with closing(RocksDBEngine(tmp_path / "open-copy")) as engine:
+        assert engine.get(b"only in the log") == b"1"
