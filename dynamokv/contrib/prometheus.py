@@ -59,7 +59,7 @@ GAUGES: Final = {
         "storage_used_ratio",
         "Used share of the room for data, under memory_bytes_max, data_bytes_max or on the volume.",
     ),
-    "loop_lag": ("event_loop_lag_seconds", "Delay of callbacks on the member's event loop."),
+    "loop_lag": ("event_loop_lag_seconds", "Longest delay of the event loop in the last minute."),
     "disk_stalled": ("disk_stalled", "1 while the member's disk does not answer."),
     "in_flight": ("requests_in_flight", "Requests in flight."),
     "in_flight_bytes": ("in_flight_bytes", "Bytes held by requests in flight."),

@@ -76,7 +76,7 @@ def node_metrics(runtime: MemberRuntime, config: NodeConfig) -> dict[str, Any]:
         latencies=runtime.latencies,
         storage=storage,
         fraction=_fraction(config, runtime.committer.engine, storage),
-        loop_lag=runtime.background.loop_lag,
+        loop_lag=max(runtime.background.recent_lags),
         calls=runtime.calls.queue,
         counters=counters(runtime),
     )
@@ -93,7 +93,7 @@ def metrics_of(
     counters: dict[str, int],
 ) -> dict[str, Any]:
     """The metrics of a member whose figures are passed in. ``fraction``: the share of its volume
-    that is used; ``loop_lag``: in seconds."""
+    that is used; ``loop_lag``: the longest of the last minute, in seconds."""
     state = core.state
     return {
         "node_id": state.node_id.hex(),

@@ -13,6 +13,7 @@ Rules:
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 
@@ -64,18 +65,23 @@ log = get_logger("dynamokv.runtime")
 
 LAG_PROBE_SECONDS = 0.5
 
+LAG_PROBES_KEPT = 120
+"""Those of a minute. A scrape that saw only the last probe would miss most short blocks."""
+
 
 class Background:
     """The periodic jobs of one node, on its event loop.
 
     Attributes:
         loop_lag: seconds by which the event loop was late at the last probe.
+        recent_lags: the same for the probes of the last minute.
         intervals: the seconds between two runs, by job. A job may change its own.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
         self.loop_lag = 0.0
+        self.recent_lags = deque([0.0], maxlen=LAG_PROBES_KEPT)
         self.intervals: dict[str, float] = {}
         self._failing: set[str] = set()
         self._exact: set[str] = set()
@@ -97,6 +103,7 @@ class Background:
 
         def probe() -> None:
             self.loop_lag = max(0.0, self.loop.time() - self._due)
+            self.recent_lags.append(self.loop_lag)
 
         self.every("loop_lag", LAG_PROBE_SECONDS, probe)
 

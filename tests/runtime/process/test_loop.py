@@ -25,6 +25,7 @@ from dynamokv.protocol.replica.identity import Identity
 from dynamokv.records import keys as row_keys
 from dynamokv.runtime.process import readiness
 from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.reports.metrics import node_metrics
 from dynamokv.runtime.startup.client import open_client
 from dynamokv.runtime.startup.member import open_node
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -317,6 +318,9 @@ async def test_a_loop_that_is_held_is_seen_to_be_late() -> None:
     never = threading.Event()
     late = runtime.background
     await until_async(lambda: never.wait(0.7) or late.loop_lag > 0.05, "the lag is seen")
+    await until_async(lambda: late.loop_lag < 0.05, "the loop is punctual again")
+    metrics = node_metrics(runtime, NodeConfig())
+    assert metrics["loop_lag"] > 0.05, "an alert missed each block that ended before its scrape"
     await runtime.close()
 
 
