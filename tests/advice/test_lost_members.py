@@ -148,6 +148,22 @@ def test_a_member_that_is_away_without_remove_after_can_be_removed():
         assert_serves(ring[0])
 
 
+def test_a_ring_at_new_addresses_takes_a_newcomer_once_its_missing_member_is_removed():
+    """The log advised adding a member, which the ring refused for the missing one."""
+    ring, seeds = ChangingRing(remove_after=5.0), ("n4:1", "n5:1", "n6:1")
+    *moved, lost = ring.members
+    for member in ring.members:
+        ring.cluster.stop(member)
+    first = ring.back(moved[0], address=seeds[0], seeds=seeds)
+    ring.back(moved[1], address=seeds[1], seeds=seeds)
+    newcomer = ring.start("n6", seeds=seeds)
+    ring.cluster.run(20)
+    assert not newcomer.ready
+    said(line_with(first.reports, "is not removed"), REMOVE_IT)
+    ring.call(first, Management.REMOVE, lost.address)
+    ring.cluster.run_until(lambda: newcomer.ready, 60)
+
+
 def test_a_member_is_removed_once_the_named_leader_has_remove_after():
     ring, leader, other, _, away = test_removals.ring_of(4)
     leader.state.change_settings(remove_after=0.0)

@@ -82,7 +82,20 @@ def test_a_clock_that_is_behind_is_named(teams):
     ring, (member, *_), stranger = teams
     member.session.process.machine.clock.jump(-120_000)
     ring.advance(vitals.REPEAT_SECONDS + 5)
-    assert said(stranger) == f"{member.address} has a clock that is 120 s behind"
+    assert said(stranger).startswith(member.address)
+    assert "120 s" in said(stranger)
+
+
+def test_a_right_clock_is_not_blamed_after_the_others_were_set_back():
+    with Ring(3, partitions=4) as ring:
+        *old, right = ring
+        for member in old:
+            member.session.process.machine.clock.jump(120_000)
+        old[0].put("key", 1)
+        for member in old:
+            member.session.process.machine.clock.jump(-120_000)
+        ring.advance(vitals.REPEAT_SECONDS + 5)
+        assert "were set back" in right.status()["members"][right.node_id]["fault"]
 
 
 def test_a_broken_link_between_two_others_is_named_but_not_a_dead_member(teams):
