@@ -189,7 +189,7 @@ def _keep_for_owners(state: NodeState, found: dict[bytes, bytes]) -> list[Row]:
     rows: list[Row] = []
     for key, record in found.items():
         state.counters["hints_rehomed"] += 1
-        for owner in state.ring.replicas(row_keys.partition_of(key)):
+        for owner in _awaited_owners(state, row_keys.partition_of(key)):
             if owner != state.node_id:
                 rows += state.hints.add_data(owner, [key], [record], bounded=False) or []
                 continue
@@ -198,6 +198,14 @@ def _keep_for_owners(state: NodeState, found: dict[bytes, bytes]) -> list[Row]:
             if isinstance(merged, bytes):
                 rows.append((key, merged))
     return rows
+
+
+def _awaited_owners(state: NodeState, partition: int) -> list[NodeId]:
+    """The owners for which hints are kept. A lost owner never returns, and its hints would take the
+    room of the copy that replaces it. So they go to the other owners, if those are a majority."""
+    owners = [*state.ring.replicas(partition)]
+    living = [*filter(state.ring.is_member, owners)]
+    return living if 2 * len(living) > len(owners) else owners
 
 
 def _receivers(state: NodeState, target: NodeId) -> list[NodeId]:
@@ -461,14 +469,15 @@ class HintDelivery(Mechanism):
         return self._store(state.hints.forget(page.gone, are_new=True))
 
     def _count_hints(self) -> list[Effect]:
-        ring = self.state.ring
-        strays = self.state.hints.count([*map(ring.replicas, range(len(ring.owners)))])
+        state = self.state
+        partitions = range(len(state.ring.owners))
+        strays = state.hints.count([_awaited_owners(state, it) for it in partitions])
         return self._reassign(strays) if strays else []
 
     def _reassign(self, strays: list[tuple[bytes, bytes]]) -> list[Effect]:
-        """Delete the *strays*: hints whose key has moved to other owners. One with data becomes a
-        hint for every present owner. One by reference is not needed, because its row stays until an
-        owner has it."""
+        """Delete the *strays*: hints whose key has moved to other owners, or whose target is lost.
+        One with data becomes a hint for every present owner. One by reference is not needed,
+        because its row stays until an owner has it."""
         state = self.state
         kept: dict[bytes, bytes] = {}
         for at, value in strays:
