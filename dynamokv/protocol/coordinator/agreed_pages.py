@@ -22,7 +22,7 @@ from typing import Final
 from dynamokv.errors import StorageError
 from dynamokv.merkle.messages import CompareRoots, SameRoots
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.replica.requests import read_partitions
+from dynamokv.protocol.replica.listings import read_partitions
 from dynamokv.records.keys import atomic_name, partition_range, prefix_range, row_key
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Scan, Scanned

@@ -1,6 +1,7 @@
 """A replica: one member's copy of its partitions.
 
-- ``requests`` answers the reads and writes of coordinators, and ``ranges`` their range listings.
+- ``requests`` answers the reads and writes of coordinators, ``listings`` their pages of keys, and
+  ``ranges`` their queries of ordered buckets.
 - ``store`` reads records, and merges them by their vector clocks.
 - ``dots`` stamps the versions that this member creates, under the actor id of its ``identity``.
 - ``health`` knows what is wrong with the copy, and ``eligibility`` which uses that rules out.

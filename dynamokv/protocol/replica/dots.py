@@ -61,18 +61,18 @@ class DotSource:
         # The ceiling already has one step of that lead. ``time_at`` converts ms to hybrid time.
         return self.next_ceiling() + time_at(limits.BALLOT_LEAD_MS - limits.CLOCK_CEILING_STEP_MS)
 
-    def take_new_actor(self, *, regained: bool = False) -> None:
+    def take_new_actor(self, *, warns: bool = True) -> None:
         """Take a new actor id, because other replicas may know a write of this node that its store
         lacks. Under the old id, the next write's version vector would cover that write, and erase
         it.
 
-        ``regained``: the writes are not lost, as when the member gets back a partition whose rows
-        it had deleted on purpose. Its store lacks them all the same, so it needs the new id, but
-        the operator gets no warning.
+        ``warns``: the log tells the operator of a lost write. Pass False if the loss is reported
+        elsewhere, or if there is none, as when the member gets back a partition whose rows it had
+        deleted on purpose.
         """
         self.actor = new_actor(self._rng)
         self.has_new_actor = True
-        self.lacks_writes |= not regained
+        self.lacks_writes |= warns
 
     def on_actor_written(self) -> bool:
         """Note that the write of the new actor id is issued; it need not be durable yet. Returns

@@ -9,7 +9,7 @@ from dynamokv.merkle.messages import CompareRoots, SameRoots
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.coordinator.scan import AGAIN_SECONDS, ATTEMPT_SECONDS
-from dynamokv.protocol.replica.requests import BEGIN_ROWS, SKIPPED_PER_ROW
+from dynamokv.protocol.replica.listings import BEGIN_ROWS, SKIPPED_PER_ROW
 from dynamokv.records.keys import atomic_name, name_of, partition_of, partition_range, row_key
 from dynamokv.records.record import LONG_AGO_MS
 from dynamokv.records.registers import Register

@@ -11,7 +11,7 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.coordinator.scan import AGAIN_SECONDS, ATTEMPT_SECONDS, PAGES_MAX
-from dynamokv.protocol.replica.requests import BEGIN_ROWS
+from dynamokv.protocol.replica.listings import BEGIN_ROWS
 from dynamokv.records import record as records
 from dynamokv.records.keys import name_of, partition_of, partition_range, row_key
 from dynamokv.wire import messages as m

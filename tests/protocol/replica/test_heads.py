@@ -7,7 +7,7 @@ from dynamokv.causality.vector_clock import Dot, Version
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.repair.anti_entropy.exchange import PartitionReader
 from dynamokv.protocol.replica import saved_trees
-from dynamokv.protocol.replica.requests import read_rows
+from dynamokv.protocol.replica.listings import read_rows
 from dynamokv.records import record as records
 from dynamokv.records.context import NOTHING_SEEN
 from dynamokv.records.keys import END_OF_DATA, atomic_name, name_of, partition_of

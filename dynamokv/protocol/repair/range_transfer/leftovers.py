@@ -113,11 +113,11 @@ class Leftovers:
                 self._held_before.add(partition)
         except StorageError:
             # Copies of unknown moves begin again. Any partition may have been left before, so take
-            # a new id in vector clocks, for the reason given in ``delete_some``. ``regained`` says
-            # that no write is lost, so the operator gets no warning.
+            # a new id in vector clocks, for the reason given in ``delete_some``. No write is lost,
+            # so the operator gets no warning.
             self._counters["damaged_reads"] += 1
             self._ring.copying.clear()
-            self._dots.take_new_actor(regained=True)
+            self._dots.take_new_actor(warns=False)
 
     def rows(self, partitions: int) -> list[Row]:
         """The copy rows of all partitions, given their number, for a member that has to store them
@@ -197,7 +197,7 @@ class Leftovers:
                 # This node may have deleted writes of its own. Under its old id in vector clocks,
                 # its next write would claim to have seen them, and erase them on the other owners.
                 if partition in self._held_before:
-                    self._dots.take_new_actor(regained=True)
+                    self._dots.take_new_actor(warns=False)
                 self._ring.copying[partition] = began[partition]
                 self._on_copy_begins(partition)
             elif partition not in self._held_before:

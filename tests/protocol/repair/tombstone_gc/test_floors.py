@@ -155,7 +155,7 @@ def test_an_atomic_key_gets_a_floor_and_counts_on():
     ring.cluster.run(2.0)
     for count in range(1, 2 * records.SHORT_ENTRIES):
         for member in ring.members:
-            member.state.dots.take_new_actor(regained=True)
+            member.state.dots.take_new_actor(warns=False)
         request = increment(1)._replace(token=count.to_bytes(TOKEN_BYTES))
         assert integer_in(ring.cluster.ask(member, request).content) == count
         ring.cluster.run(0.5)

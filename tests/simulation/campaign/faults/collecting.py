@@ -194,7 +194,7 @@ class CopyBehindFallbacks(CopyBeforeCollection):
 
 def _take_new_actor(member: Process) -> None:
     """The product does this within a step, whose review stores the actor."""
-    member.state.dots.take_new_actor(regained=True)
+    member.state.dots.take_new_actor(warns=False)
     member.executor.step(Tick())
 
 
