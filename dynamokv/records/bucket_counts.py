@@ -6,9 +6,7 @@ of its rows' weights modulo 2^128. It has four fields of 32 bits, from the highe
 
     sum of the hashes of the live keys | live rows | uncertain rows | all rows
 
-A row is *live* if it has one version, which does not expire. It is *uncertain* if it is neither
-live nor a tombstone: it expires, has siblings, or is an atomic key that is held or was deleted.
-Only the reader of such a row can tell whether its key exists.
+``RowKind`` says which rows are live, and which are uncertain.
 
 Rules:
     - A tally depends only on the rows, so changes may be added in any order.
@@ -27,7 +25,7 @@ from xxhash import xxh32_intdigest
 
 from dynamokv.records.key_kinds import COUNTERS, ITEMS
 from dynamokv.records.keys import ROW_PREFIX_BYTES, bucket_prefix, row_key
-from dynamokv.records.record import is_sole_tombstone, lasting_value
+from dynamokv.records.record import DELETED, LIVE, NO_ROW, UNCERTAIN, RowKind
 
 GROUPS_MAX: Final = 256
 """So many groups take about as much memory as the partition's Merkle tree, 25 KB."""
@@ -40,8 +38,13 @@ _ROW: Final = 1
 _UNCERTAIN: Final = 1 << 32
 _ANY_UNCERTAIN: Final = _FIELD * _UNCERTAIN
 _LIVE_SHIFT: Final = 64
-_LIVE_ROW: Final = _ROW + (1 << _LIVE_SHIFT)
 _HASH_SHIFT: Final = 96
+_WEIGHTS: Final = {
+    NO_ROW: 0,
+    LIVE: _ROW + (1 << _LIVE_SHIFT),  # and the hash of its key
+    DELETED: _ROW,
+    UNCERTAIN: _ROW + _UNCERTAIN,
+}
 
 
 class BucketCounts:
@@ -62,10 +65,11 @@ class BucketCounts:
         """Whether nothing is known of any group."""
         return self.is_partial and not self._tallies
 
-    def replace(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
-        """Count the change of a row from the record ``old`` to ``new``. Their heads are enough."""
-        if change := _weight(key, new) - _weight(key, old):
-            self._add(_group_of(key), change)
+    def replace(self, key: bytes, old: RowKind, new: RowKind) -> None:
+        """Count the change of a row from the kind ``old`` to ``new``."""
+        if old is not new:
+            key_hash = xxh32_intdigest(key) * ((new is LIVE) - (old is LIVE))
+            self._add(_group_of(key), (key_hash << _HASH_SHIFT) + _WEIGHTS[new] - _WEIGHTS[old])
 
     def add(self, other: BucketCounts) -> None:
         """Add the counts of further rows."""
@@ -144,11 +148,3 @@ def _group_of(key: bytes) -> bytes:
     if key.startswith(_MARKS, end := len(bucket)):
         bucket += ITEMS if key.startswith(ITEMS, end) else COUNTERS
     return bucket[ROW_PREFIX_BYTES:]
-
-
-def _weight(key: bytes, record: bytes | None) -> int:
-    if record is None:
-        return 0
-    if lasting_value(record) is not None:
-        return _LIVE_ROW | xxh32_intdigest(key) << _HASH_SHIFT
-    return _ROW if not record or is_sole_tombstone(record) else _ROW + _UNCERTAIN

@@ -41,6 +41,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Collection, Iterable
+from enum import IntEnum
 from itertools import repeat
 from struct import Struct
 
@@ -124,6 +125,22 @@ ABSENT = b""
 
 SAME = b"="
 """In the answer to a digest read, it stands for a record that has the reader's digest."""
+
+
+class RowKind(IntEnum):
+    """What the head of a stored record says about the existence of its key."""
+
+    NO_ROW = 0
+    LIVE = 1
+    """It has one version, which does not expire."""
+    DELETED = 2
+    """It has one version, which is a tombstone. Or the row is empty."""
+    UNCERTAIN = 3
+    """It expires, has siblings, or is an atomic key that is held or was deleted. Only its reader
+    can tell whether the key exists."""
+
+
+NO_ROW, LIVE, DELETED, UNCERTAIN = RowKind  # which are quicker to find than attributes
 
 
 def encode(state: KeyState) -> bytes:
@@ -398,8 +415,7 @@ def last_expiry_ms(record: bytes) -> int:
 
 
 def context_of(record: bytes) -> Context:
-    end = _HEAD.size + _ENTRY.size * int.from_bytes(record[ENTRY_COUNT])
-    return dict(_ENTRY.iter_unpack(record[_HEAD.size : end]))
+    return dict(_ENTRY.iter_unpack(context_bytes(record)))
 
 
 def dots_of(record: bytes) -> list[Dot]:
@@ -525,11 +541,16 @@ def without_values(record: bytes) -> bytes:
     return encode(KeyState(tuple(versions_without_values(record)), context_of(record)))
 
 
-def lasting_digest(head: bytes) -> int:
-    """The digest of a record with one version that does not expire; 0 for any other record."""
-    if head[2:5] == _SINGLE and head[_FLAGS_AND_EXPIRY[head[5]]] == _LASTING:
-        return xxh3_64_intdigest(head[_HEADS[head[5]]]) or 1
-    return 0
+def kind_and_digest(record: bytes | None) -> tuple[RowKind, int]:
+    """What the Merkle trees need of each row that is written. The head of a record is enough."""
+    if not record:
+        return (NO_ROW if record is None else DELETED), 0
+    if record[2:5] != _SINGLE:
+        return UNCERTAIN, digest(record)
+    actors = record[5]
+    ending = record[_FLAGS_AND_EXPIRY[actors]]
+    kind = LIVE if ending == _LASTING else DELETED if ending[0] else UNCERTAIN
+    return kind, xxh3_64_intdigest(record[_HEADS[actors]]) or 1
 
 
 def digest(record: bytes | None) -> int:

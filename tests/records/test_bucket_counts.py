@@ -8,19 +8,15 @@ from dynamokv.records import bucket_counts
 from dynamokv.records.bucket_counts import BucketCounts, groups_with, keys_in
 from dynamokv.records.key_kinds import COUNTERS, ITEMS, item_key
 from dynamokv.records.keys import name_of, row_key
-from tests.support.records import record, tombstone, value
+from dynamokv.records.record import DELETED, LIVE, NO_ROW, UNCERTAIN
 
-X, Y = b"actor x.", b"actor y."
-LIVE, DELETED = record(value(X, 1)), record(tombstone(X, 2))
-EXPIRING = record(value(X, 1)._replace(expires_ms=9))
-SIBLINGS = record(value(X, 1), value(Y, 1))
 A, B, C = (name_of(it, b"") for it in (b"a", b"b", b"c"))
 
 
 def counted(rows):
     counts = BucketCounts()
-    for name, row in rows.items():
-        counts.replace(row_key(7, name), None, row)
+    for name, kind in rows.items():
+        counts.replace(row_key(7, name), NO_ROW, kind)
     return counts
 
 
@@ -29,17 +25,16 @@ def live(counts, bucket):
 
 
 def test_keys_and_items_count_but_not_tombstones_counters_or_other_buckets():
-    rows = {A + b"1": LIVE, A + b"2": DELETED, A + b"3": b"", A + item_key(b"p", b"s"): LIVE}
-    counts = counted(rows | {A + COUNTERS + b"n": SIBLINGS, A + b"\xfe": LIVE, B + b"1": LIVE})
+    rows = {A + b"1": LIVE, A + b"2": DELETED, A + item_key(b"p", b"s"): LIVE}
+    counts = counted(rows | {A + COUNTERS + b"n": UNCERTAIN, A + b"\xfe": LIVE, B + b"1": LIVE})
     assert [keys_in([live(counts, it), None]) for it in (A, B, C)] == [3, 1, 0]
 
 
-@pytest.mark.parametrize("row", [EXPIRING, SIBLINGS])
-def test_a_row_that_may_not_exist_needs_a_scan_while_it_is_there(row):
-    counts = counted({A + b"1": LIVE, A + b"2": row})
+def test_a_row_that_may_not_exist_needs_a_scan_while_it_is_there():
+    counts = counted({A + b"1": LIVE, A + b"2": UNCERTAIN})
     assert live(counts, A) is None
-    counts.replace(row_key(7, A + b"2"), row, row)
-    counts.replace(row_key(7, A + b"2"), row, None)
+    counts.replace(row_key(7, A + b"2"), UNCERTAIN, UNCERTAIN)
+    counts.replace(row_key(7, A + b"2"), UNCERTAIN, NO_ROW)
     assert counts == counted({A + b"1": LIVE}) != object()
 
 
@@ -48,8 +43,8 @@ def test_as_many_other_keys_have_another_tally():
 
 
 def test_the_order_of_changes_does_not_matter():
-    changes = [(row_key(7, it + b"k"), None, LIVE) for it in (A, B)]
-    changes += [(row_key(7, A + b"k"), LIVE, EXPIRING), (row_key(7, A + b"k"), EXPIRING, None)]
+    changes = [(row_key(7, it + b"k"), NO_ROW, LIVE) for it in (A, B)]
+    changes += [(row_key(7, A + b"k"), LIVE, UNCERTAIN), (row_key(7, A + b"k"), UNCERTAIN, NO_ROW)]
     for seed in range(10):
         counts = BucketCounts()
         for change in Random(seed).sample(changes, len(changes)):
@@ -78,8 +73,8 @@ def test_the_start_of_a_buckets_name_has_no_groups(prefix):
 def test_a_bucket_that_was_left_out_stays_unknown(monkeypatch):
     monkeypatch.setattr(bucket_counts, "GROUPS_MAX", 3)
     counts = counted({A + b"1": LIVE, B + b"1": LIVE, B + ITEMS: LIVE, C + b"1": LIVE})
-    counts.replace(row_key(7, A + b"1"), LIVE, None)
-    counts.replace(row_key(7, C + b"2"), None, LIVE)
+    counts.replace(row_key(7, A + b"1"), LIVE, NO_ROW)
+    counts.replace(row_key(7, C + b"2"), NO_ROW, LIVE)
     assert (keys_in([live(counts, B)]), live(counts, C)) == (2, None)
     assert counts.may_have(groups_with(C))
     assert not counts.is_blank

@@ -75,8 +75,12 @@ def test_digests_and_heads_of_many_records_are_those_of_each():
     records.cut_to_heads(heads.keys(), heads)
     assert [*heads.values()] == [it and records.head_of(it) for it in found]
     for it in filter(None, found):
-        lasts = [version[2:] for version in records.decode(it).versions] == [(False, 0)]
-        assert records.lasting_digest(it) == (records.digest(it) if lasts else 0)
+        kind = records.UNCERTAIN
+        if len(versions := records.decode(it).versions) == 1:
+            [(_, _, is_tombstone, expires_ms)] = versions
+            kind = records.DELETED if is_tombstone else kind if expires_ms else records.LIVE
+        assert records.kind_and_digest(it) == (kind, records.digest(it))
+    assert [*map(records.kind_and_digest, found[:2])] == [(records.NO_ROW, 0), (records.DELETED, 0)]
 
 
 def test_the_mark_of_a_matching_digest_is_no_record():

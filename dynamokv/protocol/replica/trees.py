@@ -44,7 +44,7 @@ from dynamokv.records import record as records
 from dynamokv.records.bucket_counts import BucketCounts, groups_with
 from dynamokv.records.horizon_rules import collectable_at
 from dynamokv.records.keys import is_data_row, partition_of
-from dynamokv.records.record import cut_to_heads, lasting_digest
+from dynamokv.records.record import LIVE, cut_to_heads, kind_and_digest
 from dynamokv.ring.record import RingRecord
 from dynamokv.wire.messages.blocks import BlockSummary
 
@@ -164,18 +164,17 @@ class PartitionTree:
 
     def replace(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
         """Hash a change at once, without the queue."""
-        # ``lasting_digest`` is 0 unless the record is one version that does not expire.
-        was = lasting_digest(old) if old else 0
-        now = lasting_digest(new) if new else 0
-        self._tree.replace(key, was or records.digest(old), now or records.digest(new))
-        if was and now:
+        old_kind, old_digest = kind_and_digest(old)
+        new_kind, new_digest = kind_and_digest(new)
+        self._tree.replace(key, old_digest, new_digest)
+        if old_kind is new_kind is LIVE:
             return  # The usual write changes no count.
         self.hashed_rows += (new is not None) - (old is not None)
-        self._buckets.replace(key, old, new)
-        if old and not was and records.is_passing(old):
+        self._buckets.replace(key, old_kind, new_kind)
+        if old and old_kind is not LIVE and records.is_passing(old):
             self._passing -= 1
             self._index.remove(key)
-        if new and not now and (at := collectable_at(new)) is not None:
+        if new and new_kind is not LIVE and (at := collectable_at(new)) is not None:
             self._passing += 1
             self._index.add(key, at)
 

@@ -63,8 +63,9 @@ def check(job: Ingest, block: Block) -> tuple[list[Row], BlockSummary]:
         context = records.check(record)
         latest = max(latest, *context.values(), 0)
         has_own |= job.actor in context
-        tree.replace(key, 0, records.digest(record))  # 0: the key had no digest before
-        buckets.replace(key, None, record)
+        kind, digest = records.kind_and_digest(record)
+        tree.replace(key, 0, digest)  # 0: the key had no digest before
+        buckets.replace(key, records.NO_ROW, kind)
     summary = BlockSummary(
         tree=tree.encode(),
         rows=len(keys),
