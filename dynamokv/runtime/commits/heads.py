@@ -13,6 +13,7 @@ With ``snapshot``, a scan must show no write that comes after its start.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from operator import itemgetter
 from typing import cast
 
 from dynamokv.limits import ROW_HEAD_BYTES
@@ -52,10 +53,11 @@ class CutRows:
     def scan(self, start: bytes, end: bytes, *, snapshot: bool) -> Iterator[tuple[bytes, bytes]]:
         rows = self._heads.scan_heads(start, end)
         if not snapshot:  # later writes may show, so a row may be gone at its second read
-            return (row for row in _completed(rows, self._engine.get) if row[1])  # type: ignore[misc]
-        # A get might see a later write. This second scan reads nothing unless it is needed.
-        whole = self._engine.scan(start, end)
-        completed = _completed(rows, lambda key: next(row for at, row in whole if at == key))
+            completed: Iterator[Row] = filter(itemgetter(1), _completed(rows, self._engine.get))
+        else:
+            # A get might see a later write. This second scan reads nothing unless it is needed.
+            whole = self._engine.scan(start, end)
+            completed = _completed(rows, lambda key: next(row for at, row in whole if at == key))
         return cast("Iterator[tuple[bytes, bytes]]", completed)
 
     def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
