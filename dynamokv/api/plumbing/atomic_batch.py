@@ -122,10 +122,12 @@ def answer_of(call: Call[m.AtomicDone]) -> Call[Answer]:
 
 def all_done(answers: list[Answer]) -> list[m.AtomicDone]:
     """The outcomes. Raises the first error."""
+    outcomes = []
     for answer in answers:
-        if type(answer) is not m.AtomicDone:
-            raise answer  # type: ignore[misc]
-    return answers  # type: ignore[return-value]
+        if isinstance(answer, errors.DynamoKVError):
+            raise answer
+        outcomes.append(answer)
+    return outcomes
 
 
 def has_indexes(scope: Scope, names: Sequence[bytes]) -> bool:
