@@ -89,7 +89,7 @@ def outline_of(value: object, items_max: float = ITEMS_MAX) -> Outline | None:
                     return None
                 below.append([*_flat(parts)])
                 if kind is dict:
-                    below.append([*_flat(map(dict.values, parts))])
+                    below += _values_of(parts, lengths)
             elif kind is datetime:
                 columns += parts, [*map(_zone_of, parts)], [*map(_fold_of, parts)]
                 is_plain = is_plain and None not in map(datetime.utcoffset, parts)
@@ -119,6 +119,16 @@ def _by_class(level: list[list[Any]], columns: list[list[Any]]) -> list[tuple[An
             for kind in dict.fromkeys(kinds):
                 found.setdefault(kind, []).extend(compress(group, map(is_, kinds, repeat(kind))))
     return [*found.items()]
+
+
+def _values_of(dicts: list[dict[Any, Any]], lengths: list[int]) -> list[list[Any]]:
+    """The values of some dicts, in groups. Many dicts of one length usually have the same fields,
+    so they are grouped by position, and then need not be sorted by class."""
+    values = [*_flat(map(dict.values, dicts))]
+    width = lengths[0]
+    if width < len(dicts) == lengths.count(width):
+        return [values[at::width] for at in range(width)]
+    return [values]
 
 
 def _have_only(fields: _Fields, objects: list[Any]) -> bool:

@@ -40,6 +40,9 @@ def test_different_values_have_different_outlines():
         *([], (), {}, set(), [[1], []], [[], [1]], [1, "a"], ["a", 1], {"a": "b"}, {"b": "a"}),
         *(NOON, NOON.astimezone(timezone(timedelta(hours=1))), NOON.replace(fold=1)),
         *(Line("a"), Line("a", 2), Line("a", True), Open(), Open(a=1), Open(a=2)),
+        *([{"a": 1, "b": it}, {"a": 2, "b": 3}, {"a": 4, "b": 5 - it}] for it in (0, 5)),
+        [{"a": 1, "b": 0}, {"a": 2}, {"b": 3, "a": 4, "c": 5}],
+        [{}, {}],
     ]
     for wrap in (lambda it: it, lambda it: [0, Line("x", it), {"k": it}]):
         outlines = [outline_of(wrap(it)) for it in values]
