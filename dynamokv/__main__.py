@@ -4,7 +4,13 @@ import gc
 
 from dynamokv.cli import main
 
-if __name__ == "__main__":
+
+def run() -> int:
+    """Run a command as the only job of this process. The script ``dynamokv`` calls this too."""
     # The modules stay until the exit, where collecting them would take a tenth of a command's time.
     gc.freeze()
-    raise SystemExit(main())
+    return main()
+
+
+if __name__ == "__main__":
+    raise SystemExit(run())

@@ -199,7 +199,10 @@ class _Parser(argparse.ArgumentParser):
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command. Returns its exit status."""
     words = sys.argv[1:] if argv is None else argv
-    return run_parsed(lambda: _parser(command_in(words)).parse_args(words))
+    # Only the help and the errors that come before a command list the others. Their parsers would
+    # take 5 ms.
+    listed = tuple(it for it in COMMANDS if it.name in words[:1]) or COMMANDS
+    return run_parsed(lambda: _parser(command_in(words), listed).parse_args(words))
 
 
 def command_in(words: Sequence[str]) -> str:
@@ -234,7 +237,9 @@ def run_parsed(parse: Callable[[], argparse.Namespace]) -> int:
 
 
 @cache
-def _parser(chosen: str | None = None) -> argparse.ArgumentParser:
+def _parser(
+    chosen: str | None = None, listed: tuple[Command, ...] = COMMANDS
+) -> argparse.ArgumentParser:
     parser = _Parser(
         prog=PROGRAM,
         description="A key-value store that lives inside Python applications.",
@@ -242,7 +247,7 @@ def _parser(chosen: str | None = None) -> argparse.ArgumentParser:
     )
     parser.add_argument("--version", action="version", version=f"{PROGRAM} {__version__}")
     commands = parser.add_subparsers(metavar="COMMAND", required=True, parser_class=_Parser)
-    for command in COMMANDS:
+    for command in listed:
         command.add_to(commands, chosen)
     return parser
 
