@@ -11,7 +11,7 @@ each write is a transaction, whose default timeout begins when it leaves the que
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import islice
 from math import inf
@@ -54,9 +54,11 @@ def batch_get(
     timeout: Duration | None,
     decode: Callable[[Scope, bytes], Any] = atomic_calls.decode,
     expiries: dict[Key, int] | None = None,
+    known: Mapping[Key, bytes] | None = None,
 ) -> Call[BatchResult[Any]]:
     """Read many keys: from the read table, and the others from the ring. ``expiries`` gets the
-    wall-clock time at which each value expires, or 0."""
+    wall-clock time at which each value expires, or 0. ``known`` has the encoded outcomes of some
+    keys that a lease holder has just read."""
     expiries = {} if expiries is None else expiries
     deadline = _deadline(scope, timeout)
     result: BatchResult[Any] = BatchResult()
@@ -64,7 +66,7 @@ def batch_get(
     found = _Found(scope, default, decode, result, expiries)
     missed: dict[Key, bytes] = {}
     for key, name in names.items():
-        copy = session.copy_of(name)
+        copy = (known and known.get(key)) or session.copy_of(name)
         done = None if copy is None else decode_outcome(0, copy)
         # As in ``content_here``: the ring decides an expiry.
         if done is None or 0 < done.expires_ms <= scope.clock.wall_ms():

@@ -1,12 +1,13 @@
 """Range queries over atomic items, the keys of an ordered atomic bucket.
 
 Rule: every listed key is read, because only that read decides whether it exists. Owners also list
-keys that a transaction holds, and deleted ones whose delete Paxos may never choose.
+keys that a transaction holds, and deleted ones whose delete Paxos may never choose. An owner with a
+read lease sends the outcomes of these reads along with the keys, which saves a request.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from dynamokv.api.atomic import batches
@@ -26,17 +27,18 @@ class AtomicRangePages(RangePages):
 
     def keys(self, session: Access) -> Call[list[Key]]:
         """The next page of sort keys. It may be empty."""
-        keys = yield from self._listed(session)
+        keys, known = yield from self._listed_with_outcomes(session)
         self.expiries = {}
-        return self._take([*(yield from contents_of(session, self._scope, keys, self.expiries))])
+        contents = yield from contents_of(session, self._scope, keys, self.expiries, known)
+        return self._take([*contents])
 
     def items(self, session: Access) -> Call[list[tuple[Key, Any]]]:
         """The next page of sort keys, with their values."""
-        keys = yield from self._listed(session)
+        keys, known = yield from self._listed_with_outcomes(session)
         self.expiries = {}
         # A listed key without a value gets the default ``GONE``, and ``_take_items`` drops it.
         found = yield from batches.batch_get(
-            session, self._scope, keys, GONE, None, expiries=self.expiries
+            session, self._scope, keys, GONE, None, expiries=self.expiries, known=known
         )
         return self._take_items(keys, found)
 
@@ -53,14 +55,25 @@ class AtomicRangePages(RangePages):
         session.running()  # raises within a transaction
         return self._shown((yield from self._list(wall_ms=0)).sort_keys)
 
+    def _listed_with_outcomes(self, session: Access) -> Call[tuple[list[Key], dict[Key, bytes]]]:
+        """``_listed``, and the outcomes of the reads that a lease holder has sent along."""
+        session.running()
+        listed = yield from self._list(wall_ms=0, with_records=True)
+        keys = self._shown(listed.sort_keys)
+        return keys, dict(zip(keys, listed.records, strict=False))
+
 
 def contents_of(
-    session: Access, scope: Scope, keys: Sequence[Key], expiries: dict[Key, int] | None = None
+    session: Access,
+    scope: Scope,
+    keys: Sequence[Key],
+    expiries: dict[Key, int] | None = None,
+    known: Mapping[Key, bytes] | None = None,
 ) -> Call[dict[Key, bytes]]:
     """Those of the keys that exist, in their order, with their undecoded values. ``expiries``
-    is as for ``batch_get``."""
+    and ``known`` are as for ``batch_get``."""
     found = yield from batches.batch_get(
-        session, scope, keys, default=b"", timeout=None, decode=lambda _, it: it, expiries=expiries
+        session, scope, keys, b"", None, decode=lambda _, it: it, expiries=expiries, known=known
     )
     raise_for_page(scope.prefix, keys, found.errors)
     return {key: content for key, content in found.items() if content}

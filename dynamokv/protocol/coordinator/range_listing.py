@@ -149,8 +149,6 @@ def list_alone(
         return []
     # For atomic items, the doubtful keys are the deleted ones. In a current copy, Paxos has chosen
     # those deletes, so no doubt is left.
-    if is_atomic_row(prefix):
-        return [answer(origin, RangeListed(origin.id, page.sort_keys, page.cursor, doubtful=[]))]
+    doubtful = [] if is_atomic_row(prefix) else page.doubtful
     found = leased(origin, [prefix + it for it in page.sort_keys]) if request.with_records else []
-    listed = RangeListed(origin.id, page.sort_keys, page.cursor, page.doubtful, records=found)
-    return [answer(origin, listed)]
+    return [answer(origin, RangeListed(origin.id, page.sort_keys, page.cursor, doubtful, found))]

@@ -4,8 +4,9 @@ import asyncio
 
 import pytest
 
-from dynamokv.api.atomic import ranges
+from dynamokv.api.atomic import batches, ranges
 from dynamokv.testing import Ring
+from tests.support.handles import session_of
 
 
 def test_an_item_has_the_atomic_calls(store, key):
@@ -83,3 +84,23 @@ def test_the_asyncio_view_is_ordered_too(kv, key):
         return [it async for it in items.keys(reverse=True)]
 
     assert asyncio.run(use(kv.atomic(key).ordered("p").asyncio)) == [*"cba"]
+
+
+def test_a_page_under_a_read_lease_takes_one_request(monkeypatch):
+    items = [(f"{number:02}", {"n": number}) for number in range(30)]
+    with Ring(3, partitions=8, read_lease=1) as ring:
+        bucket = ring[0].atomic("events").ordered("p")
+        bucket.batch_put(items)
+        bucket.put("30", "brief", ttl=10)
+        for _ in range(100):  # reads make a member ask for leases
+            assert [*bucket.items(limit=30)] == items
+            ring.advance(0.05)
+        with monkeypatch.context() as patch:
+            patch.setattr(batches, "ask_all", None)
+            patch.setattr(session_of(ring[0]), "copy_of", None)  # nor does the read table serve it
+            assert [*bucket.items(start="05")] == [*items[5:], ("30", "brief")]
+            assert [*bucket.keys(reverse=True, limit=2)] == ["30", "29"]
+        for _ in range(120):
+            bucket.get("00")
+            ring.advance(0.05)
+        assert [*bucket.items(start="29")] == items[29:]

@@ -17,6 +17,7 @@ from dynamokv.records.registers import Register
 from dynamokv.testing import Ring
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages.atomic import encode_outcome
 from dynamokv.wire.messages.ranges import FetchRange, ListRange, RangeFetched, RangeListed
 from tests.protocol.extensions.leases.leasing import TERM, holding
 from tests.protocol.single_node import ELSE, OTHER, SingleNode, no_reply, only, reply, sent
@@ -245,3 +246,15 @@ def test_a_lease_holder_lists_atomic_items_alone_only_if_all_are_settled(content
     settled.settle(row)
     settled.decided[partition_of(row)] = 1
     assert sent(FetchRange, lone.step(e.Request(2, LISTING._replace(names=[ATOMIC]))))
+
+
+@pytest.mark.parametrize("is_cleared", [False, True])
+def test_a_lease_holder_sends_what_a_read_of_each_atomic_item_would_return(is_cleared):
+    lone = holding()
+    lone.compare()
+    with_item(lone, b"\0v", time=7)
+    if is_cleared:
+        lone.state.ring.clears = lone.topology.cleared([(ATOMIC, ())], ()).clears
+    listed = reply(ask(lone, names=[ATOMIC], with_records=True))
+    assert listed.sort_keys == keys("a")
+    assert listed.records == ([] if is_cleared else [encode_outcome(True, 7, b"\0v", 0)])

@@ -142,14 +142,18 @@ class LeasedCopies:
         return copy
 
     def settled_records(self, keys: Iterable[bytes]) -> Iterator[bytes]:
-        """The records of ordinary rows, up to the first that is not settled, is not in memory, or
-        has siblings. A reader of siblings needs their sealed context too."""
+        """The records of ordinary rows, or the copies of atomic ones. They end before the first
+        that is not settled, is not in memory, was cleared, or has siblings. A reader of siblings
+        needs their sealed context too."""
+        clears = self._state.ring.clears
         for key in keys:
             record = key in self.settled and self._in_memory(key)
             if not record or record[records.VERSION_COUNT] > records.ONE_VERSION:
                 return
+            if clears and has_cleared_value(clears, key, record):
+                return
             self.store_reads += 1
-            yield record
+            yield self._copy_of(key, record) if is_atomic_row(key) else record
 
     def are_all_settled(self, prefix: bytes) -> bool:
         """Whether every atomic key whose row has this prefix is settled, present or not."""
