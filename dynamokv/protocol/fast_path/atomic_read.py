@@ -5,10 +5,10 @@ majority holds it, and has promised no later ballot than that of the value. So t
 another owner a Prepare with the ballot that it has promised itself, and a digest of its record. If
 the digest matches, ``finish`` replies. At any other answer, a general operation takes over.
 
-The read has one of two origins. A read of this process's application can be served by any owner,
-and sends a ``PrepareAll``, which only checks an existing promise. A peer's read (``origin.peer``)
-has come here because this member is the key's *coordinator*, the owner that proposes its writes. It
-sends a ``Prepare``, whose ballot has to be this member's own.
+The message depends on where the read comes from. A read of this process's application can be served
+by any owner, and sends a ``PrepareAll``, which only checks an existing promise. A peer's read
+(``origin.peer``) has come here because this member is the key's *coordinator*, the owner that
+proposes its writes. It sends a ``Prepare``, whose ballot has to be this member's own.
 
 A *read lease* lets a member serve reads from its own copy. So a value is returned only when no
 holder of such a lease has an older one.
@@ -50,19 +50,23 @@ class FastAtomicRead(FastRead):
         self, pending: PendingRequests[ExtendedState], updater: RegisterUpdater, others: Owners
     ) -> list[Effect] | None:
         """Send the Prepare. ``None`` leaves the read to the general path, without any effect."""
-        state, [key], partition = pending.state, self.keys, partition_of(self.keys[0])
+        state = pending.state
+        [key] = self.keys
+        partition = partition_of(key)
         try:
             found = may_be_decided(state, key)
         except StorageError:
             return None
-        # ``found`` is ``None`` if the value or the promise is of an outdated ballot. That needs a
-        # full round, as does a newer promise that is not yet on disk, or the expiry timer of a
-        # lock. ``found[0]`` is the ballot.
-        if found is None or found[0] != state.acceptor.promised(partition) or is_lock_row(key):
-            return None
+        if found is None:
+            return None  # The value or the promise is of an outdated ballot.
         ballot, record, _ = self.found = found
+        # A newer promise that is not yet on disk needs a full round, as does a lock's expiry timer.
+        if ballot != state.acceptor.promised(partition) or is_lock_row(key):
+            return None
         id = state.requests.last_id + 1  # the one that ``pending.enter`` gives it
-        version, budget_ms, digests = state.ring.version, self.request.budget_ms, [digest(record)]
+        version = state.ring.version
+        budget_ms = self.request.budget_ms
+        digests = [digest(record)]
         # Send the same message as the general operation would, so that it can take over midway.
         if not self.origin.peer:
             self.prepare = PrepareAll(
@@ -81,7 +85,8 @@ class FastAtomicRead(FastRead):
         if state.round_trips.distances:
             hedge_at = state.patience(hedge_at, asked)  # a far peer gets more time
         self.turn = min(self.deadline, hedge_at)  # when its timer fires
-        self.updater, self.yes = updater, [state.node_id]
+        self.updater = updater
+        self.yes = [state.node_id]
         pending.enter(self, asked, message_bytes(self.prepare))
         if len(record) > LARGE_RECORDS_BYTES:
             state.load.large_records.hold(id, len(record))

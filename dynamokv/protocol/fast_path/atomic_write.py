@@ -53,7 +53,8 @@ class FastAtomicWrite(FastWrite):
         self, pending: PendingRequests[ExtendedState], updater: RegisterUpdater, others: Owners
     ) -> list[e.Effect] | None:
         """Compute the new records, log them, and send them to the other owners."""
-        state, request = pending.state, self.request
+        state = pending.state
+        request = self.request
         # ``updater`` applies the calls to this member's values, unless a key needs a Prepare. An
         # *outcome* is what one call returns to its caller.
         if (proposed := updater.apply_without_prepare(self.keys, calls_of(request))) is None:
@@ -61,7 +62,9 @@ class FastAtomicWrite(FastWrite):
         ballots, keys, made, self.outcomes = proposed  # ``made``: the new record of each key
         # Register the write, and take the other owners' flow-control credit.
         id = pending.enter(self, others, sum(map(len, keys + made), MESSAGE_BYTES))
-        version, budget_ms, cached = state.ring.version, request.budget_ms, keys
+        version = state.ring.version
+        budget_ms = request.budget_ms
+        cached = keys  # the keys that holders of read leases may have cached
         if type(request) is m.AtomicRequest:
             self.accept = Accept(id, version, budget_ms, ballot=ballots[0], keys=keys, records=made)
             self.reply = self.outcomes[0].reply(self.origin.id)
@@ -70,8 +73,10 @@ class FastAtomicWrite(FastWrite):
             self.accept = AcceptAll(id, version, budget_ms, ballots, keys, records=made)
             encoded = [encode_outcome(*outcome) for outcome in self.outcomes]
             self.reply = m.AtomicBatchDone(self.origin.id, encoded)
-        self.updater, self.coordinator = updater, state.node_id
-        self.asked, self.yes = self.owners, []
+        self.updater = updater
+        self.coordinator = state.node_id
+        self.asked = self.owners
+        self.yes = []
         # The reply waits until no holder of a read lease, which serves reads from its own copy, has
         # older records.
         self.written = e.AcknowledgedRecords(
@@ -97,7 +102,8 @@ def coordinate_for(
 ) -> list[e.Effect] | None:
     """Propose a write that another owner has submitted. All owners answer that one, so this member
     keeps no pending request."""
-    (submitter, id), calls = origin, calls_of(request)
+    submitter, id = origin
+    calls = calls_of(request)
     if (proposed := updater.apply_without_prepare(keys, calls)) is None:
         return None
     ballots, keys, made, outcomes = proposed

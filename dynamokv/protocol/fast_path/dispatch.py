@@ -47,7 +47,8 @@ class FastPath:
     """
 
     def __init__(self, pending: PendingRequests[ExtendedState], general: AtomicCoordinator) -> None:
-        state, quorums = pending.state, FastQuorums(pending)
+        state = pending.state
+        quorums = FastQuorums(pending)
         atomic = atomic_routing.AtomicRouting(quorums, general)
         ordinary: dict[type[Any], FastStart] = {
             m.GetRequest: partial(get.start, quorums),
@@ -57,7 +58,7 @@ class FastPath:
         self.messages: dict[type[Any], FastHandler] = {
             **{kind: _start_for_peer(state, start) for kind, start in ordinary.items()},
             m.Fetch: _if_current(state, serve_fetch),
-            m.Replicate: _if_current(state, serve_replicate, members_only=True),
+            m.Replicate: _if_current(state, serve_replicate, is_replica_write=True),
             # The acceptor's handlers of Prepare and Accept.
             **{kind: _if_current(state, serve) for kind, serve in general.questions.items()},
             **dict.fromkeys((*REQUESTS, Submit), _if_current(state, atomic.on_request)),
@@ -65,7 +66,8 @@ class FastPath:
             m.Replicated: quorums.on_stored,
             m.Siblings: quorums.on_siblings,
         }
-        self.on_stored, self.healthy_others = quorums.on_stored, quorums.healthy_others
+        self.on_stored = quorums.on_stored
+        self.healthy_others = quorums.healthy_others
         self.on_proposal = partial(submitted.on_proposal, quorums)
         self.submit_for = atomic.submit_for
 
@@ -89,18 +91,22 @@ def _if_current(
     state: ExtendedState,
     serve: Callable[[ExtendedState, bytes, Any], list[Effect] | None],
     *,
-    members_only: bool = False,
+    is_replica_write: bool = False,
 ) -> FastHandler:
-    """Serve only messages that name this member's topology, and have not timed out in the queue."""
-    ring, is_over = state.ring, state.load.queue_delay.is_over
-    # While ``large.is_busy``, a large merge may have paused. A *barrier*, a write whose answer says
-    # that all earlier ones are durable, must not overtake it. The general path sees to that.
+    """Serve only messages that name this member's topology, and have not timed out in the queue.
+
+    A coordinator's write to this replica has two more conditions. Its sender must be a member. And
+    no large write may be half merged (``large.is_busy``): this write could be a *barrier*, whose
+    answer says that all earlier writes are durable, and only the general path checks for that.
+    """
+    ring = state.ring
+    is_over = state.load.queue_delay.is_over
     large = state.load.large_records
 
     def handle(peer: bytes, message: Any) -> list[Effect] | None:
         if message.version != ring.version or is_over(peer, message.budget_ms):
             return None
-        if members_only and (peer not in ring.member_ids or large.is_busy):
+        if is_replica_write and (peer not in ring.member_ids or large.is_busy):
             return None
         return serve(state, peer, message)
 

@@ -32,25 +32,31 @@ _new_send = constructor(Send)
 
 def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Effect] | None:
     """Start a get. ``None`` leaves it to the general path, before it has had any effect."""
-    state, names = quorums.state, request.names
+    state = quorums.state
+    names = request.names
     # The general path avoids slow peers, and also asks those that are just back from an outage.
     if request.level not in LEVELS or state.peers.slow or state.peers.returned:
         return None
     keys, owners = state.ring.locate_all(names)  # no owners if they differ between the keys
     # ``others`` is empty unless this member is one of two or three owners, all of them healthy.
-    others, size = owners and quorums.healthy_others[owners], sum(map(len, names), MESSAGE_BYTES)
-    if not (owners and others and quorums.pending.admits(size, reads=True)):
-        return None  # or else the limits on load leave no room
+    if not (owners and (others := quorums.healthy_others[owners])):
+        return None
+    size = sum(map(len, names), MESSAGE_BYTES)
+    if not quorums.pending.admits(size, reads=True):
+        return None  # The limits on load leave no room.
     get = FastGet(state, origin, request, keys, owners, size)
 
     # Choose the peer. If some members are slower or farther away than others, take the best one.
     # Otherwise use round robin.
-    load, now, rotation = state.load, get.began, state.requests.read_turn
+    load = state.load
+    now = get.began
+    rotation = state.requests.read_turn
     if load.answer_times.lags or state.ring.far or state.round_trips.distances:
         peer = state.read_order(others, rotation, now)[0]
         get.hedge_delay = load.hedge_delay((peer,))
     else:
-        peer, get.hedge_delay = others[rotation % len(others)], load.hedging.delay
+        peer = others[rotation % len(others)]
+        get.hedge_delay = load.hedging.delay
     if load.credit.is_behind(peer, now - load.hedging.delay, now):
         return None  # its answer to an earlier read is overdue
 
@@ -59,7 +65,8 @@ def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Eff
     except StorageError:
         return None  # the general path reads from the other owners
     del keys[len(found) :]  # The caller asks again for what does not fit into one answer.
-    get.version, get.collections = state.ring.version, state.horizons.raised
+    get.version = state.ring.version
+    get.horizons_raised = state.horizons.raised
     get.yes = [state.node_id]  # the owners that agree so far
     get.turn = min(get.deadline, now + get.hedge_delay)  # when its timer fires
     state.requests.read_turn = rotation + 1
@@ -77,19 +84,20 @@ class FastGet(FastRead):
     Attributes:
         keys, found: the row keys, and this member's records, as many as fit into one answer.
         version: the version of the ring when they were read.
-        collections: how many horizons this member had adopted by then (``horizons.raised``).
+        horizons_raised: ``horizons.raised`` at that time. The number changes whenever this member
+            may begin to collect further tombstones.
         hedge_delay: seconds after which a further owner is asked.
     """
 
     reads = True
     found: list[bytes]
     version: int
-    collections: int
+    horizons_raised: int
     hedge_delay: float
 
     def finish(self, state: ExtendedState) -> list[Effect] | None:
         """Reply with this member's records, which the peer has confirmed."""
-        if self.collections != state.horizons.raised:
+        if self.horizons_raised != state.horizons.raised:
             return None  # tombstones may have been collected since: the general path reads again
         found = self.found
         # Under a read lease, this member may serve the next reads of these records alone.
@@ -113,9 +121,13 @@ class FastGet(FastRead):
         is the pause between hedges."""
         kind = SloppyGet if self.request.level in SLOPPY else GetOp
         get = kind(self.id, self.origin, self.request, self.began)
-        get.epoch, get.version, get.quorum = self.epoch, self.version, self.quorum(state)
-        get.reads, get.waiting = ReadSet(self.keys, get.quorum, is_split=False), [*self.asked]
-        get.reads.add_local(state.node_id, self.found, self.collections)
+        get.epoch = self.epoch
+        get.version = self.version
+        get.quorum = self.quorum(state)
+        get.reads = ReadSet(self.keys, get.quorum, is_split=False)
+        get.waiting = [*self.asked]
+        get.reads.add_local(state.node_id, self.found, self.horizons_raised)
         get.spare = [it for it in self.owners if it not in (state.node_id, *self.asked)]
-        get.backoff, get.turn = self.hedge_delay, self.turn
+        get.backoff = self.hedge_delay
+        get.turn = self.turn
         return get

@@ -41,8 +41,9 @@ from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import PutDone, PutError, PutRequest, Replicate
 from dynamokv.wire.schema import needs_no_owner
 
-_RECORD, _CONTEXT = attrgetter("record"), attrgetter("token")
-_OVER_SET = PutError.SET
+_RECORD = attrgetter("record")
+_CONTEXT = attrgetter("token")
+_OVER_SET = PutError.SET  # the refusal of an ordinary value for a key that holds a set
 
 # Quicker constructors of these named tuples.
 _new_acknowledged_records = constructor(AcknowledgedRecords)
@@ -52,7 +53,8 @@ _new_replicate = constructor(Replicate)
 
 def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Effect] | None:
     """Start a put. ``None`` leaves it to the general path, before it has had any effect."""
-    state, pending = quorums.state, quorums.pending
+    state = quorums.state
+    pending = quorums.pending
     if request.level not in LEVELS or request.keeps_expiry:
         return None
     size = sum(map(len, request.names + request.values), MESSAGE_BYTES)
@@ -66,11 +68,12 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     put = FastPut(state, origin, request, keys, owners, size)
     if request.level in SLOPPY and request.sloppy:
         put.turn = silent_at(state, put.deadline, others)  # Then fallback members are asked.
-    clock = state.hybrid.last, state.hybrid.needs_ceiling
+    clock_before = state.hybrid.last, state.hybrid.needs_ceiling
     # Make a ``NewVersion`` of each key: its new record, and the causal context for the caller. A
     # refused key gets an error instead, and a batch that has to be split gets nothing at all.
     if request.contexts:  # It has one for each key, or none at all.
-        put.versions, put.keeps_siblings = make_all(state, request, keys), all(request.contexts)
+        put.versions = make_all(state, request, keys)
+        put.keeps_siblings = all(request.contexts)
         # Siblings that an owner reports need no further round if each key has a context. But an
         # increment, whose context is ``INCREMENT``, may get another expiry from them.
         put.keeps_siblings &= request.contexts[0] != INCREMENT
@@ -79,21 +82,26 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         put.versions = make_plain(state, request, keys, request.values)
         is_refused = _OVER_SET in put.versions
     if is_refused:
-        state.hybrid.take_back(clock)  # so that both paths make the same versions
+        state.hybrid.take_back(clock_before)  # so that both paths make the same versions
         return None  # The general path reports it.
     errors: list[int] = []
     if request.contexts[1:]:  # With several, ``WriteSet`` drops refused and repeated keys.
         writes = WriteSet(keys, put.versions, request.contexts)
-        keys, records, contexts = writes.keys, writes.records, writes.contexts
+        keys = writes.keys
+        records = writes.records
+        contexts = writes.contexts
         count_refusals(state, errors := writes.errors)
     else:
-        records, contexts = [*map(_RECORD, put.versions)], [*map(_CONTEXT, put.versions)]
+        records = [*map(_RECORD, put.versions)]
+        contexts = [*map(_CONTEXT, put.versions)]
     sent_bytes = sum(map(len, keys + records), MESSAGE_BYTES)
     id = pending.enter(put, others, sent_bytes)  # registers it, and takes the peers' credit
     if sent_bytes - size > LARGE_RECORDS_BYTES:
         state.load.large_records.hold(id, sent_bytes - size)  # the siblings that it keeps
     # ``yes`` collects the owners that have stored it. The reply and ``written`` share that list.
-    put.coordinator, put.asked, put.yes = state.node_id, owners, []
+    put.coordinator = state.node_id
+    put.asked = owners
+    put.yes = []
     put.reply = _new_put_done(
         id=origin.id,
         epoch=put.epoch,
@@ -142,7 +150,9 @@ class FastPut(FastWrite):
         kind = SloppyPut if needs_no_owner(self.request) else PutOp
         put = kind(self.id, self.origin, self.request, self.began)
         put.writes = WriteSet(self.keys, self.versions, self.request.contexts)
-        put.epoch, put.owner_sets, put.quorum = self.epoch, (self.owners,), self.quorum(state)
+        put.epoch = self.epoch
+        put.owner_sets = (self.owners,)
+        put.quorum = self.quorum(state)
         put.stage = REPLICATE
         put.awaits_own_write = state.node_id not in self.yes
         put.turn = self.turn

@@ -12,8 +12,8 @@ A fast request is a ``FastOperation``, which holds data and has no handlers of i
       messages. ``pending.enter`` registers it in ``pending.operations``, and takes the credit.
     - ``FastQuorums`` adds each owner that confirms it to ``yes``. At the quorum, ``pending.end``
       removes it, and the caller gets the reply.
-    - At a surprise or at its timer, the table calls its ``full``. That returns a general operation,
-      which takes its place under the same id, and handles the event.
+    - At any other answer, or at its timer, the table calls its ``full``. That returns a general
+      operation, which takes its place under the same id, and handles the event.
 """
 
 from __future__ import annotations
@@ -91,7 +91,8 @@ class FastWrite(_Counted):
         written: those records. ``acknowledge`` holds the reply back until no holder of a read
             lease, which serves reads from its own copy, has older ones.
         awaits_own_disk: the two peers are no quorum without this member.
-        keeps_siblings: it replaces only what its writers have seen, whatever else an owner has.
+        keeps_siblings: each key has a context, so the write replaces only what its writer has seen.
+            An owner's report of other siblings then counts as a plain acknowledgement.
     """
 
     awaits_own_disk = keeps_siblings = False
@@ -105,17 +106,20 @@ class FastQuorums:
     router calls ``on_stored`` and ``on_answer`` before it tries the general path."""
 
     def __init__(self, pending: PendingRequests[ExtendedState]) -> None:
-        self.state, self.pending = pending.state, pending
+        self.state = pending.state
+        self.pending = pending
         self.healthy_others = HealthyOthers(pending.state)
 
     def on_stored(self, owner: Any, stored: m.Replicated) -> list[Effect] | None:
         """An owner, which may be this member, has stored a write. Reply once this member and one
         more have, the coordinator among them."""
-        state, id = self.state, stored.id
+        state = self.state
+        id = stored.id
         write = self.pending.operations.get(id)
         if not isinstance(write, FastWrite) or not write.reply or owner not in write.asked:
             return self.on_answer(owner, stored)
-        yes, is_own = write.yes, owner == state.node_id
+        yes = write.yes
+        is_own = owner == state.node_id
         # With this answer, at least two owners have the write, and the coordinator is one of them.
         has_quorum = bool(yes) and (owner == write.coordinator or write.coordinator in yes)
         lacks_own = has_quorum and not is_own and state.node_id not in yes
@@ -140,8 +144,10 @@ class FastQuorums:
 
     def on_answer(self, peer: Any, answer: Any) -> list[Effect] | None:
         """Handle any other answer. Usually it completes a read, or its request has ended."""
-        state, id = self.state, answer.id
-        operation, now = self.pending.operations.get(id), state.clock.monotonic()
+        state = self.state
+        id = answer.id
+        operation = self.pending.operations.get(id)
+        now = state.clock.monotonic()
         effects: list[Effect] | None = []
         if isinstance(operation, FastRead):
             if type(answer) is not m.DigestMatch or peer not in operation.asked:

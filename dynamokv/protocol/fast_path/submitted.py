@@ -61,7 +61,7 @@ class FastSubmission(FastWrite):
        serves at most three owners, so ``MAJORITY`` is always 2.
 
     At any other event, the table calls ``full``, and passes the event to the result. That inherits
-    ``sent``: messages that the table sends again if their answers stay out for long.
+    ``sent``: messages that the table sends again if their answers are a second or two late.
     """
 
     is_light = True  # no answer to it causes background work
@@ -71,7 +71,9 @@ class FastSubmission(FastWrite):
         """Send the write to its coordinator."""
         state = pending.state
         id = pending.enter(self, (coordinator,), self.size)
-        self.coordinator, self.version, self.yes = coordinator, state.ring.version, []
+        self.coordinator = coordinator
+        self.version = state.ring.version
+        self.yes = []
         state.load.retries.earn()  # each request pays for a fraction of a retry
         submit = Send(coordinator, submit_of(id, self.version, self.request))
         # ``untold`` has the notices of ended writes that wait for a message to a lease holder.
@@ -89,7 +91,8 @@ def on_proposal(
 ) -> None:
     """Prepare to count the owners' answers. The router calls this when the ``SubmittedAccept`` for
     a write of this member arrives. ``accept`` is the same proposal as an ordinary Accept."""
-    state, write = quorums.state, quorums.pending.operations.get(proposal.id)
+    state = quorums.state
+    write = quorums.pending.operations.get(proposal.id)
     # Stay on the fast path for the first proposal, if all owners are still healthy.
     # ``healthy_others`` is a cache that fills itself: it gives the owners without this member, or
     # none if one is not healthy. Otherwise ``full_operation`` makes the write a ``SubmittedWrite``.
@@ -99,7 +102,8 @@ def on_proposal(
         and (others := [*quorums.healthy_others[write.owners]])
     ):
         others.remove(write.coordinator)
-        write.proposal, write.asked = proposal, write.owners
+        write.proposal = proposal
+        write.asked = write.owners
         write.sent = _await_owners(state, write, accept, others)
         write.reply = answer_to(write.origin.id, write.request, proposal)
         cached = () if is_lock_row(proposal.keys[0]) else proposal.keys  # nobody caches a lock
@@ -158,15 +162,23 @@ class SubmittedWrite(ForwardOp):
     def from_fast(cls, fast: FastSubmission) -> SubmittedWrite:
         """Continue a write of the fast path, with the answers that it has had."""
         # The request is sent already: the coordinator is ``asked``, and all others are ``untried``.
-        sent = fast.id, fast.origin, fast.request, fast.owners, fast.coordinator
-        # ``epoch`` tells the table whether the topology has changed since the write began.
-        # ``version`` is what a further attempt carries to the next owner.
-        it = cls.take_over(*sent, epoch=fast.epoch, version=fast.version, began=fast.began)
-        it.owners, it.coordinator = fast.owners, fast.coordinator
-        it.proposal, it.yes = fast.proposal, [*fast.yes]
+        write = cls.take_over(
+            fast.id,
+            fast.origin,
+            fast.request,
+            fast.owners,
+            first=fast.coordinator,
+            epoch=fast.epoch,  # tells the table whether the topology has changed since
+            version=fast.version,  # what a further attempt carries to the next owner
+            began=fast.began,
+        )
+        write.owners = fast.owners
+        write.coordinator = fast.coordinator
+        write.proposal = fast.proposal
+        write.yes = [*fast.yes]
         if fast.coordinator in fast.yes:
-            it.asked = []
-        return it
+            write.asked = []
+        return write
 
     def start(self, state: Any) -> list[Effect]:
         """Start again under a newer topology, unless the write has been proposed."""
@@ -183,7 +195,8 @@ class SubmittedWrite(ForwardOp):
         silent = [it for it in self.untried if it not in (state.node_id, *self.yes, *self.no)]
         self.no += tuple([it for it in silent if it not in state.peers.up])
         others = [it for it in silent if it in state.peers.up]
-        self.proposal, self.sent = proposal, _await_owners(state, self, accept, others)
+        self.proposal = proposal
+        self.sent = _await_owners(state, self, accept, others)
 
     def on_reply(self, state: Any, peer: bytes, message: Message) -> list[Effect]:
         # Both mean "stored". An acceptor may merge the proposal like an ordinary write, and then
@@ -192,7 +205,7 @@ class SubmittedWrite(ForwardOp):
             if peer not in self.yes:
                 self.yes.append(peer)
             # The coordinator has stored its proposal, so no reply of its own will follow.
-            if self.asked == [peer] == [self.coordinator]:
+            if peer == self.coordinator and self.asked == [peer]:
                 self.asked = []
             return self._settle(state)
         if type(message) is Nack:
@@ -229,7 +242,8 @@ class SubmittedWrite(ForwardOp):
 
     def _settle(self, state: ExtendedState) -> list[Effect]:
         """Reply, give up or wait, according to the answers so far."""
-        yes, me = self.yes, state.node_id
+        yes = self.yes
+        me = state.node_id
         if self.coordinator not in yes:
             if yes and self.proposal is None:
                 # The third owner's answer has overtaken the proposal. Wait a while for that.

@@ -51,7 +51,7 @@ HOT_KEYS = (
     ),
     Mutant(
         "one context lets a whole batch keep its siblings",
-        Edit("dynamokv.protocol.fast_path.put:start", "keys), all(", "keys), any("),
+        Edit("dynamokv.protocol.fast_path.put:start", "= all(request", "= any(request"),
         "protocol/coordinator/test_hot_keys.py",
     ),
     Mutant(
