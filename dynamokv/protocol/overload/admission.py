@@ -1,8 +1,11 @@
 """Admission control: bounds the requests in flight by count and by bytes, and refuses the excess
 before any work.
 
-It counts every request that this process coordinates or forwards, whether the application, a client
-or another member sent it. A request's size is that of its keys, values and answers. Two
+If a process took every request, its queues would grow under overload until all requests time out,
+after the work for them is done. It is better to refuse some at once.
+
+This module counts every request that this process coordinates or forwards, whether the application,
+a client or another member sent it. A request's size is that of its keys, values and answers. Two
 kinds of work are not counted here:
 
 - work for other coordinators, which their credit bounds (``credit.py``)
@@ -37,7 +40,7 @@ RESERVE_PARTS: Final = 8
 
 
 class Refusal(NamedTuple):
-    """Why a request is refused: the name of a counter, and a text."""
+    """Why a request is refused: the name of the metric that counts it, and the error's text."""
 
     counter: str
     text: str
@@ -87,8 +90,8 @@ class Admission:
         return None
 
     def fits_reserve(self, request: object, size: int) -> bool:
-        """Whether a request that the limits refuse is admitted anyway, as one owner can serve
-        it."""
+        """Whether a request that the limits refuse is admitted anyway, because its level needs only
+        one owner."""
         return (
             getattr(request, "level", None) in SINGLES
             and self.requests < self._requests_max + self._requests_max // RESERVE_PARTS

@@ -8,11 +8,11 @@ Coordinators and clients report the time of each answer to ``answered``. The cho
 ask then puts the ``laggards`` last, like Cassandra's dynamic snitch.
 
 Rules:
-    - Like is compared with like. Reads and writes of replicas, and gets and puts of coordinators,
-      each have their own usual time: the lower quartile of the recent answers of all peers.
-      Failures are not measured, so a peer cannot seem fast by refusing.
-    - The network is no lag. A far peer's round trip, its *distance*, is taken off each time, and so
-      is what a coordinator may have waited for far owners.
+    - Only answers of the same kind are compared. Reads and writes of replicas, and gets and puts of
+      coordinators, each have their own usual time: the lower quartile of the recent answers of all
+      peers. Failures are not measured, so a peer cannot seem fast by refusing.
+    - Time on the network does not count as lag. A far peer's round trip, its *distance*, is taken
+      off each time, and so is what a coordinator may have waited for far owners.
     - Distances are measured by probes (``round_trips.py``). A quick answer is passed on to that
       module, because it shows that a slow probe has met a queue, and not a longer way.
     - An answer that takes clearly longer than usual is late. A peer's *lag* is the moving average
@@ -74,7 +74,7 @@ class RecentAnswers:
         outlier: seconds after which a read of a lagging peer is hedged. ``load_control.py`` and
             ``coordinator/routing.py`` use it.
         tail: their 99th percentile; 0 until it is known. A forwarded get is hedged after it.
-        due: the number of answers until these are computed again.
+        due: the number of further answers after which these figures are computed again.
     """
 
     __slots__ = ("_listener", "due", "late", "outlier", "samples", "tail", "usual")

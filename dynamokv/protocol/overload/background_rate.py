@@ -1,13 +1,17 @@
 """Rate limiting of background work: a token bucket in bytes, whose rate adapts to foreground
 latency.
 
-Anti-entropy, hint delivery and range transfers share it. Each asks ``turn`` before it moves data,
-and reports the amount with ``spend``. A row costs more than its bytes, because reading, merging and
-writing it takes time whatever its size. The only measurements are those of the foreground.
+Anti-entropy, hint delivery and range transfers run on the same event loop and disk as the
+application's requests (the *foreground*). A fixed rate would suit no ring: a low one lets a join
+take hours on an idle machine, and a high one slows the requests of a busy one. So the rate adapts,
+like TCP's congestion window.
 
-The *foreground* is the application's requests, whose latencies come to ``answered``. Twice a
-second, ``tick`` makes a *decision*: it lowers the rate if the foreground was *hindered*, or a peer
-has sent a *notice* that its own was, and otherwise raises it. The rate is kept as a *share*: a
+Each task asks ``turn`` before it moves data, and reports the amount with ``spend``. A row costs
+more than its bytes, because reading, merging and writing it takes time whatever its size.
+
+The latencies of the foreground come to ``answered``. Twice a second, ``tick`` decides on the rate.
+It lowers the rate if the foreground was *hindered*, that is, slower than usual, or if a peer has
+sent a notice that its own was. Otherwise it raises the rate. The rate is kept as ``share``: a
 multiple of the *base rate*, which is the configured limit or else a default.
 
 Rules:
@@ -15,16 +19,16 @@ Rules:
       late. Otherwise it grows, the faster the longer nothing was hindered, as in CUBIC (RFC 9438).
       So it stays near the rate that last did harm, and still finds an idle machine's within a
       second or two.
-    - Only a configured limit bounds the rate of an idle node. The hand-over of a leaving member
-      exceeds a low one, because what it has not copied by its deadline is lost.
+    - Only a configured limit bounds the rate of an idle node. The hand-over of a leaving member may
+      exceed a low limit, because what it has not copied by its deadline is lost.
     - Above the base rate, only a rate that was used counts (RFC 7661). Otherwise a busy node would
       begin its next repair at a rate that was never tried, and halving it would change nothing.
-    - Latency that less background work might avoid does not become the usual one. Otherwise a long
-      transfer would raise its own limit.
+    - While background work may be the cause of a high latency, that latency does not count as the
+      usual one. Otherwise a long transfer would raise its own limit.
     - Requests that took as long as a distant member needs to answer say nothing about the load.
       Otherwise a region that is added, or is back after a cut, would lower the rate to its floor.
-    - A burst, and what is done at once, shrink with the rate. Otherwise requests would be held up
-      less often, but as long as before.
+    - The bucket's size, and the work of one step (``part_of``), shrink with the rate. Otherwise
+      requests would be held up less often, but as long as before.
     - The rate never falls below a floor. Otherwise a ring that is always busy would never repair
       itself. The floor depends on how urgent the work is (``Pace``).
     - A peer's notice that arrives just after a decrease is about the time before it, and does not
@@ -67,10 +71,11 @@ the loop delays each callback of the application by about this much."""
 DISTANT_ROUND_TRIPS: Final = 4
 """No request needs more round trips to the farthest member, unless it waits somewhere."""
 
-MEMORY: Final = 64
-"""Decisions over which the usual latency follows a lasting increase: half a minute."""
+USUAL_RISE_DECISIONS: Final = 64
+"""The number of decisions over which the usual latency follows a lasting increase: half a
+minute."""
 
-MEMORY_OF_BETTER: Final = 4
+USUAL_FALL_DECISIONS: Final = 4
 """The same for a decrease. It is shorter, because low latency shows what the foreground can
 have."""
 
@@ -122,7 +127,7 @@ class BackgroundRate:
         pace: how urgent the work is, which decides the floor.
         is_streaming: partitions come to this node as streams, which raises the ``PATIENT`` floor.
         has_deadline: a member that leaves is about to be stopped. The code that moves partitions
-            sets this, and the two above.
+            sets ``pace``, ``is_streaming`` and ``has_deadline``.
         hindered: number of decisions that lowered the rate.
         hinders_peer: since the last decision, an owner has asked this node to copy more slowly.
     """
@@ -186,15 +191,17 @@ class BackgroundRate:
         return self._decided_at + DECISION_SECONDS
 
     def part_of(self, count: int) -> int:
-        """What the current rate allows of a count that suits the base rate: 1 to ``count``."""
+        """Scale down a number of rows or pages, which suits the base rate, to the current rate. The
+        result is between 1 and ``count``."""
         return max(1, round(count * min(1.0, self.share)))
 
     def slow_start(self) -> None:
-        """Much work is about to begin. The rate has grown while it was not used, so it proves
-        nothing. A node that serves no requests starts higher, and relies on its peers' notices."""
+        """Lower the rate, because much work is about to begin. The rate has grown while it was not
+        used, so nothing shows that the foreground can bear it. A node that serves no requests
+        starts higher, and relies on its peers' notices."""
         start = limits.BACKGROUND_BYTES_PER_SECOND / self._base_rate
         self.share = max(self.floor, limits.BACKGROUND_FLOOR if self._is_serving else min(1, start))
-        # With this many, the rate about doubles at the next decision.
+        # After ``1 / GROWTH`` calm decisions, the rate about doubles at the next one.
         self._calm_decisions = 1 / GROWTH if self._is_serving else math.inf
 
     # --- measurements of the foreground -----------------------------------------------------------
@@ -268,9 +275,9 @@ class BackgroundRate:
         # A lasting latency becomes the usual one, so that a ring that is slow permanently repairs
         # itself at the full rate again.
         if mean <= usual:
-            self._usual_latency = usual + (mean - usual) / MEMORY_OF_BETTER
+            self._usual_latency = usual + (mean - usual) / USUAL_FALL_DECISIONS
         elif is_unused or self.share <= self.floor:
-            self._usual_latency = usual + (mean - usual) / MEMORY
+            self._usual_latency = usual + (mean - usual) / USUAL_RISE_DECISIONS
         return mean > usual * LATENCY_RATIO + LATENCY_SECONDS
 
     # --- requests of background tasks -------------------------------------------------------------

@@ -59,7 +59,8 @@ class _PeerWindow:
         self.next_probe = 0.0
 
     def remove(self, id: int) -> None:
-        self.bytes -= self.questions.pop(id)[0]
+        size, _, _ = self.questions.pop(id)
+        self.bytes -= size
         self.fetches.pop(id, None)
 
 
@@ -85,7 +86,8 @@ class Credit:
 
     def take(self, peer: bytes, id: int, question: Question, *, fetches: bool = False) -> bool:
         """Take credit for a message; False if there is none. ``fetches``: it is a read."""
-        if peer in self.short and not self.has_room(peer, now=question[1]):
+        _, now, _ = question
+        if peer in self.short and not self.has_room(peer, now):
             self.refused += 1
             return False
         if id in self._windows[peer].questions:
@@ -142,21 +144,22 @@ class Credit:
         """Let ``is_behind`` count a forwarded read, which has been hedged."""
         window = self._windows[peer]
         if id in window.questions:
-            window.fetches[id] = window.questions[id][1]
+            _, asked, _ = window.questions[id]
+            window.fetches[id] = asked
             window.fetches.move_to_end(id, last=False)
 
     def is_behind(self, peer: bytes, since: float, now: float) -> bool:
         """Whether a read sent before ``since`` is unanswered, and the answer may still come. For a
         far peer, it must have been sent two round trips earlier still (``patience``).
 
-        Much later the answer counts as lost. A peer that is always asked last could never show that
-        it answers again.
+        ``ANSWER_LOST_SECONDS`` after its deadline, the answer counts as lost. Otherwise the peer
+        would always be asked last, and could never show that it answers again.
         """
         window = self._windows.get(peer)
         while window is not None and window.fetches:
             id, asked = next(iter(window.fetches.items()))
             if asked >= since or self._round_trips.patience(asked, (peer,)) >= since:
-                break  # and so were those after it
+                break  # This read is not overdue, and those after it are younger.
             _, _, deadline = window.questions[id]
             if now < deadline + limits.ANSWER_LOST_SECONDS:
                 return True
@@ -166,10 +169,10 @@ class Credit:
     def is_silent(self, peer: bytes, now: float, *, at_one: bool = False) -> bool:
         """Whether the answer to a forwarded request is overdue, and may still come.
 
-        Much later the answer counts as lost, and only another request shows whether the peer
-        answers. ``at_one``: the caller's request needs only one owner. Then a peer that has
-        answered a later request is not silent: the earlier one waits there for other owners, as
-        only requests for a quorum would.
+        ``ANSWER_LOST_SECONDS`` after its deadline, the answer counts as lost, and only another
+        request shows whether the peer answers. ``at_one``: the caller's request needs only one
+        owner. Then a peer that has answered a later request is not silent: the earlier one waits
+        there for other owners, as only requests for a quorum would.
         """
         window = self._windows.get(peer)
         if window is None:
@@ -177,7 +180,7 @@ class Credit:
         for _, asked, deadline in window.questions.values():
             # ``forward_late`` is the time after which a coordinator's answer is late.
             if asked + self._round_trips.forward_late >= now:
-                return False  # and those after it were asked later
+                return False  # This answer is not overdue, and those after it are younger.
             is_passed = at_one and asked < window.answered
             if not is_passed and now < deadline + limits.ANSWER_LOST_SECONDS:
                 return True
@@ -186,8 +189,7 @@ class Credit:
     def refusal(self, peers: Iterable[bytes]) -> Refusal:
         """Why none of these peers can be asked; the text describes the one with most bytes
         outstanding."""
-        # Reversed, each pair is compared by its bytes first.
-        messages, held = max(map(self.outstanding, peers), key=lambda each: each[::-1])
+        held, messages = max((size, count) for count, size in map(self.outstanding, peers))
         return Refusal(
             "overloaded_owners",
             f"the key's owners are not keeping up: one owner has not answered {messages:,} of at "

@@ -8,9 +8,10 @@ This class only keeps the accounts. Normally a request starts at once: the coord
 ``is_busy``, a request for large records waits (``coordinator/waiting.py``) until it can ``reserve``
 room. That is its *turn*, with which it passes when it is routed again.
 
-``merges`` take no room. They are counted here because they too are deferred writes. A *barrier*, a
-write whose answer says that all earlier ones are durable, must not overtake them. So they set
-``is_busy``, which sends writes to the general path, where that is checked.
+The class also counts ``merges``: writes of peers that are too large to merge in one step, and are
+half done. They take no room. But a *barrier*, a write whose answer says that all earlier ones are
+durable, must not overtake them. So they too set ``is_busy``, which sends writes to the general
+path, where barriers are held back.
 
 Rules:
     - A request is charged after it has read its records, so small ones cost no further read.
@@ -27,8 +28,8 @@ from typing import Final
 from dynamokv.limits import KiB, MiB
 
 LARGE_RECORDS_BYTES: Final = 64 * KiB
-"""A request with less is not charged. All such calls that a process may have in flight fit into the
-bound."""
+"""A request whose records are smaller is not charged. Even as many of those as a process may have
+in flight fit into the bound."""
 
 IN_FLIGHT_PARTS: Final = 8
 """The bound is ``in_flight_bytes_max`` divided by this. A record is in memory several times: as it

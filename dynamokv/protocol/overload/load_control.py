@@ -65,8 +65,8 @@ class LoadControl:
         delay = self.hedging.delay
         answer_times = self.answer_times
         if answer_times.lags and not answer_times.lags.keys().isdisjoint(asked):
-            # One of them lags. While hedges are to spare, shorten the delay to ``outlier`` seconds,
-            # a multiple of the usual answer time.
+            # One of them lags. If enough of the hedging budget is left, shorten the delay to
+            # ``outlier`` seconds, a multiple of the usual answer time.
             delay = self.hedging.early(answer_times.reads.outlier, delay)
         return self.round_trips.patience(delay, asked) if self.round_trips.distances else delay
 

@@ -1,11 +1,13 @@
 """Queue delay: measures how long incoming frames waited, and refuses requests that expired in a
 queue.
 
-Clocks of two machines differ, but run at nearly the same rate. Each frame with requests carries the
-sender's clock reading. Its difference to the local clock is the clock offset plus the time in
-transit. The smallest difference seen is the offset plus the shortest transit. What a frame exceeds
-that by is time spent in queues: the sender's, the network's, or this node's own. LEDBAT measures
-queues in the same way (RFC 6817).
+An overloaded member that works through its queue serves requests whose senders have given up, and
+so never catches up. A request cannot simply carry its deadline, because the clocks of two machines
+differ. But they run at nearly the same rate. Each frame with requests carries the sender's clock
+reading. Its difference to the local clock is the clock offset plus the time in transit. The
+smallest difference seen is the offset plus the shortest transit. What a frame exceeds that by is
+time spent in queues: the sender's, the network's, or this node's own. LEDBAT measures queues in the
+same way (RFC 6817).
 
 The runtime calls ``stamped`` for each such frame. Before the core serves a request of that frame,
 it asks ``is_over`` and ``is_behind``.
@@ -71,8 +73,8 @@ class _Sender:
         self.steady: tuple[float, float, float] | None = None
 
     def note_late_frame(self, difference_ms: float, now: float) -> bool:
-        """Return whether it has waited in a queue. If instead the delay has been steady, add that
-        to the clock offset."""
+        """Return whether a late frame has really waited in a queue. If instead the delay of all
+        frames has been steady, a clock has stood still: add the delay to the clock offset."""
         least_ms, most_ms, since = self.steady or (difference_ms, difference_ms, now)
         least_ms = min(least_ms, difference_ms)
         most_ms = max(most_ms, difference_ms)
@@ -94,7 +96,8 @@ class QueueDelay:
 
     Attributes:
         run_id: identifies the clock of this run of the process. ``PendingRequests`` sets it.
-        expired: how many requests had expired when they were read. Callers of ``is_over`` count.
+        expired: how many requests had expired when they were read. The callers of ``is_over``
+            increase it.
         late_since: since when all frames have waited long; ``None`` if the last one has not.
         more_waits: returns whether received frames are still unread. The runtime sets it.
     """

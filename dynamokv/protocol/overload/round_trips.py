@@ -11,8 +11,9 @@ Rules:
       delays all answers alike, and a queue does not. A quicker answer to any request also shows
       that it was a queue, and saves the probes that would have to show it.
     - A member's *distance* is its round trip, or 0 within ``NEAR_SECONDS``. So in a local network
-      all members are equally near, and every wait is its constant.
-    - A wait for peers is its constant plus twice the distance of the farthest (``patience``). A
+      all members are equally near, and no timeout is extended.
+    - Timeouts are constants that suit a local network. ``patience`` extends one by twice the
+      distance of the farthest peer that is awaited: with a peer at 80 ms, 30 ms become 190 ms. A
       wait for a coordinator, which has to ask others, adds as much again (``forward_late``).
     - The calling threads of a client read the distances, and lower them, without a lock. So the
       dict is replaced, and never changed.
@@ -126,7 +127,8 @@ class RoundTrips:
         self.seconds[peer] = seconds
         if self.distances.get(peer, 0.0) != (seconds if seconds > NEAR_SECONDS else 0.0):
             changed = self.distances | {peer: seconds}
-            self.distances = far = {one: it for one, it in changed.items() if it > NEAR_SECONDS}
+            far = {member: trip for member, trip in changed.items() if trip > NEAR_SECONDS}
+            self.distances = far
             self.farthest = max(far.values(), default=0.0)
             self.forward_late = self.patience(self.patience(limits.FORWARD_LATE_SECONDS))
 
