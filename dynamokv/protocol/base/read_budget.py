@@ -90,7 +90,7 @@ class ReadBudget(Mechanism):
 
     Args:
         deadlines: is told when the next held message is due.
-        rows: the store's rows in memory. While its ``may_retry`` is set, a cold read raises.
+        rows: the store's rows in memory.
     """
 
     def __init__(
@@ -120,15 +120,24 @@ class ReadBudget(Mechanism):
         size_bytes: int = STEP_BYTES,
     ) -> RowPage:
         """Take up to ``count`` rows. The iterator keeps the others, and its errors pass through."""
+        began = self.begin()
+        # Within ``attempt``, a cold row raises ``WouldBlock`` instead of waiting for the disk.
+        taken, size, is_last, is_cold = self._rows.attempt(self._take, rows, count, size_bytes)
+        self.charge(task, began, len(taken), size)
+        # The part of a step that this page has used up. A whole one is ``TREE_STEP_ROWS`` rows.
+        share = max(size / STEP_BYTES, (self._clock.monotonic() - began) / STEP_SECONDS)
+        return RowPage(taken, is_last, max(len(taken), int(share * limits.TREE_STEP_ROWS)), is_cold)
+
+    def _take(
+        self, rows: Iterable[tuple[bytes, bytes]], count: int, size_bytes: int
+    ) -> tuple[list[tuple[bytes, bytes]], int, bool, bool]:
+        """The rows of a page and their bytes, whether no row follows, and whether a cold one
+        does."""
         monotonic = self._clock.monotonic
         taken = list[tuple[bytes, bytes]]()
-        began = self.begin()
         ends_at = inf
         size = 0
-        is_last = False
-        could_retry = self._rows.may_retry
-        self._rows.may_retry = True
-        is_cold = False
+        is_last = is_cold = False
         try:
             for row in rows:
                 if not taken:
@@ -145,12 +154,7 @@ class ReadBudget(Mechanism):
             if not taken:
                 raise
             is_cold = True
-        finally:
-            self._rows.may_retry = could_retry
-        self.charge(task, began, len(taken), size)
-        # The part of a step that this page has used up. A whole one is ``TREE_STEP_ROWS`` rows.
-        share = max(size / STEP_BYTES, (monotonic() - began) / STEP_SECONDS)
-        return RowPage(taken, is_last, max(len(taken), int(share * limits.TREE_STEP_ROWS)), is_cold)
+        return taken, size, is_last, is_cold
 
     def look_up(
         self,

@@ -1,5 +1,6 @@
 """Cooperative scheduling of the background tasks that walk a member's rows.
 
+These tasks run on the event loop that serves requests, so none may walk a whole partition at once.
 A task, such as the tombstone sweeper, supplies ``step``, which does a few milliseconds of work. The
 base class calls it from ``tick``, and owns the timer, the backoff of each partition, and the
 status. It also handles damaged rows, and *cold* ones, which have to be fetched from the disk first.

@@ -9,16 +9,20 @@ write, and:
     - the member does not finish a leave;
     - if it loses its place in the ring, its store is kept for the command ``rescue``.
 
-There are two kinds of proof. One is a *receipt*, the answer to a message that carried the records.
-The other saves a move from sending a partition twice: a new owner says that its copy has all that
-this member had in the move's last, *joint* phase, in which writes go to both the old and the new
-owners (``on_copied``). Then only the rows that were written in that phase are left to send.
+There are two kinds of proof that an owner has a write:
+
+- A *receipt*: the owner's answer to a message that carried the record.
+- A copy during a move. In a move's last, *joint* phase, writes go to both the old and the new
+  owners. A new owner reports that it has all that this member had at some time in that phase
+  (``on_copied``). Then only the rows that were written in that phase still need a receipt, so the
+  partition is not sent twice.
 
 Atomic keys need no proof of their own. Their writes are on a majority of the owners before they are
 acknowledged, and no move ends without a copy from one of each majority.
 
-A backup's snapshot reads a partition from its owners at that instant, also after a move. So they
-keep its rows for the snapshot, unless a move back to them waits for the deletion.
+A backup's snapshot reads a partition from its owners at that instant, also after a move. So a
+former owner keeps the rows while a snapshot needs them (``pinned``). The exception is a partition
+that is moving back to this member, because that move waits until the old rows are deleted.
 
 ``hinted_handoff/delivery.py`` sends the hints, and ``range_transfer/handoff.py`` the rows. No proof
 is stored, so a restart before the deletion sends the whole partition. Tombstones therefore stay

@@ -43,8 +43,8 @@ class PartitionDamage:
 
     Attributes:
         lost: quarantined ranges of the partition, as of the last check.
-        given: other owners that have sent their copies since this damage began, each with the
-            ranges that it has left out.
+        given: the other owners that have sent their copies since this damage began, each with the
+            ranges that it has left out, because it may have lost them too.
         told: other owners that know of this damage, and so may be given the readable rows.
     """
 
@@ -147,4 +147,9 @@ class DamagedPartitions(dict[int, PartitionDamage]):
 
 def _common(some: Iterable[Range], others: list[Range]) -> list[Range]:
     """The intersection of two sets of ranges."""
-    return [(max(a, c), min(b, d)) for a, b in some for c, d in others if a < d and c < b]
+    return [
+        (max(first, other_first), min(end, other_end))
+        for first, end in some
+        for other_first, other_end in others
+        if first < other_end and other_first < end
+    ]

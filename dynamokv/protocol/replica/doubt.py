@@ -1,5 +1,10 @@
 """Keeps the partitions *in doubt*: those in which this member may lack writes that it has
-acknowledged. Its copy of them counts in no quorum until it has fetched those of all other owners.
+acknowledged.
+
+A quorum read finds the latest write only because each replica remembers what it has acknowledged.
+Suppose that A and B acknowledge a write, and A then restarts from an old copy of its disk. A read
+of A and C would miss the write. So A's copy counts in no quorum until A has fetched the copies of
+all other owners.
 
 Anti-entropy fetches them, and reports each finished comparison to ``on_equal``. ``CatchingUp``
 (in ``repair/recovery/``) watches that progress, and ends the doubt. After ``DAMAGE``, enough of
@@ -49,8 +54,8 @@ class PartitionsInDoubt:
     """The doubt of one member.
 
     Attributes:
-        partitions: those in doubt, each with the owners whose copies were fetched since it began,
-            and whether each of these was undamaged.
+        partitions: by partition in doubt, the owners whose copies were fetched since the doubt
+            began, and for each of them whether its copy was undamaged.
         cause: why the latest doubt began. But ``DAMAGE`` stays as long as any doubt does, and
             ``GIVEN_UP`` replaces no other cause.
         has_news: a doubt has begun or a comparison has ended, and ``CatchingUp`` has not seen it.
@@ -77,7 +82,7 @@ class PartitionsInDoubt:
     def begin(self, partitions: Iterable[int], cause: DoubtCause) -> None:
         """Put partitions in doubt. Earlier comparisons do not count for them."""
         if cause is DoubtCause.DAMAGE and self._is_loss_accepted:
-            cause = DoubtCause.GIVEN_UP  # A witness has only now shown the same loss.
+            cause = DoubtCause.GIVEN_UP  # A peer has only now reported that same loss.
         keeps_cause = self.cause is DoubtCause.DAMAGE or cause is DoubtCause.GIVEN_UP
         if not (self.partitions and keeps_cause):
             self.cause = cause

@@ -68,8 +68,8 @@ COMPARE: Final[Use] = (IN_DOUBT,)
 damaged partition has no root."""
 
 SOURCE: Final[Use] = (DAMAGED,)
-"""Count the own copy among the old owners' copies, enough of which a move has to merge to be sure
-of every acknowledged write. The move also tests ``COMPARE``."""
+"""Count as a source of a move. To be sure of every acknowledged write, a move has to merge the
+copies of enough old owners, and this copy may be one of them. The move also tests ``COMPARE``."""
 
 USES: Final = {
     "read_alone": READ_ALONE,

@@ -1,12 +1,15 @@
 """An index of the tombstones and expiring values of one partition, by the time from which each can
 be collected. It is kept in memory, so a write stores no further row for it.
 
+Without an index, the collector would scan a whole partition to find a few tombstones. An index with
+every expiring key would not fit into memory. So this one knows only the next keys exactly.
+
 A partition's *horizon* is a time, agreed by its owners, that only rises. A row is *dead*, and may
 be dropped, once the horizon has reached the time of its deletion or expiry. That time is called the
 row's horizon here, or ``at``. The partition's Merkle tree reports each write to this index. The
 tombstone collector asks it for the dead rows, and deletes them in a *sweep*.
 
-The index *lists* the keys with the lowest horizons, as many as it has room for. It sums up the
+The index *lists* the keys with the lowest horizons, as many as it has room for. It summarises the
 others in one *span* for each bucket (a namespace of keys): their key range, and their lowest
 horizon. For example, of a=10, b=40, c=20 and d=30 it may list a and c, and keep the span b..d at
 30. When the horizon reaches 30, the collector scans b..d, drops d, and lists b. So a few expiries

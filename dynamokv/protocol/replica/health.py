@@ -43,8 +43,9 @@ class ReplicaHealth:
             already wait for a disk that does not answer.
         memory_full: the error for writes that add data, while the store is at its size limit. Any
             thread may change this, so read it once and use that.
-        why_no_time: says why the system's time is impossible, if it is. ``None`` if nothing watches
-            the clock.
+        why_no_time: a function that returns why the system clock cannot be right, or else an empty
+            string. Writes are refused while it returns a reason. ``None`` if nothing watches the
+            clock.
         was_clean: the last run ended cleanly, or there was none. Otherwise its last writes may be
             lost.
         store_forgot: the store found data missing when it was opened, and that is not handled yet.
@@ -193,11 +194,11 @@ class ReplicaHealth:
         """Set ``memory_full`` to the store's refusal, with advice that suits the present ring.
         Repeat that if another thread has changed the refusal meanwhile."""
         ring = self._ring
-        worded = object()  # the refusal from which ``memory_full`` was last made; none so far
-        while (full := self._at_bound) is not worded:
-            worded = full
-            self.memory_full = full and full._replace(
-                text=with_cure(full.text, ring.topology, ring.node_id)
+        handled = object()  # the refusal from which ``memory_full`` was last made; none so far
+        while (refusal := self._at_bound) is not handled:
+            handled = refusal
+            self.memory_full = refusal and refusal._replace(
+                text=with_cure(refusal.text, ring.topology, ring.node_id)
             )
 
     def on_failed_read(self, partitions: Iterable[int]) -> None:

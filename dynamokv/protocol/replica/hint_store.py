@@ -12,14 +12,18 @@ The row of a hint::
     value = kind u8 | since u64, wall time in ms | content
 
 Each row has at most one hint for each target, which is stored in the same batch as its write, and
-so survives a restart. Memory holds only totals. The *count* is the scan of all hints that rebuilds
-them, after a start or a change of owners. ``HintDelivery`` calls ``count`` until that scan has
-ended. It also sends each ``page`` to its target, and then calls ``forget``.
+so survives a restart. ``HintDelivery`` sends each ``page`` of hints to its target, and then calls
+``forget``.
+
+A long outage can leave millions of hints, so memory holds only totals: for each target, the number
+and the bytes of its hints. They serve the size limits, and tell tombstone collection which
+partitions have undelivered hints. After a start or a change of owners, a scan of all hints rebuilds
+the totals. That scan is the *count*, and ``HintDelivery`` calls ``count`` until it has ended.
 
 The count and the writes run side by side. The totals cover the rows before the count's ``_cursor``,
-so a write updates them only there, and leaves later rows to the count. So ``counted`` says that the
-totals are complete. A partition with an unreadable hint counts as having hints, so that none of its
-tombstones is collected.
+so a write updates them only there, and leaves later rows to the count. ``counted`` says that the
+cursor has reached the end, so that the totals are complete. A partition with an unreadable hint
+counts as having hints, so that none of its tombstones is collected.
 
 Hints are read in pages. If the first row of a page is cold (not in memory), ``WouldBlock`` is
 raised, and the caller tries again later. At a later cold row, the page just ends. So an empty page
@@ -179,11 +183,12 @@ class HintStore:
             arrive from another region. Until then, anti-entropy does not compare with other
             regions, because that would carry the same records.
         actors: by partition, the *actor* id, its name in vector clocks, under which this member
-            makes versions without owning the partition. The coordinator builds such a version
-            on the key's hints, and enters a random id here if there is none. It is never stored.
-            This class removes an id as soon as a hint that was made under it may be gone, because a
-            version covers all earlier ones of its actor. Suppose that x was written, delivered and
-            forgotten. A later y under the same id would erase x, although nobody who wrote y saw x.
+            makes versions without owning the partition. The coordinator builds such a version on
+            the key's hints, and enters a random id here if the partition has none. The ids are not
+            stored on disk. This class removes an id as soon as a hint that was made under it may be
+            gone, because a version covers all earlier ones of its actor. Suppose that x was
+            written, delivered and forgotten. A later y under the same id would erase x, although
+            nobody who wrote y saw x.
     """
 
     def __init__(
@@ -255,8 +260,8 @@ class HintStore:
         return not (self.by_target or self.doubtful) and (self.counted or self._had_none)
 
     def _is_absent(self, hint_key: bytes) -> bool:
-        """Whether a read of this hint can be saved: its row is cold, but the totals prove that it
-        does not exist."""
+        """Whether a read of the disk can be skipped for this hint: its row is not in memory, and
+        the totals prove that it does not exist."""
         target, key = row_keys.split_hint_row(hint_key)
         stats = self.by_target.get(target)
         partition = row_keys.partition_of(key)
@@ -381,11 +386,13 @@ class HintStore:
         """Add the hints of these keys and their ``new`` records to the totals, and return their
         rows. If ``bounded``, the result is ``None`` when there is no room, the member is departing,
         or an old hint that has to be merged is cold."""
-        # The totals are about to change, so the whole step cannot be repeated any more, and its
-        # cold reads have to wait for the disk. But ``_changes`` only reads, so it may still raise
-        # instead.
+        # Usually, a read of a cold row raises ``WouldBlock``, and the runtime repeats the whole
+        # step once the row is in memory. This step is about to change the totals, and a repetition
+        # would count its hints twice. So forbid that: its later reads wait for the disk instead.
         self._working_set.may_retry = False
         try:
+            # ``_changes`` changes nothing, so for its duration ``attempt`` lets cold rows raise
+            # again. The exception is caught here, and never reaches the runtime.
             changes = self._working_set.attempt(self._changes, target, keys, new, kind)
         except WouldBlock:
             if bounded:
@@ -394,7 +401,10 @@ class HintStore:
                 return None
             changes = self._changes(target, keys, new, kind)  # This read waits for the disk.
         # The bytes that the hints add. A replaced hint already has its key.
-        grown = sum(len(value) + (-len(old) if old else len(at)) for at, old, value in changes)
+        grown = sum(
+            len(value) - len(old) if old else len(hint_key) + len(value)
+            for hint_key, old, value in changes
+        )
         if bounded and self._is_departing():
             return None
         # At the limit, refuse the new hints. Old ones are never evicted to make room, because each
@@ -404,8 +414,8 @@ class HintStore:
             return None
         for hint_key, before, value in changes:
             if before is not None:
-                self._update_totals(hint_key, before, -1)
-            self._update_totals(hint_key, value, 1)
+                self._update_totals(hint_key, before, sign=-1)
+            self._update_totals(hint_key, value, sign=1)
         return [(hint_key, value) for hint_key, _, value in changes]
 
     def _changes(
@@ -535,15 +545,16 @@ class HintStore:
 
     def forget(self, rows: Sequence[tuple[bytes, bytes]], *, are_new: bool = False) -> list[Row]:
         """Rows that delete these hints, which their target has acknowledged. A hint that has
-        changed since it was sent stays, or the newer write would be lost. ``are_new``: they were
-        read in this step."""
-        same = [at for at, value in rows if are_new or self._read(at) == value]
+        changed since it was sent stays, or the newer write would be lost. ``are_new``: the hints
+        were read in this step, so none can have changed."""
+        unchanged = [at for at, value in rows if are_new or self._read(at) == value]
         values = dict(rows)
-        for hint_key in same:
-            self._update_totals(hint_key, values[hint_key], -1)
-            # A later version under this id would cover the hint, which is not here any more.
+        for hint_key in unchanged:
+            self._update_totals(hint_key, values[hint_key], sign=-1)
+            # Stop using this partition's actor id. A new write under it would supersede the
+            # delivered write, although its author never saw that value.
             self.actors.pop(partitions_of(hint_key)[0], None)
-        return [(hint_key, None) for hint_key in same]
+        return [(hint_key, None) for hint_key in unchanged]
 
     # --- counting ---------------------------------------------------------------------------------
 
@@ -612,12 +623,13 @@ class HintStore:
                     others = [row_keys.hint_row(it, hint.key) for it in owners[hint.partition]]
                     self._working_set.require([hint.key, *others])
                 self._cursor = hint_key + b"\x00"
-                self._update_totals(hint_key, value, 1)
+                self._update_totals(hint_key, value, sign=1)
                 if is_stray:
                     strays.append((hint_key, value))
                 yield hint_key, value
                 if is_stray:
-                    # These empty rows charge the page for the reassignment.
+                    # The reassignment will take time too. These empty rows charge the page's budget
+                    # for it. After a refused write, they end the page at once.
                     yield from [(hint_key, b"")] * (items if self.was_refused else STRAY_ITEMS)
 
         # The budget draws only the rows that it has time for, so only those are counted.

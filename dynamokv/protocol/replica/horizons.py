@@ -1,6 +1,10 @@
 """Collection watermarks: they say when a tombstone may be dropped, and keep the deleted value from
 coming back afterwards. All are times of the hybrid logical clock, and 0 means none.
 
+A tombstone keeps a late copy of the deleted value from returning, so dropping it after a fixed time
+is unsafe: a hint or a member that was down may be later still. Instead, the owners agree on a time
+below which they refuse every write that they do not know. This module keeps three such times:
+
 - The *write watermark* of a member: it has promised to create no write below this time.
 - The *horizon* of a partition: this member knows all writes below it that any owner knows, and no
   coordinator creates one any more. So an unknown version below it was deleted, and is refused.
@@ -17,8 +21,8 @@ late hint then brings the version of time 10, that is unknown and below 30, and 
 A member that loses data cannot reason like this, because the version may be one that it has lost.
 So it drops the horizon, and deletes the horizon's row before any other write.
 
-This module keeps the times, and ``repair/tombstone_gc/`` runs the rounds, which call ``promise``,
-``fence``, ``adopt`` and ``collect``.
+``repair/tombstone_gc/`` runs the rounds, which call ``promise``, ``fence``, ``adopt`` and
+``collect``.
 
 ::
 

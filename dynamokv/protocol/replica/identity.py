@@ -22,7 +22,8 @@ _CLEAN_AT = len(codec.encode([IDENTITY_VERSION, bytes(NODE_ID_BYTES), bytes(ACTO
 """The offset of ``clean`` in the row."""
 
 _OVERFLOW = re.compile(rb"[\xf4\xf5]\xc2(\x49.{9}|\x4a.{10})", re.DOTALL)
-"""A flag, and a CBOR bignum: the ceiling that releases up to 0.5.0 stored at a date after 2527."""
+"""The end of a row whose ceiling does not fit into 64 bits: the flag ``clean``, and a CBOR bignum.
+Releases up to 0.5.0 stored that if the wall clock showed a date after 2527."""
 
 FALLBACK_PREFIX = b"\xff\xfb"
 """Begins the actor ids under which a fallback member creates versions of keys that it does not own.

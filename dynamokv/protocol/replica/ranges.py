@@ -85,12 +85,10 @@ def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) 
                     doubtful.append(sort_key + digest(record).to_bytes(DIGEST_BYTES))
                 elif is_atomic:
                     found.append(sort_key)
-                # An ordinary item is listed if a value outlives the coordinator's time,
-                # ``wall_ms``.
+                # An ordinary item is listed if it has a value at the coordinator's time.
                 elif not is_passing(record) or last_expiry_ms(record) > wanted.wall_ms:
                     found.append(sort_key)
-                    # This byte of a record counts its versions.
-                    if record[VERSION_COUNT] > ONE_VERSION:
+                    if record[VERSION_COUNT] > ONE_VERSION:  # It has siblings.
                         doubtful.append(sort_key)
             is_full = len(found) == wanted.limit or not rows_left or bytes_left <= 0
             if is_full or monotonic() >= ends_at:

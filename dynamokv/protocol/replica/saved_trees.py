@@ -73,19 +73,21 @@ SPACE_BYTES_MIN: Final = 256 * MiB
 """In less space, the trees and their journal would take over a tenth of it."""
 
 STEP_BYTES: Final = 1 * MiB
-"""Trees that a running member saves in one batch. They are encoded in a few milliseconds."""
+"""The bytes of trees that a running member saves in one batch. They are encoded in a few
+milliseconds."""
 
 STOP_BYTES: Final = 4 * MiB
-"""Trees that a clean stop saves in one batch. A store with little space gets only one such."""
+"""The same for a clean stop. A store with little space gets only one such batch."""
 
 SEARCH_UPKEEPS: Final = 5
 """Upkeeps, of a second each, between two searches for large trees that are not saved."""
 
 REFUSED_UPKEEPS: Final = 60
-"""The same after a refused batch, because saving would burden a disk that is nearly full."""
+"""Upkeeps until the next search after a refused batch. It is long, because saving would burden a
+disk that is nearly full."""
 
-_VERSION: Final = b"\4"
-_WITH_JOURNAL: Final = (b"\3", _VERSION)
+_VERSION: Final = b"\4"  # the format that is written
+_WITH_JOURNAL: Final = (b"\3", _VERSION)  # the formats that have a journal
 _GENERATION_BYTES: Final = 8
 _PREFIX_BYTES: Final = len(_VERSION) + _GENERATION_BYTES
 _HEADER_BYTES: Final = _PREFIX_BYTES + POSITION_BYTES
@@ -129,8 +131,8 @@ class SavedTrees:
         self._is_loaded = False
         self._was_refused = False
         self._is_stopping = False
-        # That of the present generation, if there is one. Its ``prefix`` is the version and the
-        # generation, and its positions count the bytes logged.
+        # The journal of the present generation, if there is one. Its ``prefix`` is the version and
+        # the generation, and its positions count the bytes logged.
         self._journal: TreeJournal | None = None
         # For each saved tree: whether its changes are logged.
         self._saved: dict[int, bool] = {}
@@ -140,10 +142,10 @@ class SavedTrees:
         self._wanted: list[int] = []
         # The trees that the clean stop has saved.
         self._saved_by_stop: set[int] = set()
-        # The bytes logged, times the number of saved trees. Each ``JOURNAL_BYTES`` of this credit
-        # pay for saving one tree again.
+        # The bytes logged, times the number of saved trees. For each ``JOURNAL_BYTES`` of this
+        # credit, one tree is saved again. So all are saved while the journal grows by that much.
         self._credit = 0
-        self._pause = 0  # the upkeeps until the next search
+        self._pause = 0  # the number of upkeeps until the next search for unsaved trees
         self._stored_bytes = 0  # the size of the store at the last search
         # Rows that a start would wrongly trust. The next batch deletes the ``_obsolete`` ones. The
         # last batch had those in ``_deleting``, which become obsolete again if it is refused.

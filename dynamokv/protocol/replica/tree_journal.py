@@ -128,14 +128,16 @@ def _page_key(end: int) -> bytes:
 def _decode(data: bytes, position: int) -> Iterator[LoggedChange]:
     at = 0
     size = len(data)
-    while (key := at + CHANGE_HEADER.size) <= size:
+    while (key_at := at + CHANGE_HEADER.size) <= size:
         key_bytes, old_bytes, new_bytes = CHANGE_HEADER.unpack_from(data, at)
-        old = key + key_bytes
-        new = old + old_bytes
-        end = new + new_bytes
+        old_at = key_at + key_bytes
+        new_at = old_at + old_bytes
+        end = new_at + new_bytes
         if end > size:
             break
-        yield position + at, data[key:old], data[old:new] or None, data[new:end] or None
+        old_head = data[old_at:new_at] or None
+        new_head = data[new_at:end] or None
+        yield position + at, data[key_at:old_at], old_head, new_head
         at = end
     if at != size:
         raise ValueError("a row of the journal of the Merkle trees ends inside a change")
