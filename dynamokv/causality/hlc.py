@@ -1,9 +1,13 @@
 """Hybrid logical clock (HLC): an unsigned 64-bit time with 44 bits of milliseconds since 1970 and a
 20-bit counter.
 
-It follows the wall clock, never goes back, and exceeds every time that it has observed. So it
-orders causally related events, and makes times of different machines comparable (Kulkarni et al.
-2014). It must not read a clock: the caller passes the wall time.
+Wall clocks of different machines disagree, and may be set back, so a later write could get an
+earlier time. A plain counter orders writes correctly, but says nothing about their age, which
+tombstone collection needs.
+
+A hybrid clock follows the wall clock, never goes back, and exceeds every time that it has observed.
+So it orders causally related events, and makes times of different machines comparable (Kulkarni et
+al. 2014). It must not read a clock: the caller passes the wall time.
 
 Rules:
     - ``tick`` returns a time above all earlier results and all observed times. Otherwise a new
@@ -38,6 +42,16 @@ def wall_ms_of(time: int) -> int:
 
 
 class HybridClock:
+    """The clock of one member.
+
+    Attributes:
+        last: the latest time that it has returned or observed.
+        ceiling: an upper bound of the clock that is stored on disk, where it resumes after a
+            restart.
+        needs_ceiling: the wall clock has passed ``ceiling``, so a higher one has to be stored.
+        drift_max_ms: how far ahead of the wall clock an observed time may be.
+    """
+
     __slots__ = ("ceiling", "drift_max_ms", "last", "needs_ceiling", "reached_ms")
 
     def __init__(self, *, last: int, drift_max_ms: int) -> None:

@@ -1,16 +1,22 @@
 """Version vectors with dots (dotted version vectors): they decide which versions of a key are
 siblings, and which are replaced.
 
-A *dot* (actor, time) identifies one write forever. A *context* is a version vector: it maps each
-actor to the time up to which all its writes to this key are known. The state of a key consists of
-the versions that no later write has replaced, and a context of all writes ever seen.
+With a plain version vector for each version, two concurrent writes through the same coordinator
+would look ordered, and the later would replace the earlier unseen. So each version keeps its own
+identity apart from the vector.
+
+An *actor* is the id under which a member coordinates writes. A *dot* (actor, time) identifies one
+write forever. A *context* is a version vector: it maps each actor to the time up to which all its
+writes to this key are known. The state of a key consists of the versions that no later write has
+replaced, and a context of all writes ever seen.
 
 Each crash and each new host brings a new actor. So that a context does not grow with them, it may
 have a *floor*: a time up to which it knows the key's writes of all actors. Entries at or below the
 floor say nothing more, and are pruned.
 
-An actor's entry cannot cover one write without the earlier ones, which may be siblings. A *dot
-entry* does that: its actor is derived from the dot, and writes nothing.
+The entry {a: 7} covers the write (a, 7), but also (a, 5), which may be a sibling that has to stay.
+To cover one write alone, a context gets a *dot entry*: an entry under a made-up actor, which is
+derived from the dot and never writes.
 
 Rules:
     - If the context of one state covers a dot, but the state lacks that version, the version was
@@ -28,8 +34,8 @@ Rules:
     - Versions are sorted by dot, so that equal states have equal encodings.
     - A context is never cut by count or age, because replaced versions would return as siblings.
       Only an owner that is known to hold all writes up to a time may raise the floor to it.
-    - The actor of a version keeps its entry, also below the floor. So the clients of releases that
-      know no floor still accept the record.
+    - The actor of a version keeps its entry, also below the floor. The encoding of records requires
+      that, and refuses a version that only the floor covers.
 
 Sources: Preguica, Baquero, Almeida, Fonte, Goncalves, "Dotted Version Vectors" (arXiv 1011.5808).
 """
@@ -73,8 +79,8 @@ class Version(NamedTuple):
         return not self.tombstone and (self.expires_ms == 0 or wall_ms < self.expires_ms)
 
     def lasting(self, other: Version) -> Version:
-        """The one of two copies of this write that expires later; of equal ones, that which an
-        eviction has turned into a tombstone."""
+        """Of two copies of this write, the one that expires later. If they expire at the same time,
+        and an eviction has turned one into a tombstone, that one."""
         if self.expires_ms == other.expires_ms:
             return other if other.tombstone else self
         if self.expires_ms == 0 or 0 < other.expires_ms < self.expires_ms:
@@ -109,7 +115,7 @@ def covers(context: Context, dot: Dot) -> bool:
     """Whether a context knows this write: by its actor's entry, the floor, or a dot entry."""
     if context.get(dot.actor, 0) >= dot.time or context.get(FLOOR, 0) >= dot.time:
         return True
-    # The first test spares nearly all calls the hash.
+    # The first test is quick, and saves nearly all calls from computing the dot entry's hash.
     return dot.time in context.values() and dot_entry(dot).items() <= context.items()
 
 

@@ -16,10 +16,12 @@ is stored separately: a context that covered it would also cover every earlier w
 actor.
 
 A restore or an import copies siblings that a ring has held already, so its token says that
-``sibling_cap`` does not apply. Members before feature level 20 refuse that token.
+``sibling_cap`` does not apply.
 
 A rewrite stores a value again in another form, so its token asks for a version that is older than
-any concurrent write. Members of 0.9.0 refuse that token.
+any concurrent write.
+
+Members below feature level 20 refuse the tokens of copies and of rewrites.
 
 The members share the key of the checksum. It is part of the topology record, and never sent to
 clients.
@@ -36,7 +38,8 @@ from dynamokv.types import ACTOR_BYTES, Actor
 
 READ_TOKEN = b"\x01"
 WRITE_TOKEN = b"\x02"
-# No single flipped bit makes one of these a token of another kind.
+# The next two numbers differ from the others in at least two bits, so that one flipped bit does not
+# change a token's kind.
 COPY_TOKEN = b"\x07"
 REWRITE_TOKEN = b"\x04"
 SEAL_BYTES = 8

@@ -1,10 +1,12 @@
 """Counters that merge (a PN-counter with observed resets), as the siblings of an ordinary record.
 
-Each sibling is one of three *parts*, whose bytes are in ``docs/formats/counters.md``:
+If a counter were one stored number, one of two concurrent increments would replace the other. So
+each *actor* (a member's id in vector clocks) writes only a sibling of its own. Each sibling is one
+of three *parts*, whose bytes are in ``docs/formats/counters.md``:
 
-- A *share* is the running total of one actor, which alone replaces it. So concurrent increments
-  are siblings, and a read adds them up. A share that has not grown for ``rest_ms`` is *closed* for
-  ever, and its actor opens a new one.
+- A *share* is the running total of one actor, which alone replaces it. So concurrent increments are
+  siblings, and a read adds them up. A share that has not changed for ``rest_ms`` milliseconds is
+  *closed*: it never changes again, and its actor opens a new one.
 - A *base* keeps the record short. An owner *folds* all shares that had closed before some time, its
   *cut*, into their sum, which replaces them.
 - A *reset* replaces all that it has seen, and notes the last total of each actor as an *offset*.
@@ -57,6 +59,7 @@ ASSIGN = b"="
 value is that count, and then a reset with the offsets of what was read."""
 
 CHANGES: Final = {INCREMENT: "incr", DELETE: "delete", ASSIGN: "reset"}
+"""The first bytes of the contexts that make a put change a counter, each with its call's name."""
 
 
 def is_counter_row(key: bytes) -> bool:
@@ -190,18 +193,19 @@ class CounterParts:
 
     def sums(self, shares: Iterable[Version]) -> dict[int, int]:
         """By expiry, the sum of these shares and of the base that counts."""
-        by_cut = sorted((base, it.expires_ms) for it, base in self.bases.items())
+        by_cut = sorted((base, version.expires_ms) for version, base in self.bases.items())
         # For each expiry, the base with the latest cut comes last, and so stays in the dict.
         sums = {expires_ms: base.total for base, expires_ms in by_cut if base.cut >= self.cut}
-        for it in shares:
-            amount = self.shares[it].total - self.offset_of(it)
-            sums[it.expires_ms] = sums.get(it.expires_ms, 0) + amount
+        for share in shares:
+            amount = self.shares[share].total - self.offset_of(share)
+            sums[share.expires_ms] = sums.get(share.expires_ms, 0) + amount
         return sums
 
     def count(self, wall_ms: int) -> Count | None:
         """The count at this time; ``None`` if the counter is missing, deleted or expired."""
         # The sums that have not expired, by their expiry, of which 0 means never.
-        live = {end: it for end, it in self.sums(self.shares).items() if not 0 < end <= wall_ms}
+        sums = self.sums(self.shares).items()
+        live = {expires_ms: total for expires_ms, total in sums if not 0 < expires_ms <= wall_ms}
         return Count(sum(live.values()), 0 if 0 in live else max(live)) if live else None
 
 
@@ -240,8 +244,12 @@ def _outline(record: bytes) -> list[tuple[Actor, int, int]]:
 
 
 def with_raised_share(held: bytes, actor: Actor, time: int, amount: bytes, wall_ms: int) -> bytes:
-    """The record after the usual increment, without decoding it: the actor's last write is an open
-    share, whose expiry all shares and bases have. Empty in any other case."""
+    """Add an encoded ``amount`` to the actor's share in the record ``held``, and give the share
+    this ``time``, without decoding the record.
+
+    That works only for the usual increment: the actor's last write is an open share, and all shares
+    and bases have the same expiry, which has not passed. In any other case the result is empty.
+    """
     # ``at`` is where the values begin. They follow each other in the order of ``heads``.
     at, heads = records.version_heads(held)
     start = 0  # where the actor's share begins in the record

@@ -1,8 +1,9 @@
 """Tombstone garbage collection, rules for single records: which versions are refused below a
 horizon, and when a record can be deleted.
 
-The *horizon* of a partition is a hybrid time. Every owner of the partition knows all writes below
-it, and no coordinator creates one any more.
+Once a tombstone is gone, a late copy of the deleted value looks like a new write. So tombstones are
+collected only below the *horizon* of their partition, a time of the hybrid clock. Every owner of
+the partition knows all writes below it, and no coordinator creates one any more.
 
 Rules:
     - The functions depend only on the record and the horizon, not on a clock. So all owners decide
@@ -26,7 +27,8 @@ def unknown_below(incoming: bytes, ours: Context, horizon: int) -> bool:
 
 
 def admit(incoming: bytes, ours: Context, horizon: int) -> bytes:
-    """The part of an incoming record that an owner may merge, if it knows ``ours`` of the key.
+    """The part of an incoming record that an owner may merge. ``ours`` is the owner's own context
+    of the key.
 
     Returns the same object if that is all of it, and ``records.ABSENT`` if it is nothing.
 
@@ -44,9 +46,14 @@ def admit(incoming: bytes, ours: Context, horizon: int) -> bytes:
 
 
 def part_below(record: bytes | None, time: int) -> bytes:
-    """All that a horizon at this time depends on, as a record without values: the versions below
-    the time, and the context up to it. Further writes of the actors that have written the key
-    since that time leave it as it is, unless they replace such a version."""
+    """The part of a record on which the owners have to agree before they adopt a horizon at this
+    time. It is a record without values: the versions below the time, and the context with each
+    entry lowered to the time.
+
+    Owners compare this part while writes go on. For example, with the time 10, the contexts ``{a:
+    12}`` and ``{a: 15}`` both become ``{a: 10}``. So an owner that has the write (a, 15) still
+    agrees with one that lacks it, unless that write has replaced a version below 10.
+    """
     if not record:
         return records.ABSENT
     context = {actor: min(known, time) for actor, known in records.context_of(record).items()}
@@ -57,9 +64,8 @@ def gains_below(earlier: bytes | None, later: bytes | None, time: int) -> bool:
     """Whether the later record of a key has a version below this time that the earlier one lacked,
     or that had expired by this time and has another expiry now. Their heads are enough.
 
-    An eviction, which turns a version into a tombstone with the same dot, is no gain: it does not
-    make a record collectable below a time under which the members have promised to make no more
-    writes.
+    An eviction turns a version into a tombstone with the same dot. That does not count: it makes no
+    record collectable below a time under which the members have promised to make no more writes.
     """
     before = set(_versions_below(earlier, time))
     dots = {it.dot for it in before}

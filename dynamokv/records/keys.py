@@ -10,7 +10,7 @@ So each partition is one contiguous key range in the store. Partitions from 0x80
 The last of these prefixes hold the node's own rows, which are never sent under these keys::
 
     image    = 0xFFF9 | id of a snapshot, 8 bytes | row
-    ballot     = 0xFFFA | partition u16
+    ballot   = 0xFFFA | partition u16
     copy     = 0xFFFB | partition u16
     horizon  = 0xFFFC | partition u16                       0xFFFF: the write watermark
     tree     = 0xFFFD | partition u16                       from 0x8000: their seal and journal
@@ -87,9 +87,9 @@ FORMER_SEEDS_ROW: Final = b"\xff\xff\x00former seeds"
 LAST_ADDRESS_ROW: Final = b"\xff\xff\x00last address"
 """The address that this member had before it was removed."""
 HANDED_OVER_ROW: Final = b"\xff\xff\x00handed over"
-"""Present if its leave has completed with no hints left."""
+"""Present if this member's leave has completed with no hints left."""
 HAS_OWNED_ROW: Final = b"\xff\xff\x00has owned"
-"""Present once it has lost all its partitions, so that it does not start as a newcomer."""
+"""Present once this member has lost all its partitions, so that it does not start as a newcomer."""
 ABANDONED_ROW: Final = b"\xff\xff\x00abandoned"
 """Present from the command ``abandon`` until all indexes and feeds are marked as outdated."""
 ABANDONED_WRITES: Final = "writes"
@@ -103,7 +103,8 @@ END_OF_DATA: Final = b"\x80\x00\x00"
 # Module constants, because they are used for every key of every message.
 _BUCKET_MAX: Final = limits.BUCKET_NAME_BYTES_MAX
 _KEY_MAX: Final = limits.KEY_BYTES_MAX
-_ATOMIC: Final = 128
+_ATOMIC: Final = 128  # is added to the first byte of an atomic key's name
+_ORDINARY: Final = 0
 
 LEASE_BUCKET: Final = "dynamokv.locks"
 """The atomic bucket of all locks and elections."""
@@ -136,21 +137,21 @@ value."""
 _BARRIERS: Final = bytes((len(BARRIER_BUCKET),)) + BARRIER_BUCKET
 
 
-def _lengths(before: int, *kinds: int) -> list[range]:
-    """For each first byte of a name, the valid lengths of the name with ``before`` more bytes.
-    ``kinds`` are what that byte may add to the bucket's length: 0, or ``_ATOMIC``."""
+def _lengths(*kinds: int, prefix_bytes: int = 0) -> list[range]:
+    """A table for quick validation: by the first byte of a name, the valid lengths of that name and
+    a prefix. The first byte is the bucket's length plus one of ``kinds``."""
     lengths = [range(0)] * 256
     for kind in kinds:
-        for bucket in range(_BUCKET_MAX + 1):
-            shortest = before + 1 + bucket + 1
-            lengths[kind + bucket] = range(shortest, shortest + _KEY_MAX)
+        for bucket_bytes in range(_BUCKET_MAX + 1):
+            shortest = prefix_bytes + 1 + bucket_bytes + 1  # with the first byte, and a key of one
+            lengths[kind + bucket_bytes] = range(shortest, shortest + _KEY_MAX)
     return lengths
 
 
-_NAME_LENGTHS: Final = _lengths(0, 0)
-_ATOMIC_NAME_LENGTHS: Final = _lengths(0, _ATOMIC)
-_ROW_LENGTHS: Final = _lengths(ROW_PREFIX_BYTES, 0, _ATOMIC)
-_ATOMIC_ROW_LENGTHS: Final = _lengths(ROW_PREFIX_BYTES, _ATOMIC)
+_NAME_LENGTHS: Final = _lengths(_ORDINARY)
+_ATOMIC_NAME_LENGTHS: Final = _lengths(_ATOMIC)
+_ROW_LENGTHS: Final = _lengths(_ORDINARY, _ATOMIC, prefix_bytes=ROW_PREFIX_BYTES)
+_ATOMIC_ROW_LENGTHS: Final = _lengths(_ATOMIC, prefix_bytes=ROW_PREFIX_BYTES)
 
 
 def name_of(bucket: bytes, key: bytes) -> bytes:

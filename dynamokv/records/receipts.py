@@ -1,11 +1,15 @@
-"""What a delete leaves behind, and a full member therefore has to take: receipts and records.
+"""Recognises the rows that a delete adds, so that a full member can accept them.
+
+A full member refuses writes that add data, and accepts deletes, so that the application can make
+room. But two features add a row even for a delete.
 
 A write with a ``request`` id leaves a receipt (``api/transactions/request_receipts.py``), which is
 new data. Without it, the repeat of a delete could remove a value that was written in between. So
 the receipt of a delete counts like its tombstone: it is small, and is gone after ten minutes.
 
 In a bucket with a feed, a delete leaves a record with the old value (``api/feeds/records.py``). A
-full ring could not be emptied without it. It takes the room of that value until it is delivered.
+full ring could not be emptied without it. The record takes the room of the deleted value until the
+feed has delivered it.
 """
 
 from __future__ import annotations
@@ -14,15 +18,17 @@ from typing import Final
 
 from dynamokv.records.keys import is_feed_row, is_receipt_row
 
-_OF_DELETE: Final = b"\0\x84"
-"""Begins the content: a value, which is a CBOR list of four. Other receipts have three items."""
+_RECEIPT_OF_DELETE: Final = b"\0\x84"
+"""Begins the receipt of a delete: the byte for a plain value, and then a CBOR list of four items.
+Other receipts have three items."""
 
 _RECORD_OF_DELETES: Final = b"\0\x83"
-"""The same for a key of a feed's record: a list of three. Those of other records have two items."""
+"""Begins a key of a feed's record of deletes: a list of three items. Those of other records have
+two items."""
 
 
 def is_left_by_delete(key: bytes, content: bytes) -> bool:
     """Whether this content of the row with this key is the receipt or record of a delete."""
     if is_feed_row(key):
         return content.startswith(_RECORD_OF_DELETES)
-    return content.startswith(_OF_DELETE) and is_receipt_row(key)
+    return content.startswith(_RECEIPT_OF_DELETE) and is_receipt_row(key)

@@ -10,9 +10,10 @@ usually has the time at which the request began), so that a retry is applied onl
               | requests u8 | requests x (token 16 bytes | version u64 | number i64)
               | content
 
-With each token go the version that its request made, and a *number*: the result of an increment,
-which a retry returns again. Ballots compare as bytes. ``content`` is a byte for its kind and then
-the value, or nothing if the key has none.
+The list is bounded, so old requests are *crowded out* of it. ``crowded_ms`` is the latest time at
+which such a request began. With each token go the version that its request made, and a *number*:
+the result of an increment, which a retry returns again. Ballots compare as bytes. ``content`` is a
+byte for its kind and then the value, or nothing if the key has none.
 """
 
 from __future__ import annotations
@@ -82,7 +83,8 @@ class Register(NamedTuple):
         return any(made == version for _, made, _ in _APPLIED.iter_unpack(self.applied))
 
     def highest_version(self) -> int:
-        """That of the value, or of a later hold that has left the value as it was."""
+        """The version of the value, or a later one that a transaction has made when it held the key
+        and left the value unchanged."""
         return max([self.version, *(made for _, made, _ in _APPLIED.iter_unpack(self.applied))])
 
     def youngest_ms(self) -> int:
@@ -97,16 +99,17 @@ class Register(NamedTuple):
         dropped if their versions are below ``oldest``, or so that at most ``most`` remain."""
         applied = self.applied
         crowded_ms = self.crowded_ms
-        for first, made, _ in _APPLIED.iter_unpack(applied):
+        for earliest_token, made, _ in _APPLIED.iter_unpack(applied):
             if made >= oldest and len(applied) < most * _APPLIED_BYTES:
                 break
             applied = applied[_APPLIED_BYTES:]
-            crowded_ms = max(crowded_ms, _began_ms(first, made))
+            crowded_ms = max(crowded_ms, _began_ms(earliest_token, made))
         return crowded_ms, applied + _APPLIED.pack(token, version, number)
 
 
 def _began_ms(token: bytes, version: int) -> int:
-    """When a remembered request began. One without a date began before it made its version."""
+    """When a remembered request began. If its token has no date, the time of the version that it
+    made is an upper bound."""
     return date_of(token) or wall_ms_of(version)
 
 

@@ -16,8 +16,8 @@ SET_HEADER: Final = bytes.fromhex("db5e7c41d2a9306b03")
 """Begins a set of ``kv.sets``. It is a random CBOR tag, which no other value has."""
 
 SHAPE, SMALL_SHAPE = slice(2, 6), b"\0\1\0\x09"
-"""``record[SHAPE] <= SMALL_SHAPE`` says that it has one version and at most 9 actors. Its first
-``ROW_HEAD_BYTES`` then include the header of a set. Every put asks, so it is no function."""
+"""``record[SHAPE] <= SMALL_SHAPE`` says that a record has one version and at most 9 actors. Its
+first ``ROW_HEAD_BYTES`` then include the header of a set. Every put asks, so it is no function."""
 
 _NEW_ADD: Final = re.compile(rb"\x84\x48.{8}\x40\x00", re.DOTALL)
 """The CBOR that begins an add which this write makes: a list of four (0x84), an id of 8 bytes
@@ -31,8 +31,9 @@ def is_removal(value: bytes) -> bool:
 
 
 def has_set(record: bytes, wall_ms: int) -> bool:
-    """Whether a version is a set that has not expired, as an emptied one has. For the head of a
-    record, it is also True if a value that is cut off may be such a set."""
+    """Whether a version of the record is a set that has not expired. An emptied set is stored as
+    expired, and so does not count. For the head of a record, it is also True if a value that is cut
+    off may be such a set."""
     at, versions = records.version_heads(record)
     for *_, expires_ms, length in versions:
         is_alive = not 0 < expires_ms <= wall_ms

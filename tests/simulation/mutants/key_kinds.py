@@ -145,7 +145,7 @@ KEY_KINDS: Final = (
     ),
     Mutant(
         "a share brings back what was reset",
-        Edit("dynamokv.records.counters:CounterParts.sums", " - self.offset_of(it)", ""),
+        Edit("dynamokv.records.counters:CounterParts.sums", " - self.offset_of(share)", ""),
         "ordered",
     ),
 )
