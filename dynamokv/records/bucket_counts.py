@@ -1,12 +1,14 @@
 """Row counts for each bucket of one partition, so that a count or a listing need not scan it.
 
 A bucket has up to three *groups* of rows, each named by the prefix that its names share: the items
-of its ordered buckets, its counters, and its other keys. A group's *tally* is one number, the sum
-of its rows' weights modulo 2^128. It has four fields of 32 bits, from the highest::
+of its ordered buckets, its counters, and its other keys. Each write has to update four sums for its
+group. To do that in one addition, they are packed into one number, the group's *tally*: the sum of
+its rows' weights modulo 2^128. It has four fields of 32 bits, from the highest::
 
     sum of the hashes of the live keys | live rows | uncertain rows | all rows
 
-``RowKind`` says which rows are live, and which are uncertain.
+A row is *live* if it has one version, which does not expire. It is *uncertain* if it is neither
+live nor a tombstone, for example because it expires. Only a read can tell whether its key exists.
 
 Rules:
     - A tally depends only on the rows, so changes may be added in any order.
@@ -28,7 +30,8 @@ from dynamokv.records.keys import ROW_PREFIX_BYTES, bucket_prefix, row_key
 from dynamokv.records.record import DELETED, LIVE, NO_ROW, UNCERTAIN, RowKind
 
 GROUPS_MAX: Final = 256
-"""So many groups take about as much memory as the partition's Merkle tree, 25 KB."""
+"""The most groups of one partition that are counted. Their tallies take about as much memory as the
+partition's Merkle tree, 25 KB."""
 
 _MARKS: Final = ITEMS, COUNTERS
 _TALLY_BYTES: Final = 16
@@ -68,7 +71,8 @@ class BucketCounts:
     def replace(self, key: bytes, old: RowKind, new: RowKind) -> None:
         """Count the change of a row from the kind ``old`` to ``new``."""
         if old is not new:
-            key_hash = xxh32_intdigest(key) * ((new is LIVE) - (old is LIVE))
+            live_change = (new is LIVE) - (old is LIVE)  # 1, 0 or -1
+            key_hash = xxh32_intdigest(key) * live_change
             self._add(_group_of(key), (key_hash << _HASH_SHIFT) + _WEIGHTS[new] - _WEIGHTS[old])
 
     def add(self, other: BucketCounts) -> None:
@@ -77,7 +81,9 @@ class BucketCounts:
             self._add(group, tally)
         if other.is_partial:
             self.is_partial = True
-            self._tallies = {at: it for at, it in self._tallies.items() if at in other._tallies}
+            # A group that ``other`` has not counted may have rows there, so its tally is unknown.
+            tallies = self._tallies.items()
+            self._tallies = {group: tally for group, tally in tallies if group in other._tallies}
 
     def _add(self, group: bytes, change: int) -> None:
         tallies = self._tallies
@@ -93,8 +99,9 @@ class BucketCounts:
         return self.is_partial or not self._tallies.keys().isdisjoint(groups)
 
     def live(self, keys: bytes, items: bytes) -> int | None:
-        """The two highest fields of the sum of two groups, a bucket's keys and its items. None if
-        only a scan can tell which of them exist."""
+        """The number of live rows and the sum of their hashes, packed as the two highest fields of
+        a tally. They cover two groups: a bucket's ``keys`` and its ``items``. ``None`` if only a
+        scan can tell which keys exist."""
         tallies = self._tallies
         if self.is_partial and not (keys in tallies and items in tallies):
             return None
@@ -111,7 +118,9 @@ class BucketCounts:
     def encode(self) -> bytes:
         """``is_partial`` u8, and for each group: length of its name u8 | name | tally u128."""
         groups = sorted(self._tallies.items())
-        entries = [bytes((len(at),)) + at + it.to_bytes(_TALLY_BYTES) for at, it in groups]
+        entries = [
+            bytes((len(group),)) + group + tally.to_bytes(_TALLY_BYTES) for group, tally in groups
+        ]
         return bytes((self.is_partial,)) + b"".join(entries)
 
     @classmethod

@@ -120,8 +120,10 @@ def without_values(content: bytes) -> bytes:
 
 
 def grows_only_briefly(key: bytes, record: bytes) -> bool:
-    """Whether the room for a row returns by itself. That holds for an intent whose new value is no
-    longer than its old one, at its release, and for what a delete leaves behind."""
+    """Whether the space that this row adds is freed again without a delete, so that a full member
+    may accept it. That holds for an intent whose new value is no longer than its old one, because
+    its release drops one of the two. It also holds for the receipt or the feed record of a
+    delete."""
     with suppress(ValueError):
         register = latest(record) if is_atomic_row(key) else None
         if register and (intent := intent_in(register.content)):
@@ -131,16 +133,16 @@ def grows_only_briefly(key: bytes, record: bytes) -> bool:
     return False
 
 
-def _is_valid(it: WriteIntent) -> bool:
-    if (*map(type, it),) not in _FIELD_TYPES:
+def _is_valid(intent: WriteIntent) -> bool:
+    if (*map(type, intent),) not in _FIELD_TYPES:
         return False
-    # The union of their bits is negative or too large if any of the numbers is.
-    times = it.patience_ms | it.new_expires_ms | it.old_expires_ms | it.began_ms
-    return (
-        0 <= (times | it.new_version | it.catalog_version) <= U64_MAX
-        and is_atomic_name(it.primary)
-        and (
-            not it.others or all(type(name) is bytes and is_atomic_name(name) for name in it.others)
-        )
-        and not (it.new and it.new.startswith(INTENT))
-    )
+    # One test covers all numbers: the union of their bits is negative or too large if any one is.
+    bits = intent.patience_ms | intent.new_expires_ms | intent.old_expires_ms | intent.began_ms
+    bits |= intent.new_version | intent.catalog_version
+    if not (0 <= bits <= U64_MAX and is_atomic_name(intent.primary)):
+        return False
+    others = intent.others
+    if others and not all(type(name) is bytes and is_atomic_name(name) for name in others):
+        return False
+    is_nested = intent.new and intent.new.startswith(INTENT)
+    return not is_nested

@@ -264,6 +264,10 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     That is one new value or tombstone, by another actor than ``own``, written directly over
     ``held``: the result of ``encode_over`` or ``with_later_dot``. Such a record is valid, and is
     its own merge with ``held``. Returns its time; 0 for any other bytes, and for a long context.
+
+    For example, ``held`` has the context {a: 3, b: 5}. A version with the dot (b, 8) and the
+    context {a: 3, b: 8} is such a write. With {a: 4, b: 8} or {b: 8} it is not, and needs the
+    merge.
     """
     try:
         layout = _ONE_VALUE[record[5]]
@@ -288,6 +292,7 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     old = known[len(before) : len(known) - len(after)]
     if not found or len(before) % _ENTRY_BYTES or known != before + old + after:
         return 0
+    # ``old`` is the actor's earlier entry. Without one, the dot must be at its sorted place.
     if old:
         return time if len(old) == _ENTRY_BYTES and actor < old < dot else 0
     is_sorted = before[-_ENTRY_BYTES:] < actor and (not after or actor < after[:ACTOR_BYTES])
@@ -527,7 +532,7 @@ def adds_nothing(incoming: bytes, theirs: Context, head: bytes) -> bool:
     ours = context_of(head)
     if dominates(theirs, ours):
         return head_of(head) == head_of(incoming)
-    # A write that both have may differ in its expiry.
+    # A write that both have may differ in its expiry. The first two fields are a version's dot.
     by_dot = {it[:2]: it for it in version_heads(head)[1]}
     are_same = all(by_dot.get(it[:2], it) == it for it in version_heads(incoming)[1])
     return are_same and dominates(ours, theirs)
@@ -542,14 +547,18 @@ def without_values(record: bytes) -> bytes:
 
 
 def kind_and_digest(record: bytes | None) -> tuple[RowKind, int]:
-    """What the Merkle trees need of each row that is written. The head of a record is enough."""
+    """The ``RowKind`` and the ``digest`` of a record, in one call: the Merkle trees need both for
+    each row that is written. The head of a record is enough."""
     if not record:
         return (NO_ROW if record is None else DELETED), 0
     if record[2:5] != _SINGLE:
         return UNCERTAIN, digest(record)
     actors = record[5]
-    ending = record[_FLAGS_AND_EXPIRY[actors]]
-    kind = LIVE if ending == _LASTING else DELETED if ending[0] else UNCERTAIN
+    flags_and_expiry = record[_FLAGS_AND_EXPIRY[actors]]
+    if flags_and_expiry == _LASTING:
+        kind = LIVE
+    else:
+        kind = DELETED if flags_and_expiry[0] == TOMBSTONE else UNCERTAIN
     return kind, xxh3_64_intdigest(record[_HEADS[actors]]) or 1
 
 
@@ -610,16 +619,19 @@ def _may_differ_in_expiry(held: bytes, incoming: bytes) -> bool:
 
 
 def extended(record: bytes, wall_ms: int, expires_ms: int) -> bytes:
-    """The record whose values expire at this time at the earliest, but for those that have expired;
-    the same object if nothing changes. It has no new version."""
+    """Extend the expiry of each live value to at least ``expires_ms``, without a new version.
+    Values that have expired by ``wall_ms`` stay as they are. Returns the same object if nothing
+    changes."""
     if not record or _is_lasting(record):
         return record
     versions, context = decode(record)
     # ``lasting`` returns whichever of two copies of a version expires later.
     later = tuple(
         [
-            it.lasting(it._replace(expires_ms=expires_ms)) if it.alive(wall_ms) else it
-            for it in versions
+            version.lasting(version._replace(expires_ms=expires_ms))
+            if version.alive(wall_ms)
+            else version
+            for version in versions
         ]
     )
     return record if later == versions else encode(KeyState(later, context))

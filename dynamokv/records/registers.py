@@ -85,7 +85,8 @@ class Register(NamedTuple):
     def highest_version(self) -> int:
         """The version of the value, or a later one that a transaction has made when it held the key
         and left the value unchanged."""
-        return max([self.version, *(made for _, made, _ in _APPLIED.iter_unpack(self.applied))])
+        versions: list[int] = [made for _, made, _ in _APPLIED.iter_unpack(self.applied)]
+        return max([self.version, *versions])
 
     def youngest_ms(self) -> int:
         """No request that was applied to the key began later than this."""
