@@ -5,7 +5,8 @@ from __future__ import annotations
 from benchmarks.micro.samples import NEWER, PLAIN, Benchmark
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol.base.effects import Write
-from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree
+from dynamokv.protocol.replica.partition_tree import PartitionTree
+from dynamokv.protocol.replica.trees import MerkleTrees
 from dynamokv.records.keys import name_of, row_key
 from dynamokv.runtime.commits.commit_queue import CommitQueue, Job
 from dynamokv.storage.memory import MemoryEngine

@@ -7,9 +7,9 @@
 - ``health`` knows what is wrong with the copy, and ``eligibility`` which uses that rules out.
   ``doubt`` lists the partitions that may lack writes, and ``damage`` the unreadable ones.
 
-The other modules keep what ``repair/`` needs beside the records: Merkle ``trees``, the
-``hint_store``, and the ``horizons`` and ``expiry_index`` by which tombstones are collected.
-``saved_trees`` and the ``tree_journal`` keep the trees across restarts. ``custody`` says when data
-that has moved away may be deleted. ``background_task`` is the base class of tasks that walk the
-rows.
+The other modules keep what ``repair/`` needs beside the records: Merkle ``trees`` (a
+``partition_tree`` for each partition), the ``hint_store``, and the ``horizons`` and
+``expiry_index`` by which tombstones are collected. ``saved_trees`` and the ``tree_journal`` keep
+the trees across restarts. ``custody`` says when data that has moved away may be deleted.
+``background_task`` is the base class of tasks that walk the rows.
 """

@@ -44,8 +44,9 @@ from dynamokv.limits import MiB
 from dynamokv.merkle.tree import decode
 from dynamokv.ports import Bounded, Changes, Range, Reader, Rng, Row, WouldBlock
 from dynamokv.protocol.replica.expiry_index import UNKNOWN_ROWS, ExpiryIndex
+from dynamokv.protocol.replica.partition_tree import PartitionTree
 from dynamokv.protocol.replica.tree_journal import CHANGE_HEADER, POSITION_BYTES, TreeJournal
-from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree
+from dynamokv.protocol.replica.trees import MerkleTrees
 from dynamokv.records.bucket_counts import BucketCounts
 from dynamokv.records.keys import (
     END_OF_TREES,

@@ -10,7 +10,8 @@ import pytest
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol.replica import expiry_index
 from dynamokv.protocol.replica.expiry_index import UNKNOWN_ROWS, ExpiryIndex
-from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree
+from dynamokv.protocol.replica.partition_tree import PartitionTree
+from dynamokv.protocol.replica.trees import MerkleTrees
 from dynamokv.wire.messages.blocks import BlockSummary
 from tests.protocol.fakes import Store
 from tests.protocol.repair.tombstone_gc.collecting_members import NOW, X

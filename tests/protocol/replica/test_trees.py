@@ -12,7 +12,8 @@ from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.errors import CorruptionError
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.replica.trees import QUEUED_MAX, MerkleTrees, PartitionTree
+from dynamokv.protocol.replica.partition_tree import QUEUED_MAX, PartitionTree
+from dynamokv.protocol.replica.trees import MerkleTrees
 from dynamokv.records import keys as row_keys
 from dynamokv.records import record as records
 from dynamokv.records.keys import name_of, row_key

@@ -14,7 +14,7 @@ from unittest.mock import patch
 from dynamokv.merkle.tree import Tree
 from dynamokv.ports import StorageEngine
 from dynamokv.protocol.replica import saved_trees, tree_journal
-from dynamokv.protocol.replica.trees import PartitionTree
+from dynamokv.protocol.replica.partition_tree import PartitionTree
 from dynamokv.records import keys as row_keys
 from dynamokv.records.horizon_rules import collectable_at
 from dynamokv.testing.simulation.process import Process

@@ -12,7 +12,7 @@ from dynamokv.errors import CorruptionError
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.repair.anti_entropy.tree_builder import PASS_MS, POLL_SECONDS, TreeBuilder
-from dynamokv.protocol.replica.trees import PartitionTree
+from dynamokv.protocol.replica.partition_tree import PartitionTree
 from dynamokv.records.bucket_counts import BucketCounts
 from dynamokv.records.keys import name_of, row_key
 from tests.protocol.single_node import ELSE, NOW, SingleNode, of, record

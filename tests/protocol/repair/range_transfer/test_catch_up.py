@@ -5,7 +5,7 @@ import pytest
 from dynamokv.errors import CorruptionError
 from dynamokv.merkle.messages import CompareKeys
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.replica import trees
+from dynamokv.protocol.replica import partition_tree
 from dynamokv.records import record as records
 from dynamokv.wire.messages.blocks import ChangesFetched, FetchChanges
 from tests.protocol.repair.range_transfer.streaming import NAMES, Streaming, lost
@@ -76,7 +76,7 @@ def test_rows_that_bring_nothing_new_are_not_stored_again():
 
 @pytest.mark.slow
 def test_too_many_keys_are_not_noted(monkeypatch):
-    monkeypatch.setattr(trees, "WRITTEN_MAX", 4)
+    monkeypatch.setattr(partition_tree, "WRITTEN_MAX", 4)
     assert written_meanwhile().seen["new", CompareKeys]
 
 

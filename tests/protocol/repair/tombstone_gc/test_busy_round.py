@@ -11,7 +11,7 @@ from dynamokv.causality.hlc import time_at
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.repair.tombstone_gc import busy_round
-from dynamokv.protocol.replica import trees
+from dynamokv.protocol.replica import partition_tree
 from dynamokv.records.horizon_rules import part_below
 from dynamokv.records.keys import name_of, partition_of
 from dynamokv.records.record import ABSENT
@@ -127,7 +127,7 @@ def test_a_tombstone_goes_beside_a_key_that_is_never_equal(members: int) -> None
 
 def test_a_plain_round_follows_a_busy_one_that_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise bursts of more than a round can list would stop the collection."""
-    monkeypatch.setattr(trees, "NOTED_MAX", 0)
+    monkeypatch.setattr(partition_tree, "NOTED_MAX", 0)
     council = BusyCouncil()
     council.up_to_notes()
     assert not council.collects(1.2)
@@ -274,7 +274,7 @@ def test_a_tree_that_was_dropped_has_no_notes(at: int, rebuilt: bool) -> None:
 
 
 def test_a_block_of_a_stream_ends_the_notes() -> None:
-    tree = trees.PartitionTree(Tree(1))
+    tree = partition_tree.PartitionTree(Tree(1))
     tree.begin_notes()
     tree.take_block(BlockSummary(Tree(1).encode(), 0, 0, 0, False, b"\0"))
     assert tree.notes() is None
@@ -295,7 +295,7 @@ def test_a_busy_key_that_cannot_be_read_is_damage() -> None:
 
 
 def test_notes_of_too_many_keys_end(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(trees, "NOTED_MAX", 1)
+    monkeypatch.setattr(partition_tree, "NOTED_MAX", 1)
     council = BusyCouncil()
     council.up_to_notes()
     council.write(council.key, record(value(Y, LATE)), *council.owners)
