@@ -27,7 +27,7 @@ from xxhash import xxh32_intdigest
 
 from dynamokv.records.key_kinds import COUNTERS, ITEMS
 from dynamokv.records.keys import ROW_PREFIX_BYTES, bucket_prefix, row_key
-from dynamokv.records.record import DELETED, LIVE, NO_ROW, UNCERTAIN, RowKind
+from dynamokv.records.record import DELETED, LIVE, NO_ROW, UNCERTAIN, Existence
 
 GROUPS_MAX: Final = 256
 """The most groups of one partition that are counted. Their tallies take about as much memory as the
@@ -68,7 +68,7 @@ class BucketCounts:
         """Whether nothing is known of any group."""
         return self.is_partial and not self._tallies
 
-    def replace(self, key: bytes, old: RowKind, new: RowKind) -> None:
+    def replace(self, key: bytes, old: Existence, new: Existence) -> None:
         """Count the change of a row from the kind ``old`` to ``new``."""
         if old is not new:
             live_change = (new is LIVE) - (old is LIVE)  # 1, 0 or -1

@@ -127,7 +127,7 @@ SAME = b"="
 """In the answer to a digest read, it stands for a record that has the reader's digest."""
 
 
-class RowKind(IntEnum):
+class Existence(IntEnum):
     """What the head of a stored record says about the existence of its key."""
 
     NO_ROW = 0
@@ -140,7 +140,7 @@ class RowKind(IntEnum):
     can tell whether the key exists."""
 
 
-NO_ROW, LIVE, DELETED, UNCERTAIN = RowKind  # which are quicker to find than attributes
+NO_ROW, LIVE, DELETED, UNCERTAIN = Existence  # which are quicker to find than attributes
 
 
 def encode(state: KeyState) -> bytes:
@@ -546,8 +546,8 @@ def without_values(record: bytes) -> bytes:
     return encode(KeyState(tuple(versions_without_values(record)), context_of(record)))
 
 
-def kind_and_digest(record: bytes | None) -> tuple[RowKind, int]:
-    """The ``RowKind`` and the ``digest`` of a record, in one call: the Merkle trees need both for
+def kind_and_digest(record: bytes | None) -> tuple[Existence, int]:
+    """The ``Existence`` and the ``digest`` of a record, in one call: the Merkle trees need both for
     each row that is written. The head of a record is enough."""
     if not record:
         return (NO_ROW if record is None else DELETED), 0
