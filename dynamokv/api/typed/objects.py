@@ -4,8 +4,8 @@ An *object* is a model, a data class or a ``TypedDict``. Its *route* leads to it
 object around it, by field names and keys. All items of a list or set have the same route.
 
 Rule: a class knows the names and aliases of its fields, also of those that it does not store, and
-whatever its serializer adds. Any other stored field is *unknown*, and so is the rest of a dict
-from which an ``AliasPath`` reads only some fields.
+whatever its serializer adds. Any other stored field is *unknown*, and so is the rest of a dict or
+list from which an ``AliasPath`` reads only some parts.
 """
 
 from __future__ import annotations
@@ -13,7 +13,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Hashable, Iterator, Mapping
 from copy import deepcopy
-from typing import Any, Final, TypeAlias
+from functools import reduce
+from operator import getitem
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from pydantic import RootModel, Secret
 
@@ -28,6 +30,25 @@ Route: TypeAlias = tuple[Any, ...]
 IN_LIST: Final = object()
 IN_SET: Final = object()
 """The step of a route that leads to any item."""
+
+
+class _OwnField(NamedTuple):
+    """Stands for the value of the field with this name."""
+
+    name: str
+
+
+class SharedPart(NamedTuple):
+    """A stored dict or list, of which an ``AliasPath`` reads some parts.
+
+    Attributes:
+        rest: its other parts. A list keeps its positions, so there a part that is read has to stay,
+            and gets the new value of its field.
+        is_in_place: it is stored under the very name of that field, so a dict keeps such parts too.
+    """
+
+    rest: Any
+    is_in_place: bool
 
 
 class StoredObject:
@@ -55,6 +76,14 @@ class StoredObject:
     def is_item(self) -> bool:
         """Whether it is in a list or set, so that its route does not identify it."""
         return IN_LIST in self.route or IN_SET in self.route
+
+    def kept_by(self, new: StoredObject) -> dict[Any, Any]:
+        """The unknown fields, as they are to be stored with a new form of this object."""
+        return {
+            name: _filled(part.rest, new.plain) if type(part) is SharedPart else part
+            for name, part in self.unknown.items()
+            if name not in new.plain or (type(part) is SharedPart and part.is_in_place)
+        }
 
     def children(self) -> list[StoredObject]:
         """The objects directly within it."""
@@ -125,11 +154,11 @@ class StoredObject:
         made.route, made.position = route, len(group)
         group.append(made)
         names = declared.stored_names(value)
-        aliases = [path for paths in names.values() for path in paths]
-        made.unknown = _without([*([name] for name in (*fields, *plain)), *aliases], stored)
+        made.unknown = _unknown_in(stored, [*fields, *plain], names)
         for name, part in fields.items():
             if _may_hold_objects(plain.get(name)):
-                found = _first_at(names.get(name, [[name]]), stored)
+                path = _first_path(names.get(name, [[name]]), stored)
+                found = reduce(getitem, path, stored) if path else None
                 made.collect((name,), part, plain[name], found, declared.at(value, name))
 
 
@@ -150,29 +179,61 @@ def _padded(stored: Any, plain: Any) -> list[Any]:
     return found if len(found) == len(plain) else [None] * len(plain)
 
 
-def _without(paths: list[list[Any]], stored: dict[Any, Any]) -> dict[Any, Any]:
-    """The parts of a stored dict that none of these paths reads. A list is read as a whole."""
-    tails: dict[Any, list[list[Any]]] = {}
-    for name, *tail in paths:
-        tails.setdefault(name, []).append(tail)
-    rest = {}
+def _unknown_in(
+    stored: dict[Any, Any], own: list[Any], names: dict[str, list[list[Any]]]
+) -> dict[Any, Any]:
+    """The unknown fields of an object that has these ``own`` fields, and reads them from the paths
+    in ``names``."""
+    paths = [(name, path) for name, some in names.items() for path in some]
+    paths += [(name, [name]) for name in own]
+    unknown = {}
     for name, part in stored.items():
-        if name not in tails:
-            rest[name] = part
-        elif all(tails[name]) and type(part) is dict and (inner := _without(tails[name], part)):
-            rest[name] = inner
-    return rest
+        tails = [(field, path[1:]) for field, path in paths if path[0] == name]
+        first = _first_path(names.get(name, []), stored)
+        is_in_place = len(first) > 1 and first[0] == name  # the field is read from within itself
+        if is_in_place:
+            tails = [it for it in tails if it[1]]
+        rest, has_unknown = _unread(tails, part, is_in_place)
+        if has_unknown:
+            unknown[name] = SharedPart(rest, is_in_place) if tails else part
+    return unknown
 
 
-def _first_at(paths: list[list[Any]], stored: Any) -> Any:
-    """What a field has read: the stored part at the first of its paths that exists."""
+def _unread(paths: list[tuple[str, list[Any]]], stored: Any, is_in_place: bool) -> tuple[Any, bool]:
+    """``SharedPart.rest`` of a stored part, from which these fields read these paths, and whether
+    it has anything that none of them reads."""
+    if fields := [field for field, path in paths if not path]:
+        return _OwnField(fields[0]), False
+    if not paths or type(stored) not in (dict, list, tuple):
+        return stored, True
+    is_dict = type(stored) is dict
+    parts = {}
+    for step in stored if is_dict else range(len(stored)):
+        steps = (step,) if is_dict else (step, step - len(stored))
+        tails = [(field, path[1:]) for field, path in paths if path[0] in steps]
+        parts[step] = _unread(tails, stored[step], is_in_place)
+    has_unknown = any(it for _, it in parts.values())
+    if is_dict:
+        return {step: rest for step, (rest, it) in parts.items() if it or is_in_place}, has_unknown
+    return type(stored)(rest for rest, _ in parts.values()), has_unknown
+
+
+def _filled(rest: Any, plain: dict[Any, Any]) -> Any:
+    if type(rest) is _OwnField:
+        return plain.get(rest.name)
+    if type(rest) is dict:
+        return {step: _filled(part, plain) for step, part in rest.items()}
+    return type(rest)(_filled(it, plain) for it in rest) if type(rest) in (list, tuple) else rest
+
+
+def _first_path(paths: list[list[Any]], stored: Any) -> list[Any]:
+    """The path from which a field is read: the first that exists. Empty if none does."""
     for path in paths:
         with ignoring(LookupError, TypeError):
-            found = stored
-            for step in path:
-                found = found[step]
-            return found
-    return None
+            if not isinstance(reduce(getitem, path[:-1], stored), (str, bytes)):
+                reduce(getitem, path, stored)
+                return path
+    return []
 
 
 def _in_order_of(members: set[Any] | frozenset[Any], stored: list[Any]) -> list[Any]:

@@ -77,19 +77,21 @@ class KeptFields:
         found = defaultdict[Any, dict[StoredObject, list[Any]]](dict)
         for sibling in self.siblings:
             for new, old in _Pairing(self._kind, sibling, root).pairs(root, sibling):
-                for name in [it for it in old.unknown if it not in new.plain]:
-                    found[name].setdefault(new, []).append(old.unknown[name])
+                for name, part in old.kept_by(new).items():
+                    found[name].setdefault(new, []).append(part)
 
         def added(names: list[Any]) -> bool:
             """Add the fields with these names, unless the value would be read differently."""
             places = [(new.plain, name, it) for name in names for new, it in found[name].items()]
+            before = [dict(fields) for fields, _, _ in places]
             for fields, name, parts in places:
                 fields[name] = self._merger.merged(parts) if self._merger else parts[0]
             with ignoring(InvalidValue):
                 self._kind.check(value, deepcopy(plain))
                 return True
-            for fields, name, _ in places:
-                del fields[name]
+            for (fields, _, _), earlier in zip(places, before, strict=True):
+                fields.clear()
+                fields.update(earlier)
             return False
 
         if found and not added([*found]):

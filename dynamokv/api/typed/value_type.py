@@ -20,9 +20,10 @@ from collections.abc import Collection, Mapping
 from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from typing import Any, Final
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 from dynamokv.errors import InvalidValue, UsageError, repr_of
 from dynamokv.util.interrupts import ignoring, raise_interrupt
@@ -148,7 +149,7 @@ class ValueType:
             dumped = self._dump_in("python", value)
             outline = outline_of(dumped)
             return dumped if outline and outline.is_plain else _plain(dumped)
-        as_json = _revealed(value, self._dump_in("json", value))
+        as_json = _revealed(value, self._dump_in("json", value), keeps_zones=True)
         return _filled(self._dump_in("python", _without_sets_of_objects(value)), as_json)
 
     def _dump_in(self, mode: str, value: object) -> Any:
@@ -235,19 +236,23 @@ def _filled(dumped: Any, as_json: Any) -> Any:
     return as_json
 
 
-def _revealed(value: Any, dumped: Any) -> Any:
+def _revealed(value: Any, dumped: Any, *, keeps_zones: bool = False) -> Any:
     """The dump of a value in JSON's types, with its secrets in the place of pydantic's asterisks.
-    What an application's serializer has made of a secret stays."""
+    With ``keeps_zones``, a time with a ``ZoneInfo`` stays a time, because its text has only an
+    offset. What an application's serializer has made of either stays."""
+    within = partial(_revealed, keeps_zones=keeps_zones)
     if isinstance(value, SECRETS):
         return _json(value.get_secret_value()) if dumped in (str(value), _MASK) else dumped
+    if keeps_zones and isinstance(value, datetime) and isinstance(value.tzinfo, ZoneInfo):
+        return value if dumped == to_jsonable_python(value) else dumped
     if isinstance(value, RootModel):
-        return _revealed(value.root, dumped)
+        return within(value.root, dumped)
     if type(dumped) is dict and (fields := fields_of(value)) is not None:
-        return {name: _revealed(fields.get(name), part) for name, part in dumped.items()}
+        return {name: within(fields.get(name), part) for name, part in dumped.items()}
     if type(dumped) is dict and isinstance(value, Mapping) and len(value) == len(dumped):
-        return dict(zip(dumped, map(_revealed, value.values(), dumped.values()), strict=True))
+        return dict(zip(dumped, map(within, value.values(), dumped.values()), strict=True))
     if type(dumped) is list and isinstance(value, Collection) and len(value) == len(dumped):
-        return list(map(_revealed, value, dumped))
+        return list(map(within, value, dumped))
     return dumped
 
 

@@ -5,6 +5,7 @@ import traceback
 from collections import deque
 from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, datetime, time, timedelta, timezone
+from decimal import Decimal
 from functools import cached_property
 from json import dumps, loads
 from types import SimpleNamespace
@@ -25,6 +26,14 @@ T = TypeVar("T")
 
 TOKEN = "sk-hunter2"
 BERLIN = datetime(2027, 3, 22, 9, tzinfo=ZoneInfo("Europe/Berlin"))
+
+
+@dataclass(frozen=True)
+class Booking:
+    at: datetime
+    price: Decimal
+
+
 JSON = SimpleNamespace(dumps=lambda value: dumps(value).encode(), loads=loads)
 
 
@@ -94,6 +103,7 @@ def test_a_value_that_would_lose_a_part_is_refused(node, key, kind, value, probl
         (dict[datetime, int], {BERLIN: 1}),
         (Secret[datetime], Secret(BERLIN)),
         (datetime, BERLIN.astimezone(ZoneInfo("UTC"))),
+        (set[Booking], {Booking(BERLIN, Decimal("-0.0")), Booking(BERLIN, Decimal(1))}),
         (datetime, BERLIN.astimezone(timezone(timedelta(hours=2)))),
         (tuple[datetime, ZoneInfo], (BERLIN.astimezone(UTC), BERLIN.tzinfo)),
         (Entity, entity(cached=1, _private=2)),

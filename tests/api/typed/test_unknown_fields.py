@@ -282,6 +282,18 @@ def same(value):
     return value
 
 
+class Listed(BaseModel):
+    first: str = Field(
+        validation_alias=AliasChoices(
+            AliasPath("names", 0), AliasPath("people", -1, "name"), AliasPath("first", "text")
+        )
+    )
+
+
+def to_bob(value):
+    return value.model_copy(update={"first": "Bob"})
+
+
 X = {"extra": 1}
 KINDS = [
     (Prefs, {"theme": "dark"} | X, lambda it: {}, X),
@@ -317,6 +329,11 @@ KINDS = [
         same,
         {"city": "Oslo", "home": {"address": X}},
     ),
+    (Listed, {"names": ["Ann", "Lee"]}, to_bob, {"first": "Bob", "names": ["Bob", "Lee"]}),
+    (Listed, {"people": [X, {"name": "Ann"} | X]}, to_bob, {"first": "Bob", "people": [X, X]}),
+    (Listed, {"people": [{"name": "Ann"}]}, to_bob, {"first": "Bob"}),
+    (Listed, {"first": {"text": "Ann"} | X}, to_bob, {"first": {"text": "Bob"} | X}),
+    (Listed, {"first": {"text": "Ann"}}, to_bob, {"first": "Bob"}),
     (Aliased, {"old": 1} | X, same, {"new": 1} | X),
     (Migrating, {"old": 1} | X, lambda it: Migrating(new=2), {"new": 2} | X),
 ]
