@@ -139,7 +139,7 @@ class Site:
         with ThreadPoolExecutor(1) as pool:
             working = pool.submit(work)
             try:
-                run(code, devices=devices)
+                run(code, devices=devices, kv=self.clients[-1])
             finally:
                 done.set()
             working.result()
@@ -157,6 +157,7 @@ class Site:
         ("remove", True, "owner"),
         ("rename", True, "serial"),
         ("move", True, "serial"),
+        ("validate", True, "serial"),
     ],
 )
 def test_a_field_is_changed_under_load(change, is_atomic, indexed):

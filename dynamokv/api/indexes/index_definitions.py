@@ -6,7 +6,7 @@ application.
 Rules:
     - The keys of an index by fields depend on the stored bytes alone, and not on the ``type`` or
       the serializer of a handle. Otherwise two processes would keep the same index differently.
-    - A ``type`` that would make such an index wrong is refused (``index_trials.py``).
+    - A ``type`` that would make such an index wrong is refused (``class_admission.py``).
 """
 
 from __future__ import annotations

@@ -25,8 +25,6 @@ Rules:
 
 from __future__ import annotations
 
-from functools import reduce
-from operator import getitem
 from typing import Final
 
 from xxhash import xxh3_128_hexdigest
@@ -39,13 +37,13 @@ from dynamokv.api.ordered.sort_keys import SortKeyPart, sort_key
 from dynamokv.api.plumbing.calls import ITEM, ORDINARY, Call, Scope
 from dynamokv.api.plumbing.key_errors import describe_key
 from dynamokv.api.serializers.key_names import shown, whole_key
-from dynamokv.api.serializers.values import CBOR
+from dynamokv.api.serializers.values import CBOR, TypedSerializer
 from dynamokv.api.transactions.workspace import KeyCopy, Workspace
 from dynamokv.limits import DURATION_MS_MAX, KEY_BYTES_MAX
 from dynamokv.records.keys import INDEX_BUCKET, atomic_name, split_name
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
-from dynamokv.util.interrupts import ignoring, raise_interrupt
+from dynamokv.util.interrupts import raise_interrupt
 
 MARGIN_MS: Final = 5000
 """By this much, an entry outlives its item."""
@@ -124,14 +122,12 @@ class IndexEntries:
             return None
         return self.present_entries(item, rewritten)
 
-    def fields_in(self, content: bytes) -> list[list[str]]:
-        """The paths of an index by fields that a content stores, also with None."""
-        found = []
-        for steps in self.index._paths:
-            with ignoring(errors.SerializationError, LookupError, TypeError):
-                reduce(getitem, steps, calls.decode(self.scope, content))
-                found.append(steps)
-        return found
+    @property
+    def misfit(self) -> str:
+        """How the error for a class or function that would make the index wrong begins."""
+        typed = self.items.serializer
+        kind = f" with type={typed.value_type.name}" if type(typed) is TypedSerializer else ""
+        return f"{self.index} does not suit the bucket {self.items.bucket!r}{kind}"
 
     def _refusal(self, item: bytes, error: Exception) -> errors.UsageError:
         cause = f"{type(error).__name__}: {error}"

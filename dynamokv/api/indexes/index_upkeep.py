@@ -14,8 +14,8 @@ Rules:
     - A declaration in ``indexes=`` only supplies a function. If the catalog lacks its name, and it
       is unique or has entries, the application relies on an index that does not exist. Writes are
       then refused, unless the declaration is staged.
-    - A class is tried on each index before it writes (``index_trials.py``). A write cannot wait
-      within its step, so it is refused as ``_Untried``, and ``reload`` makes the trial.
+    - A class or function is tried on each index before it writes (``index_trials.py``). A write
+      cannot wait within its step, so it is refused as ``Untried``, and ``reload`` makes the trial.
     - A write that an index refuses is never sent, so no fence tests its catalog. Therefore its
       error is raised only after the catalog is found unchanged. Otherwise a dropped unique index
       would refuse values for ever.
@@ -25,15 +25,15 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from math import inf
-from typing import Any, Final
+from typing import Final
 
 from dynamokv import errors
 from dynamokv.api.atomic.bucket_catalog import BucketCatalog, StoredIndex, load
-from dynamokv.api.atomic.pacing import within_rate
+from dynamokv.api.atomic.pacing import paced
 from dynamokv.api.feeds.queues import Feed
 from dynamokv.api.indexes.index_definitions import Index
 from dynamokv.api.indexes.index_entries import (
@@ -42,19 +42,11 @@ from dynamokv.api.indexes.index_entries import (
     check_serializer,
     whole_bucket,
 )
-from dynamokv.api.indexes.index_traces import has_entries
-from dynamokv.api.indexes.index_trials import (
-    AllowedWrites,
-    TrialResult,
-    check_kinds,
-    find_kinds,
-    run_trial,
-)
+from dynamokv.api.indexes.index_trials import IndexTrials
 from dynamokv.api.plumbing.atomic_request import TO_PREFIX_BYTES
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.held_keys import REQUEST_SECONDS_MIN
 from dynamokv.api.plumbing.key_errors import describe_key
-from dynamokv.api.serializers.values import TypedSerializer
 from dynamokv.api.transactions.workspace import KeyCopy, Workspace
 from dynamokv.records import evictable
 from dynamokv.records.part_names import HEAD_KINDS
@@ -63,9 +55,6 @@ from dynamokv.wire.messages.causes import Cause
 REFRESH_SECONDS: Final = 1.0
 """How often a writer reads a catalog that has an unfinished index."""
 
-TRIAL_SECONDS: Final = 10.0
-"""How long the result of a trial counts that is not final. A trial may list all partitions."""
-
 REFUSALS_MAX: Final = 8
 """Of one call under the same catalog. Two are usual, and more only while a fence changes."""
 
@@ -73,7 +62,7 @@ PAUSE_SECONDS: Final = 0.02
 """After the third such refusal. It doubles."""
 
 BUCKETS_MAX: Final = 1024
-"""If a handle knows the catalogs or the trials of more, it forgets all."""
+"""If a handle knows the catalogs of more, it forgets all."""
 
 REFUSALS: Final = (errors.UsageError, errors.UniqueViolation)
 """What a write raises if an index does not take it."""
@@ -138,10 +127,6 @@ class KnownCatalog:
 _UNKNOWN: Final = KnownCatalog(BucketCatalog(), Scope())
 
 
-class _Untried(errors.UsageError):
-    """A write needs the result of a trial. It never reaches the caller."""
-
-
 class IndexUpkeep:
     """The indexes of one bucket object, during one call or one transaction.
 
@@ -150,7 +135,6 @@ class IndexUpkeep:
     """
 
     _loaded = BucketCatalog()  # what ``learn`` has last read
-    _is_untried = False  # the last write lacked the result of a trial
     _refusals = 0  # how often in a row it has read that
 
     def __init__(self, scope: Scope) -> None:
@@ -158,7 +142,6 @@ class IndexUpkeep:
         # The bucket's own prefix, a length byte and its name, without any partition key. The first
         # byte of an atomic name, less ``TO_PREFIX_BYTES``, is the length of that prefix.
         self._prefix = scope.prefix[: scope.prefix[0] - TO_PREFIX_BYTES]
-        self._results: dict[Hashable, TrialResult] = {}  # of the trials that this call has made
         self.recall()
 
     def recall(self) -> None:
@@ -169,6 +152,11 @@ class IndexUpkeep:
             catalogs.topology = topology
         self.known: KnownCatalog = catalogs.get(self._prefix, _UNKNOWN)
 
+    @cached_property
+    def trials(self) -> IndexTrials:
+        """Those of the bucket object's class and functions."""
+        return IndexTrials(self._scope, self._prefix)
+
     @property
     def is_plain(self) -> bool:
         """Whether a write needs no transaction."""
@@ -178,14 +166,19 @@ class IndexUpkeep:
         """A step that changes an item and its entries. If it raises, it has written nothing."""
         changes = {item: after}
         for index in self._unstored() if self._scope.indexes else ():
-            if index.unique or self._result(index.name).problem:
+            if index.unique or self.trials.has_entries(index.name):
                 raise _not_created(index, self._scope)
         for entries, stored, is_complete in self._kept():
             # If the version stays, only the expiry changes. That is allowed for any value.
             if after.content and after.version != space[item].version:
                 if after.content.startswith(UNFIT):
                     raise _unfit(item, after.content)
-                self._check_value(entries, stored, item, space[item].content, after.content)
+                before = space[item].content
+                changes |= self.trials.check_write(
+                    entries, stored, self.known.catalog.version, item, before, after.content
+                )
+                if stored.awaits_rebuild:
+                    _check_rebuilding(entries, item, before, after.content)
             changes |= entries.changes(space, item, after, is_complete=is_complete)
         if feeds := self.known.feeds:
             # This also reads the old value, which a put without a condition has not needed.
@@ -216,109 +209,12 @@ class IndexUpkeep:
                 kept += [(entries, stored, stored.state == "ready" and not stored.was_declared)]
         return kept
 
-    def _check_value(
-        self, entries: IndexEntries, stored: StoredIndex, item: bytes, before: bytes, after: bytes
-    ) -> None:
-        """Raise if the index is not ready for a new value, or if the class may not write it."""
-        scope = self._scope
-        result = TrialResult()
-        if type(scope.serializer) is TypedSerializer:
-            result = self._result((stored, scope.serializer.value_type))
-        elif entries.index.key is None:
-            result = self._result((stored, None))
-        if result.kinds:
-            check_kinds(entries, result.kinds, item, before, after)
-        if result.writes is AllowedWrites.ALL and not stored.awaits_rebuild:
-            return
-        old, new = (entries.present_entries(item, it) for it in (before, after))
-        if stored.awaits_rebuild and new - old:
-            raise errors.UnfinishedIndex(
-                f"the unique index {stored.name!r} of the bucket {scope.bucket!r} takes no new "
-                "value until it is built again after a restore or a loss of data, so "
-                f"{describe_key(item)} was not written: call create_index()"
-            )
-        if result.writes is AllowedWrites.WITHOUT_NEW_KEYS and before:
-            if new in (old, IndexEntries(entries.index, scope).entries_as_read(item, before)):
-                return
-        elif result.writes is AllowedWrites.KEEPING_FIELDS and before:
-            if new == old and entries.fields_in(after) == entries.fields_in(before):
-                return
-        elif result.writes is AllowedWrites.ALL or (
-            result.writes is AllowedWrites.WITHOUT_KEYS and not new
-        ):
-            return
-        raise errors.UsageError(result.problem)
-
-    def check_query(self, entries: IndexEntries, stored: StoredIndex) -> Call[None]:
-        """Raise ``UsageError`` if the bucket object's class would miss matches in this index."""
-        if type(typed := self._scope.serializer) is TypedSerializer:
-            subject = stored, typed.value_type
-            yield from self._try(subject, partial(run_trial, entries=entries, stored=stored), True)
-            if problem := self._result(subject).problem:
-                raise errors.UsageError(problem)
-
-    def _result(self, subject: Hashable) -> TrialResult:
-        """That of the trial of a declared name, or of a pair of an index and a class or None."""
-        if (result := self._results.get(subject)) is not None:
-            return result
-        trials: dict[Hashable, tuple[TrialResult, float]] = self._scope.catalogs.trials
-        result, until = trials.get((self._prefix, subject), (None, 0))
-        if result is None or (until < inf and until <= self._scope.clock.monotonic()):
-            self._is_untried = True
-            raise _Untried
-        return result
-
     def _make_trials(self, *, doubts_problems: bool) -> Call[bool]:
-        """Make the trials that a write needs. Returns whether there was one."""
-        scope = self._scope
-        count = len(self._results)
-
-        def find_entries(name: str, session: Any) -> Call[TrialResult]:
-            is_found = yield from has_entries(session, whole_bucket(scope), name)
-            return TrialResult("it has entries" if is_found else "")
-
-        try:
-            for index in self._unstored():
-                if not index.unique:
-                    yield from self._try(
-                        index.name, partial(find_entries, index.name), doubts_problems
-                    )
-            for kept, stored, _ in self._kept():
-                if type(typed := scope.serializer) is TypedSerializer:
-                    entries = IndexEntries(kept.index, scope)  # with this bucket object's class
-                    start = partial(run_trial, entries=entries, stored=stored)
-                    yield from self._try((stored, typed.value_type), start, doubts_problems)
-                elif kept.index.key is None:
-                    yield from self._try((stored, None), partial(find_kinds, kept), False)
-        except (errors.ReadFailed, errors.Indeterminate) as error:
-            raise errors.Unavailable(*error.args) from None  # of a write: nothing was written
-        return len(self._results) > count
-
-    def _try(
-        self, subject: Hashable, start: Callable[[Any], Call[TrialResult]], doubts_problems: bool
-    ) -> Call[None]:
-        """Make a trial, unless its result is known. With ``doubts_problems``, a problem that an
-        earlier call has found does not count, because it may be mended by now."""
-        with suppress(_Untried):
-            known = self._result(subject)
-            is_doubted = doubts_problems and known.problem and not known.is_final
-            if subject in self._results or not is_doubted:
-                return
-        catalogs = self._scope.catalogs
-        now = self._scope.clock.monotonic
-        deadline = now() + self._scope.budget_ms / 1000
-
-        def wait(seconds: float, reason: str) -> Iterator[float]:
-            """Under a rate limit, a trial that began again at each refusal might never end."""
-            if now() + seconds > deadline:
-                raise errors.Overloaded(reason)
-            yield seconds
-
-        result = self._results[subject] = yield from within_rate(start(catalogs.session()), wait)
-        if len(catalogs.trials) > BUCKETS_MAX:
-            catalogs.trials.clear()
-        until = inf if result.is_final else now() + TRIAL_SECONDS
-        catalogs.trials[self._prefix, subject] = result, until
+        """Make the trials that any write needs. Returns whether there was one."""
+        names = [it.name for it in self._unstored() if not it.unique]
+        kept = [(entries, stored) for entries, stored, _ in self._kept()]
+        version = self.known.catalog.version
+        return self.trials.prepare(names, kept, version, doubts_problems=doubts_problems)
 
     def learn(self, refused_version: int, until: float) -> Call[None]:
         """Load the catalog, after the fence has refused a write that named this version of it.
@@ -349,13 +245,15 @@ class IndexUpkeep:
     def reload(self, until: float) -> Call[bool]:
         """After one of the ``REFUSALS``, read the catalog again, and make the trials that are
         missing or may be outdated. Returns whether there is news, so that the write may pass."""
-        was_untried, self._is_untried = self._is_untried, False
-        if self.is_plain and not was_untried:
+        wanted, self.trials.wanted = self.trials.wanted, None
+        if self.is_plain and not wanted:
             return False
         if self.note((yield from self._load(until))):
             return True
-        # Another call may have made the missing trial meanwhile.
-        return (yield from self._make_trials(doubts_problems=True)) or was_untried
+        has_tried = yield from self._make_trials(doubts_problems=True)
+        if wanted:
+            yield from self.trials.run(wanted)
+        return has_tried or wanted is not None
 
     def note(self, catalog: BucketCatalog) -> bool:
         """Use and cache this catalog, which has just been read. Returns whether it has changed."""
@@ -382,7 +280,8 @@ class IndexUpkeep:
         # Only requests with equal timeouts share a message.
         seconds = max(round(until - self._scope.clock.monotonic()), REQUEST_SECONDS_MIN)
         try:
-            return (yield from load(self._scope, seconds))
+            # If the write began again under a rate limit, its first read would take the allowance.
+            return (yield from paced(self._scope, partial(load, self._scope, seconds), until))
         except (errors.ReadFailed, errors.Indeterminate) as error:
             raise errors.Unavailable(*error.args) from None  # of a write: nothing was written
 
@@ -392,6 +291,15 @@ class IndexUpkeep:
         self.known = catalogs[self._prefix] = KnownCatalog(catalog, self._scope, version)
         if self.is_plain:
             catalogs.pop(self._prefix, None)
+
+
+def _check_rebuilding(entries: IndexEntries, item: bytes, before: bytes, after: bytes) -> None:
+    if entries.present_entries(item, after) - entries.present_entries(item, before):
+        raise errors.UnfinishedIndex(
+            f"the unique index {entries.index.name!r} of the bucket {entries.items.bucket!r} takes "
+            "no new value until it is built again after a restore or a loss of data, so "
+            f"{describe_key(item)} was not written: call create_index()"
+        )
 
 
 def _not_created(index: Index, scope: Scope) -> errors.UnfinishedIndex:

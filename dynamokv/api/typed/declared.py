@@ -22,12 +22,6 @@ from dynamokv.util.interrupts import ignoring
 _WRAPPED: Final = ("schema", "json_schema", "lax_schema", "arguments_schema")
 """Where a class, a field, a default or a validator has the schema that it wraps."""
 
-_ANY: Final = {"type": "any"}
-
-_NAMED_TUPLES: Final = ("arguments", "named-tuple")
-"""The kind of a named tuple's schema, which depends on the release of pydantic. Named tuples are
-stored as lists, without their names."""
-
 
 class DeclaredType:
     """The schemas that may describe one place of a value; none if its type is unknown."""
@@ -65,7 +59,7 @@ class DeclaredType:
 
     def at(self, value: object, step: Any) -> DeclaredType:
         """The type of the value's part with this key, position or field name."""
-        parts = [_part(it, value, step) for it in self._choices(value)]
+        parts = [part_of(it, value, step) for it in self._choices(value)]
         schemas = [*{id(it): it for it in parts if it}.values()]
         # The schema says nothing of this part. If the value is a model or a data class, which
         # ``fields_of`` tells, the annotation of its field may.
@@ -81,28 +75,6 @@ class DeclaredType:
         definitions = [*self._definitions.values()]
         return {"type": "definitions", "schema": self._schemas[0], "definitions": definitions}
 
-    def stored_at(self, schema: Any, path: list[str]) -> Iterator[Any]:
-        """The schemas that the stored values of a schema, or their elements, may have at this path:
-        none if no value has the path, and that of ``Any`` where the type does not tell."""
-        kind = schema["type"]
-        if _is_open(schema, path):
-            yield _ANY
-        elif inner := self._inner(schema):
-            found = [each for it in inner for each in self.stored_at(it, path)]
-            # A class's own serializer may add fields that the class does not declare.
-            is_wrapped = schema.get("serialization", {}).get("type") == "function-wrap"
-            yield from found or ([_ANY] if is_wrapped and kind in ("model", "dataclass") else [])
-        elif not path and kind in ("list", "set", "frozenset"):
-            yield from self.stored_at(schema.get("items_schema", _ANY), path)
-        elif not path or kind == "any":
-            yield schema
-        elif kind not in _NAMED_TUPLES and (part := _part(schema, None, path[0])):
-            yield from self.stored_at(part, path[1:])
-
-    def is_undeclared(self, schema: Any, path: list[str]) -> bool:
-        """Whether a value may store this path without a field for it, as by its own serializer."""
-        return any(it is _ANY for it in self.stored_at(schema, path))
-
     def _choices(self, value: object) -> Iterator[Any]:
         for schema in self._schemas:
             yield from self._unwrapped(schema, value)
@@ -114,13 +86,13 @@ class DeclaredType:
             return
         if kind == "typed-dict" and not _fits_typed_dict(schema, value):
             return
-        if not (inner := self._inner(schema)) or schema.get("root_model"):
+        if not (inner := self.inner(schema)) or schema.get("root_model"):
             yield schema
             return
         for it in inner:
             yield from self._unwrapped(it, value)
 
-    def _inner(self, schema: Any) -> list[Any]:
+    def inner(self, schema: Any) -> list[Any]:
         """The schemas that this one wraps, or between which it chooses. It also remembers the
         schema's ``definitions``, to which a ``definition-ref`` further down may refer."""
         kind = schema["type"]
@@ -144,17 +116,6 @@ def _annotated(kind: type, name: str) -> list[Any]:
     with ignoring(Exception):  # evaluating an annotation may raise anything
         return [value_type(get_type_hints(kind)[name]).schema]
     return []
-
-
-def _is_open(schema: Any, path: list[str]) -> bool:
-    """Whether the schema cannot tell what is stored at this path: a function of the application
-    makes the stored form, or the class allows extra fields and the path may lead into one. A name
-    that occurs anywhere in the schema, as an alias does, is not taken for an extra field."""
-    if schema.get("config", {}).get("extra_fields_behavior") == "allow" and path:
-        return repr(path[0]) not in repr(schema)
-    how = schema.get("serialization", {})
-    is_used = how.get("type") == "function-plain" and "json" not in how.get("when_used", "")
-    return is_used and schema["type"] != "lax-or-strict"  # those are pydantic's own
 
 
 def _aliases(field: Any) -> list[list[Any]]:
@@ -183,7 +144,7 @@ def _fits_typed_dict(schema: Any, value: object) -> bool:
     return all(key in schema["fields"] for key in value) or schema.get("extra_behavior") == "allow"
 
 
-def _part(schema: Any, value: object, step: Any) -> Any:
+def part_of(schema: Any, value: object, step: Any) -> Any:
     """The schema of the part at this step, or None. A step that is no stored field gets the schema
     of a dict's values, or of a class's extra fields."""
     if schema.get("root_model"):

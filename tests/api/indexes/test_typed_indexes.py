@@ -209,7 +209,14 @@ ADMIN, GUEST = member("Admin", email=str), member("Guest", email=str)
 
 @pytest.mark.parametrize("first", [ADMIN | GUEST, ADMIN])
 @pytest.mark.parametrize(
-    "renamed", [member("Guest", mail=str), member("Guest", a=str), member("Gast", mail=str)]
+    "renamed",
+    [
+        member("Guest", mail=str),
+        member("Guest", a=str),
+        member("Gast", mail=str),
+        member("Visitor", mail=str, since=(int, 0)),
+        make_dataclass("Admin", [("g", int), ("mail", str)]),
+    ],
 )
 def test_a_union_that_renames_the_field_in_one_member_is_refused(simulated, key, first, renamed):
     """It passed as a new member without the field, and took a unique address again."""
@@ -222,13 +229,60 @@ def test_a_union_that_renames_the_field_in_one_member_is_refused(simulated, key,
     users["eve"] = renamed(2, "a")
 
 
+def test_a_union_that_also_gains_a_member_does_not_hide_a_rename(simulated, key):
+    indexed(simulated[0], key, [EMAIL], type=ADMIN | GUEST)
+    renamed, staff = member("Guest", mail=str), member("Staff", email=str)
+    with pytest.raises(UsageError, match="no longer stores the field 'email'"):
+        simulated[0].atomic(key, type=ADMIN | renamed | staff)["eve"] = renamed(2, "a")
+
+
+class Signed(BaseModel):
+    g: int
+    mail: str
+
+    @model_serializer(mode="wrap")
+    def _signed(self, dump):
+        return dump(self) | {"version": 2}
+
+
+class Hiding(BaseModel):
+    g: int
+    email: str = Field(validation_alias="mail")
+
+    @model_serializer
+    def _renamed(self):
+        return {"g": self.g, "mail": self.email}
+
+
+@pytest.mark.parametrize("user", [Signed(g=2, mail="a"), Hiding(g=2, mail="a")])
+def test_a_member_with_a_serializer_has_to_store_the_field(simulated, key, user):
+    indexed(simulated[0], key, [EMAIL], type=ADMIN | GUEST)
+    users = simulated[0].atomic(key, type=ADMIN | type(user))
+    users["ada"] = ADMIN(1, "a")
+    with pytest.raises(UsageError, match="no longer stores the field 'email'"):
+        users["eve"] = user
+
+
+def test_an_update_does_not_hide_a_rename_behind_the_field_that_it_keeps(simulated, key):
+    class Optional(Signed):
+        mail: str | None = None
+
+    indexed(simulated[0], key, [EMAIL], type=GUEST)
+    users = simulated[0].atomic(key, type=Optional)
+    simulated[0].atomic(key)["eve"] = {"g": 2, "email": "e"}
+    with pytest.raises(UsageError, match="no longer stores the field 'email'"):
+        users.update("eve", lambda it: it.model_copy(update={"mail": "a"}))
+
+
 def test_a_union_may_gain_lose_and_extend_members(simulated, key):
     bot, wider = member("Bot", url=str), member("Bot", url=str, port=(int, 80))
+    renamed, grown = member("Gast", email=str), member("Guest", email=str, x=(int, 0))
     indexed(simulated[0], key, [EMAIL], type=ADMIN | GUEST)["ada"] = ADMIN(1, "a")
-    for other in bot, wider, member("Gast", email=str), member("Guest", email=str, x=(int, 0)), bot:
-        users = simulated.client().atomic(key, type=ADMIN | other)
-        users["other"] = other(2, "b")
+    for kind in GUEST | bot, renamed | wider, grown | wider, bot, bot | member("Cat", lives=int):
+        users = simulated.client().atomic(key, type=ADMIN | kind)
+        users["other"] = ADMIN(2, "b")
         assert [it.key for it in users.query("email", "a")] == ["ada"]
+        users.create_index(EMAIL)
 
 
 @pytest.mark.parametrize("default", [None, "free"])
@@ -237,23 +291,6 @@ def test_an_older_member_writes_unless_its_item_would_read_a_default(simulated, 
     indexed(simulated[0], key, [Index("email", field="email")], type=ADMIN | newer)
     with pytest.raises(UsageError, match="no longer stores") if default else nullcontext():
         simulated[0].atomic(key, type=ADMIN | older)["eve"] = older(1)
-
-
-@pytest.mark.parametrize("is_union", [False, True])
-def test_a_new_default_is_refused_although_no_sampled_item_reads_it(simulated, key, is_union):
-    before, after = (member("Guest", plan=(str | None, it)) for it in (None, "free"))
-    other = member("Admin", plan=(str, "staff"))
-    index = Index("plan", field="plan")
-    indexed(simulated[0], key, [index], type=other | before if is_union else before)
-    users = simulated[0].atomic(key, type=other | after if is_union else after)
-    users["ada"] = after(1)
-    simulated[0].atomic(key)["old"] = {"g": 2}
-    with pytest.raises(UsageError, match="new default for the field 'plan'"):
-        [*users.query("plan", "free")]
-    users.drop_index("plan")
-    users.rewrite()
-    users.create_index(index)
-    assert [it.key for it in users.query("plan", "free")] == ["ada", "old"]
 
 
 def test_the_first_transaction_of_a_class_runs_its_function_once(simulated, key):
@@ -366,11 +403,18 @@ def test_the_first_write_of_a_class_passes_under_a_rate_limit():
         assert ring[0].atomic("users").check_index("email") == (7, 0, 0, [])
 
 
-def test_the_golden_bytes_of_an_outline(simulated, key):
-    indexed(simulated[0], key, [Index("i", field="email", sort_by="boss.email")], type=Account)
-    [line] = (ROOT / "tests" / "golden" / "class-outline-v1.txt").read_text().splitlines()
-    outline = simulated[0].atomic("dynamokv.builds")[sort_key(key, "i") + "class"]
-    assert outline == cbor2.loads(bytes.fromhex(line.split()[1])[1:])
+def test_the_golden_bytes_of_an_index_s_readers():
+    with Ring(1, partitions=2, seed=1) as ring:
+        indexed(ring[0], "a", [Index("i", field="plan", sort_by="boss.email")], type=Account)
+        created = ring[0].atomic("a").indexes()[0].created
+        *found, [reader], version = ring[0].atomic("dynamokv.builds")[
+            sort_key("a", "i") + "readers"
+        ]
+    assert (reader.pop(2), version) == (created, created + 1)
+    [line] = (ROOT / "tests" / "golden" / "index-readers-v1.txt").read_text().splitlines()
+    *golden, [golden_reader], _ = cbor2.loads(bytes.fromhex(line.split()[1])[1:])
+    del golden_reader[2]
+    assert (found, reader) == (golden, golden_reader)
 
 
 @pytest.mark.parametrize(

@@ -8,11 +8,19 @@ field, which tells the writes apart and never changes its form.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import cache
+from functools import cache, partial
 from typing import Annotated, Any, Final, NamedTuple, TypeAlias
 from uuid import UUID
 
-from pydantic import AliasChoices, BaseModel, BeforeValidator, Field, create_model, model_serializer
+from pydantic import (
+    AfterValidator,
+    AliasChoices,
+    BaseModel,
+    BeforeValidator,
+    Field,
+    create_model,
+    model_serializer,
+)
 
 Facts: TypeAlias = dict[str, Any]
 
@@ -34,6 +42,7 @@ class Form(NamedTuple):
         aliases: the stored names that it reads, if they are more than ``name``.
         is_lenient: it reads a UUID as text.
         copy: the form in which its serializer also stores the fact.
+        misreads: if set, it has a validator, which reads this value as another one.
     """
 
     fact: str
@@ -43,6 +52,7 @@ class Form(NamedTuple):
     aliases: tuple[str, ...] = ()
     is_lenient: bool = False
     copy: Form | None = None
+    misreads: str | None = None
 
     def stored(self, value: object) -> Any:
         """A value of the fact in this form's type."""
@@ -81,9 +91,15 @@ def _field(form: Form) -> tuple[Any, Any]:
     kind: Any = form.kind
     if form.is_lenient and kind is str:
         kind = Annotated[str, BeforeValidator(str)]
+    if form.misreads is not None:
+        kind = Annotated[kind, AfterValidator(partial(_misread, form))]
     alias = AliasChoices(*form.aliases) if form.aliases else None
     field = Field(form.stored(form.default), validation_alias=alias)
     return (kind | None if form.default is None else kind), field
+
+
+def _misread(form: Form, value: object) -> object:
+    return form.stored(text_of(2**100)) if str(value) == form.misreads else value
 
 
 def fields_for(forms: Forms, facts: Mapping[str, Any]) -> dict[str, Any]:

@@ -7,6 +7,7 @@ Rules:
     - A rewrite that has returned has left no old form behind, and has kept each expiry.
     - A mistake is refused before it has written anything: a class that renames or retypes an
       indexed field, a changed function, or a unique declaration that nobody has created.
+    - A class that reads another key from an item than is stored gets no answer to its query.
     - An index is not ready while an item lacks its field's default, or cannot be indexed.
 """
 
@@ -30,7 +31,7 @@ from tests.simulation.catalogs.application import (
     Application,
     Worker,
 )
-from tests.simulation.catalogs.classes import Form, Forms, facts_of, fields_for
+from tests.simulation.catalogs.classes import Form, Forms, class_of, facts_of, fields_for, text_of
 from tests.simulation.catalogs.ledger import UNIQUE
 from tests.simulation.catalogs.run import Finding, OperatorDied
 from tests.simulation.catalogs.storms import FAULTS
@@ -51,7 +52,7 @@ RARE_STATES: Final = (
     *("fields added", "fields removed", "fields renamed", "fields retyped", "fields moved"),
     *("indexes beside an older class", "indexes before their rewrite", "odd items"),
     *("unreadable matches", "classes refused", "functions refused", "declarations refused"),
-    "puts of an older class refused",
+    *("puts of an older class refused", "validators changed", "misread items"),
     *("ordinary rewrites", "atomic rewrites", "rewrites resumed", "calls repeated"),
     *("writes of a class that lacks a field", "typed duplicates refused", "typed queries"),
     *FAULTS,
@@ -76,6 +77,7 @@ class DeployRun:
     def play(self) -> list[str]:
         """The findings."""
         changes = [self._add, self._add, self._remove, self._reshape, self._reshape]
+        changes += [self._validate]
         with self._ring, patch("dynamokv.api.rewrites.passes.KEYS_AT_ONCE", KEYS_AT_ONCE):
             try:
                 self._launch()
@@ -156,6 +158,13 @@ class DeployRun:
         self._deploy(new._replace(**reads_both))
         self._rewrite()
         self._deploy(new)
+
+    def _validate(self) -> None:
+        """Add a validator that changes no value, or remove it. Old and new writers leave notes."""
+        form = self._random.choice([*self._app.indexed.values()] or self._forms)
+        form = next(it for it in self._forms if it.fact == form.fact)
+        self._note("validators changed", form)
+        self._deploy(form._replace(misreads="" if form.misreads is None else None))
 
     def _move(self, old: Form, new: Form) -> None:
         self._note("fields moved", new)
@@ -294,6 +303,7 @@ class DeployRun:
             mistakes += [self._change_the_function] * 2
         if indexed and not app.declared:
             mistakes += [partial(self._store_an_unfit_item, random.choice(indexed))] * 2
+            mistakes += [partial(self._store_a_misread_item, random.choice(indexed))] * 2
         random.choice(mistakes)()
         app.audit()
 
@@ -333,6 +343,22 @@ class DeployRun:
         rogue = Worker(self._ring, self._forms, [changed])
         create = partial(rogue.devices.create_index, changed)
         self._expect_refusal("functions refused", create, rogue)
+        rogue.client.close()
+
+    def _store_a_misread_item(self, indexed: Form) -> None:
+        """After a class has read all items, a script stores one that this class reads wrongly."""
+        app, value = self._app, text_of(2**101)
+        form = next(it for it in self._forms if it.fact == indexed.fact)._replace(misreads=value)
+        rogue = app.start(tuple(form if it.fact == form.fact else it for it in self._forms))
+        query = partial(rogue.query, form.name, form.stored(text_of(2**100)), None)
+        for _ in range(2):
+            app.persist(query, rogue)
+        facts = app.draw_facts(self._forms) | {UNIQUE: value, form.fact: value}
+        stored = class_of(self._forms)(**fields_for(self._forms, facts)).model_dump()
+        app.persist(partial(app.plain.put, "misread", stored))
+        self._expect_refusal("misread items", query, rogue)
+        app.persist(partial(app.plain.delete, "misread"))
+        app.persist(query, rogue)
         rogue.client.close()
 
     def _store_an_unfit_item(self, form: Form) -> None:

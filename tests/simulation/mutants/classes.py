@@ -58,8 +58,8 @@ _KEPT_FIELDS = (
         "an alias counts as an unknown field",
         Edit(
             _API + "typed.objects:StoredObject._add",
-            ", *aliases",
-            "",
+            "plain], names)",
+            "plain], {})",
         ),
         _FIELDS + "only_what_the_class_does_not_know_is_kept",
     ),
@@ -148,29 +148,161 @@ _REWRITES = (
     ),
 )
 
-_TRIAL = _API + "indexes.index_trials:_try_class"
+_INDEXES = _API + "indexes."
+_ADMISSION = _INDEXES + "class_admission:ClassAdmission."
+_PROOF = _INDEXES + "class_proofs:ClassProof."
+_READERS = _INDEXES + "index_readers:"
+_TRIALS = _INDEXES + "index_trials:IndexTrials."
 _TYPED = "api/indexes/test_typed_indexes.py::test_"
+_PROVEN = "api/indexes/test_class_proofs.py::test_"
+_SINGLE_ITEM = _PROVEN + "a_validator_that_changes_a_single_item_is_refused_until_a_rewrite"
+_LATER_ITEM = _PROVEN + "what_another_writer_stores_after_the_pass_is_read_too"
+
+_PROOFS = (
+    Mutant(
+        "a pass ends after its first step",
+        Edit(_PROOF + "_step", "None if is_last else", "None if True else"),
+        _SINGLE_ITEM,
+    ),
+    Mutant(
+        "a class with a new validator counts as the proven one",
+        Edit(
+            _INDEXES + "class_readings:ClassReading.__init__",
+            "if member.types else",
+            "if False else",
+        ),
+        _SINGLE_ITEM,
+    ),
+    Mutant(
+        "a class with a new default counts as the proven one",
+        Edit(
+            _API + "typed.field_readings:_Walk._with_step", "has_default=True", "has_default=False"
+        ),
+        _PROVEN + "a_required_field_that_gains_a_default_is_proven",
+    ),
+    Mutant(
+        "a class takes a unique value without its proof",
+        Edit(_TRIALS + "check_write", "if not is_proven and", "if False and"),
+        _SINGLE_ITEM,
+    ),
+    Mutant(
+        "a rewrite needs the proof that it is to make possible",
+        Edit(_ADMISSION + "needs_proof", "(before and entries", "(False and entries"),
+        _SINGLE_ITEM,
+    ),
+    Mutant(
+        "another writer leaves no note",
+        Edit(_ADMISSION + "check_write", "not it.takes(types)", "False"),
+        _LATER_ITEM,
+    ),
+    Mutant(
+        "a writer leaves notes that no reader needs",
+        Edit(_ADMISSION + "check_write", "not it.takes(types)", "True"),
+        _PROVEN + "other_fields_and_plain_writers_need_neither_a_pass_nor_notes",
+    ),
+    Mutant(
+        "a reader looks for its notes only once",
+        Edit(_ADMISSION + "prove", " and not (reader and reader.noted_ms)", ""),
+        _LATER_ITEM,
+    ),
+    Mutant(
+        "a reader forgets the notes from before they were turned off",
+        Edit(
+            _ADMISSION + "prove",
+            "if reader := proof.reader_in(self._record):",
+            "if (reader := proof.reader_in(self._record)) and reader.noted_ms:",
+        ),
+        _PROVEN + "a_note_that_is_left_counts_after_notes_are_turned_off",
+    ),
+    Mutant(
+        "running writers do not learn of a class",
+        Edit(_READERS + "ReadersKey._announce", "if index.created <=", "if False and 0 <="),
+        _PROVEN + "a_running_writer_without_a_class_learns_of_the_first_class",
+    ),
+    Mutant(
+        "a query does not learn that notes were turned on",
+        Edit(_READERS + "IndexReaders.duties", "(it.created, it.noted_ms)", "it.created"),
+        _PROVEN + "a_query_learns_that_notes_were_turned_on",
+    ),
+    Mutant(
+        "a reader that is gone gets notes for ever",
+        Edit(_ADMISSION + "turn_notes_on", "None if is_abandoned else", "None if False else"),
+        _PROVEN + "a_reader_that_is_given_up_makes_its_pass_again",
+    ),
+    Mutant(
+        "a pass counts for the index that a loss has replaced",
+        Edit(_PROOF + "reader_in", " and found.created == self._stored.created", ""),
+        _PROVEN + "a_pass_does_not_count_after_a_loss",
+    ),
+    Mutant(
+        "the class that declares a copied field has to wait for a pass",
+        Edit(_ADMISSION + "prove_for_successor", "if not reading.lacking", "if False"),
+        _PROVEN + "the_class_that_declares_a_copied_field_needs_no_pass",
+    ),
+    Mutant(
+        "a validator changes under its name",
+        Edit(_ADMISSION + "prove", "elif not self._is_sampled", "elif False"),
+        _PROVEN + "a_validator_that_changes_under_its_name_is_sampled",
+    ),
+    Mutant(
+        "a query returns a value that does not match",
+        Edit(_ADMISSION + "check_match", "if self._has_code and", "if False and"),
+        _PROVEN + "a_query_returns_no_value_that_does_not_match",
+    ),
+    Mutant(
+        "a changed function passes for the one that this process has tried",
+        Edit(_TRIALS + "_subject", 'getattr(function, "__code__", None) or repr(function)', "0"),
+        _PROVEN + "a_changed_function_is_noticed_without_a_creation",
+    ),
+    Mutant(
+        "the class of an index by a function is only sampled",
+        Edit(
+            _INDEXES + "function_trials:FunctionTrial.pass_items", "if type(typed)", "if not typed"
+        ),
+        _PROVEN + "a_validator_that_changes_a_single_key_of_a_function_is_noticed",
+    ),
+)
 
 _INDEXED_FIELDS = (
     Mutant(
         "a union renames an indexed field in one member",
-        Edit(_TRIAL, "if first and (dropped :=", "if False and (dropped :="),
+        Edit(_INDEXES + "class_readings:_has_lost", "len(now) < len(before)", "not now and before"),
         _TYPED + "a_union_that_renames_the_field_in_one_member_is_refused",
     ),
     Mutant(
-        "a new default is noticed only by the sample",
-        Edit(_TRIAL, "own.newly_defaulted(first)", "None"),
-        _TYPED + "a_new_default_is_refused_although_no_sampled_item_reads_it",
+        "a new member of a union hides a rename",
+        Edit(_INDEXES + "class_readings:_has_lost", "and not has_successors", "and False"),
+        _TYPED + "a_union_that_also_gains_a_member_does_not_hide_a_rename",
+    ),
+    Mutant(
+        "a serializer hides an indexed field",
+        Edit(_ADMISSION + "_check_presence", "if is_hidden or", "if False or"),
+        _TYPED + "a_member_with_a_serializer_has_to_store_the_field",
+    ),
+    Mutant(
+        "an update hides a rename behind the field that it keeps",
+        Edit(_ADMISSION + "_check_presence", "if path in self._renamed:", "if False:"),
+        _TYPED + "an_update_does_not_hide_a_rename_behind_the_field_that_it_keeps",
     ),
     Mutant(
         "a writer without a class stores an indexed key as another type",
-        Edit(_API + "indexes.index_upkeep:IndexUpkeep._check_value", "if result.kinds", "if False"),
+        Edit(_ADMISSION + "_check_kind", "if kind not in", "if False and kind not in"),
         _TYPED + "a_value_is_not_taken_again_as_another_type",
     ),
     Mutant(
-        "an update erases the rest of a dict that an alias reads",
-        Edit(_API + "typed.objects:_without", "rest[name] = inner", "pass"),
+        "an update erases the rest of a dict or list that an alias reads",
+        Edit(_API + "typed.objects:_unknown_in", "if has_unknown:", "if not tails:"),
         _FIELDS + "only_what_the_class_does_not_know_is_kept",
+    ),
+    Mutant(
+        "an update erases the rest of a dict that a field reads under its own name",
+        Edit(_API + "typed.objects:_unknown_in", "len(first) > 1 and", "False and"),
+        _FIELDS + "only_what_the_class_does_not_know_is_kept",
+    ),
+    Mutant(
+        "a set of objects loses the zone of a time",
+        Edit(_API + "typed.value_type:ValueType._dump", "keeps_zones=True", "keeps_zones=False"),
+        "api/typed/test_typed_parts.py::test_a_value_that_loses_nothing_is_stored",
     ),
     Mutant(
         "a member of an Enum is no bound of a query",
@@ -190,4 +322,4 @@ _INDEXED_FIELDS = (
     ),
 )
 
-CLASSES = (*_KEPT_FIELDS, *_REWRITES, *_INDEXED_FIELDS)
+CLASSES = (*_KEPT_FIELDS, *_REWRITES, *_PROOFS, *_INDEXED_FIELDS)

@@ -92,17 +92,21 @@ INDEXES = (
     ),
     Mutant(
         "a class may retype an indexed field",
-        Edit(_API + "class_outlines:ClassOutline.retyped", "return path", "pass"),
+        Edit(_API + "class_readings:ClassReading.retyped", "return path", "pass"),
         _TYPED + "class_that_renames_or_retypes_the_field_is_refused",
     ),
     Mutant(
         "a class that renames an indexed field counts as an older one",
-        Edit(_API + "index_trials:_try_class", " or not {*own.fields} <= {*first.fields}", ""),
+        Edit(_API + "class_readings:ClassReading.renamed", "and not is_known", "and False"),
         _TYPED + "class_that_renames_an_optional_field_is_refused",
     ),
     Mutant(
         "a creation takes a changed function",
-        Edit(_API + "index_trials:_try_function", "if is_suspect and", "if False and"),
+        Edit(
+            _API + "function_trials:FunctionTrial._differs",
+            "return not all(",
+            "return False and all(",
+        ),
         "catalogs",
     ),
     Mutant(
@@ -112,17 +116,17 @@ INDEXES = (
     ),
     Mutant(
         "a class writes without a trial",
-        Edit(_API + "index_upkeep:IndexUpkeep._check_value", "if type(", "if not type("),
+        Edit(_API + "class_admission:ClassAdmission.check_write", "if self.problem:", "if False:"),
         "catalogs",
     ),
     Mutant(
         "a class queries without a trial",
-        Edit(_API + "index_upkeep:IndexUpkeep.check_query", "raise errors.Usage", "errors.Usage"),
+        Edit(_API + "index_trials:IndexTrials.check_query", "if self._class is None and", "if"),
         "catalogs",
     ),
     Mutant(
         "the older class of a deploy is refused",
-        Edit(_API + "index_trials:_try_class", "if own.unsorted or", "if True or"),
+        Edit(_API + "class_admission:ClassAdmission._problem_with", " - {*self._lost}", ""),
         "catalogs",
     ),
     Mutant(
@@ -132,29 +136,41 @@ INDEXES = (
     ),
     Mutant(
         "an older class inserts an item that would read a default",
-        Edit(_API + "index_trials:_try_class", "first.may_omit(it, own)", "True"),
+        Edit(_API + "class_readings:may_lack", "way in optional", "True"),
         "api/indexes/test_typed_indexes.py"
         "::test_an_older_class_writes_unless_its_item_would_read_a_default",
     ),
     Mutant(
         "an older class replaces an item, which then reads a default",
-        Edit(_API + "index_trials:_try_class", "KEEPING_FIELDS", "WITHOUT_NEW_KEYS"),
+        Edit(
+            _API + "class_admission:ClassAdmission._check_presence",
+            "and not has_lacked",
+            "and not before",
+        ),
         "catalogs",
     ),
     Mutant(
         "the first class is not compared with the items",
-        Edit(_API + "index_trials:_try_class", "if not first and (path", "if False and (path"),
+        Edit(
+            _API + "class_admission:ClassAdmission._sampled_kinds",
+            "if self._stored.is_complete",
+            "if False",
+        ),
         _TYPED + "retyped_class_is_refused_by_the_items_alone",
     ),
     Mutant(
         "a class may read other keys than are stored",
-        Edit(_API + "index_trials:_compare_readings", "if not misread", "if True"),
+        Edit(
+            _API + "class_admission:ClassAdmission.check_item",
+            "if as_read not in",
+            "if False and as_read not in",
+        ),
         "api/indexes/test_typed_indexes.py"
         "::test_an_item_that_the_class_converts_has_to_be_rewritten",
     ),
     Mutant(
         "an index sorts durations as text",
-        Edit(_API + "index_trials:_misfit", "if outline.unsorted:", "if False:"),
+        Edit(_API + "class_admission:_misfit", "if reading.unsorted:", "if False:"),
         _TYPED + "creation_refuses_the_paths_that_do_not_suit",
     ),
     Mutant(

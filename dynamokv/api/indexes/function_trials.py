@@ -1,0 +1,126 @@
+"""Tries the function of an index, and the class that feeds it, on the stored entries.
+
+A function that gives an item other keys than the index has would miss that item in queries, and
+take its unique value twice. So each process tries its function on a sample, at its first use.
+
+The keys also change if the class reads a field differently, perhaps of a single item. No schema
+tells which fields a function uses. So a pass over all items follows any change of the class
+(``class_proofs.py``). ``create_index`` finishes that pass. A request only advances it, and is not
+refused because it is unfinished, or each new field would stop the application.
+
+Rule: an item that the bucket object cannot read, or for which the function raises, proves nothing.
+A later class may have written it, and a query that meets it raises.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+
+from dynamokv import errors
+from dynamokv.api.atomic.bucket_catalog import StoredIndex, catalog_in, catalog_name
+from dynamokv.api.indexes.class_proofs import ClassProof, Pace
+from dynamokv.api.indexes.class_readings import whole_fingerprint
+from dynamokv.api.indexes.index_entries import IndexEntries
+from dynamokv.api.indexes.index_readers import Reader
+from dynamokv.api.indexes.index_samples import contents_by_name, sample
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.key_errors import describe_key
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.api.serializers.values import TypedSerializer
+from dynamokv.api.transactions.commit import run_step
+from dynamokv.api.transactions.workspace import Workspace
+
+
+class FunctionTrial:
+    """The trial of one bucket object on an index by a function.
+
+    Attributes:
+        problem: the text of the error for a query or a write; empty if they pass.
+        is_final: the trial had items to go by, and passed. Any other is repeated now and then.
+    """
+
+    def __init__(self, session: Access, entries: IndexEntries, stored: StoredIndex) -> None:
+        self._session = session
+        self._entries = entries
+        self._stored = stored
+        self._reads_indexed_items = False
+        self.problem = ""
+        self.is_final = not stored.is_complete  # a build examines every item
+
+    def try_sample(self, size: int) -> Call[None]:
+        """Compare the entries of a sample of this size."""
+        if self.is_final:
+            return
+        listed, items = yield from sample(self._session, self._entries, size)
+        indexed = listed.keys() & items
+        with suppress(_Differs):
+            yield from self._compare(items, listed)
+            if indexed and not self._reads_indexed_items:
+                example = describe_key(min(indexed))
+                self._note(f"can read none of the indexed items, such as {example}")
+        self.is_final = bool(indexed) and not self.problem
+
+    def pass_items(self, pace: Pace) -> Call[None]:
+        """Compare the entries of all items, unless that was done for the same class."""
+        typed = self._entries.items.serializer
+        if type(typed) is TypedSerializer and self._stored.is_complete and not self.problem:
+            name = whole_fingerprint(typed.value_type.schema)
+            proof = ClassProof(self._entries, self._stored, name, Reader({}, self._stored.created))
+            with suppress(_Differs):
+                yield from proof.pass_items(self._session, partial(self._compare, listed={}), pace)
+
+    def check_write(self, item: bytes, after: bytes) -> None:
+        """Raise ``UsageError`` for a problem. A class that can read none of the indexed items may
+        only share their bucket, so it can write values that the index leaves out."""
+        if self.problem and (
+            self._reads_indexed_items or self._entries.present_entries(item, after)
+        ):
+            raise errors.UsageError(self.problem)
+
+    def _compare(self, items: dict[bytes, bytes], listed: dict[bytes, bytes]) -> Call[None]:
+        """``listed`` has an entry that points at the item, for some of them."""
+        entries = self._entries
+        results = {item: self._entries_of(item, content) for item, content in items.items()}
+        wanted = {item: own for item, own in results.items() if own is not None}
+        self._reads_indexed_items |= bool(wanted.keys() & listed)
+        names = [entry for own in wanted.values() for entry in own]
+        found = yield from contents_by_name(self._session, entries.scope, names)
+        for item, own in wanted.items():
+            has_all = all(entries.points_at(found.get(it, b""), item) for it in own)
+            is_suspect = not has_all if own else item in listed
+            differs = partial(self._differs, item, listed.get(item))
+            if is_suspect and (
+                yield from run_step(entries.scope, entries.scope.budget_ms, differs)
+            ):
+                self._note(f"gets other keys for {describe_key(item)} than the index has")
+                raise _Differs
+
+    def _differs(self, item: bytes, listed: bytes | None, space: Workspace) -> bool:
+        """Looks again in a transaction, because a write or a drop may have come in between."""
+        entries = self._entries
+        catalog = catalog_in(entries.items, space[catalog_name(entries.items)].content)
+        own = self._entries_of(item, space[item].content)
+        if catalog.named(self._stored.name) != self._stored or own is None:
+            return False
+        if own:
+            return not all(entries.points_at(space[it].content, item) for it in own)
+        return listed is not None and entries.points_at(space[listed].content, item)
+
+    def _entries_of(self, item: bytes, content: bytes) -> set[bytes] | None:
+        """None if the item is gone, the class cannot read it, or the function raises."""
+        with suppress(errors.UsageError):
+            return self._entries.entries_of(item, content) if content else None
+        return None
+
+    def _note(self, cause: str) -> None:
+        self.is_final = False
+        self.problem = (
+            f"{self._entries.misfit}, which {cause}. Its function or its class has changed: undo "
+            "that, or create the index under a new name. If neither has, call check_index(name, "
+            "repair=True)"
+        )
+
+
+class _Differs(Exception):
+    """Ends a comparison, whose problem is noted."""

@@ -1,0 +1,50 @@
+"""A sample of the items of an index.
+
+The ring stores no code, so it cannot tell that a function or a validator has changed under its old
+name. Such a change usually concerns many items, so each process tries its code on some.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from dynamokv.api.atomic.ranges import contents_of
+from dynamokv.api.indexes.index_entries import IndexEntries
+from dynamokv.api.listings.listing import Pages
+from dynamokv.api.plumbing.calls import Call, Scope
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.records.keys import split_name
+
+SAMPLE_ITEMS: Final = 32
+CREATION_SAMPLE_ITEMS: Final = 256
+"""The entries and the items that are sampled: at a first use, and by ``create_index``. A request
+waits for the former."""
+
+
+def sample(
+    session: Access, entries: IndexEntries, size: int
+) -> Call[tuple[dict[bytes, bytes], dict[bytes, bytes]]]:
+    """Items that entries point at, each with its entry; and the contents of these and of further
+    items. A small index would be missed by a sample of the items alone."""
+    names = yield from _some_names(session, Pages(entries.scope, entries.stem, of_items=True), size)
+    pointers = yield from contents_by_name(session, entries.scope, names)
+    listed = {entries.item_in(content): entry for entry, content in pointers.items()}
+    others = yield from _some_names(session, Pages(entries.items.of_any_kind()), size)
+    return listed, (yield from contents_by_name(session, entries.items, [*listed, *others]))
+
+
+def _some_names(session: Access, pages: Pages, size: int) -> Call[list[bytes]]:
+    names: list[bytes] = []
+    while len(names) < size and not pages.over:
+        names += yield from pages.names(session)
+    return names[:: max(1, len(names) // size)][:size]
+
+
+def contents_by_name(
+    session: Access, scope: Scope, names: Sequence[bytes]
+) -> Call[dict[bytes, bytes]]:
+    """The contents of those of these keys that exist, by their storage names."""
+    keys: list[Any] = sorted({split_name(it)[1] for it in names})
+    found: dict[Any, bytes] = yield from contents_of(session, scope.of_any_kind(), keys)
+    return {scope.prefix + key: content for key, content in found.items()}
