@@ -127,8 +127,9 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         The call is safe at the start of many hosts at once. It returns an empty report if
         an equal index is ready. Otherwise one caller builds while the others wait, and any caller
         goes on where one has died. It also builds an index again that a loss of data has sent back
-        to building. Entries that the ring has under its name are kept. At its end, the call
-        compares the function and the bucket's ``type`` with a sample of the entries.
+        to building. Entries that the ring has under its name are kept. The call also compares the
+        function with a sample of the entries. If the bucket's ``type`` may read other keys than
+        earlier classes, it reads every item once.
 
         Args:
             timeout: seconds for the whole call; by default, no limit. A build obeys rate limits,

@@ -25,7 +25,7 @@ _TEXT_OPTIONS: Final = ("to_lower", "to_upper", "strip_whitespace")
 _OPTIONS: Final = (
     *_TEXT_OPTIONS,
     *(f"str_{it}" for it in _TEXT_OPTIONS),
-    *("post_init", "custom_init", "missing", "on_error"),
+    *("post_init", "custom_init", "on_error"),
 )
 """The entries of a schema, or of its ``config``, that may change a value."""
 
@@ -150,8 +150,17 @@ def _conversions_in(schema: Any) -> Iterator[str]:
     """Those of this very schema, without the schemas within it."""
     if schema["type"].startswith("function-"):
         yield f"{schema['type']} {_name_of(schema['function']['function'])}"
+    if schema["type"] == "enum" and any(
+        "_missing_" in vars(it) for it in _own_bases(schema["cls"])
+    ):
+        yield "_missing_"
     settings = schema.get("config", {}) | schema
     yield from (it for it in _OPTIONS if settings.get(it))
+
+
+def _own_bases(kind: type) -> list[type]:
+    """An enum's class and its bases, without those of the standard library."""
+    return [it for it in kind.__mro__ if it.__module__ != "enum"]
 
 
 def _name_of(function: object) -> str:

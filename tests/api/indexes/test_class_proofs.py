@@ -1,7 +1,8 @@
 """A class relies on an index by fields only once it has read every item."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
+from enum import Enum
 from typing import Annotated
 from uuid import UUID
 
@@ -197,6 +198,19 @@ def test_a_number_that_is_read_as_another_one_is_noticed(ring):
     ring[0].atomic("prices")["b"] = {"n": Decimal("1.00000000000000000001")}
     with pytest.raises(UsageError, match=r"'b'.*rewrite"):
         [*prices.query("i", 1)]
+
+
+def test_an_enum_that_reads_an_unknown_value_as_a_member_is_noticed(ring):
+    class Address(Enum):
+        UNKNOWN = "unknown"
+
+        @classmethod
+        def _missing_(cls, _value):
+            return cls.UNKNOWN
+
+    users_of(ring, User)["ada"] = User(email="a")
+    with pytest.raises(UsageError, match="rewrite"):
+        found(users_of(ring, make_dataclass("Known", [("email", Address)])), Address.UNKNOWN)
 
 
 class Grown(User):
