@@ -110,13 +110,13 @@ class LeasedCopies:
         until, until_ms = self.until
         return min(until - self._clock.monotonic(), (until_ms - self._clock.wall_ms()) / 1000)
 
-    def get(self, name: bytes) -> bytes | None:
+    def get(self, name: bytes, *, waits: bool = True) -> bytes | None:
         """A key's copy, from the table or else the store. Only the member's thread may call."""
         assert self.table is not None
         if (copy := self.table.get(name)) is not None:
             self.table_reads += 1
             return copy
-        return self.from_store(name, waits=True)
+        return self.from_store(name, waits=waits)
 
     def from_store(self, name: bytes, *, waits: bool) -> bytes | None:
         """The copy of a settled key that the table lacks. ``waits``: a request waits for a cold
@@ -142,18 +142,21 @@ class LeasedCopies:
         return copy
 
     def settled_records(self, keys: Iterable[bytes]) -> Iterator[bytes]:
-        """The records of ordinary rows, or the copies of atomic ones. They end before the first
-        that is not settled, is not in memory, was cleared, or has siblings. A reader of siblings
-        needs their sealed context too."""
-        clears = self._state.ring.clears
+        """The records of ordinary rows, up to the first that is not settled, is not in memory, or
+        has siblings. A reader of siblings needs their sealed context too."""
         for key in keys:
             record = key in self.settled and self._in_memory(key)
             if not record or record[records.VERSION_COUNT] > records.ONE_VERSION:
                 return
-            if clears and has_cleared_value(clears, key, record):
-                return
             self.store_reads += 1
-            yield self._copy_of(key, record) if is_atomic_row(key) else record
+            yield record
+
+    def settled_outcomes(self, keys: Iterable[bytes]) -> Iterator[bytes]:
+        """The copies of atomic rows, up to the first that has none in memory."""
+        for key in keys:
+            if (copy := self.get(key[ROW_PREFIX_BYTES:], waits=False)) is None:
+                return
+            yield copy
 
     def are_all_settled(self, prefix: bytes) -> bool:
         """Whether every atomic key whose row has this prefix is settled, present or not."""

@@ -136,9 +136,12 @@ class LocalReads:
         return copies.settled.has_every_write(prefix) and copies.seconds_left() > 0
 
     def items(self, origin: Origin, keys: list[bytes]) -> list[bytes]:
-        """The records of the first of these rows, which ``may_list_alone`` has let this member
-        list. A store that is nearly full leaves them to a get, which eviction sees."""
-        found = [] if self._state.store.note_reads else fitting(self._copies.settled_records(keys))
+        """The records or atomic outcomes of the first of these rows, which ``may_list_alone`` has
+        let this member list. A store that is nearly full leaves them to a get, which eviction
+        sees."""
+        are_atomic = keys and is_atomic_row(keys[0])
+        read = self._copies.settled_outcomes if are_atomic else self._copies.settled_records
+        found = [] if self._state.store.note_reads else fitting(read(keys))
         if origin.peer == LOCAL:
             self.own_reads += len(found)
         else:
