@@ -362,7 +362,8 @@ def test_the_commands_for_the_indexes_of_a_model_work(tmp_path, caplog):
 def test_a_declaration_of_an_index_that_was_left_out_answers_no_query(kv, other, save):
     fill(kv, BY_FUNCTION, ada="a")
     other.atomic("users").create_index(Index("city", field="city"))
-    save(kv)(other)
+    with pytest.raises(UsageError, match="left out"):
+        save(kv)(other)
     with pytest.raises(dynamokv.IndexNotReady, match="create_index"):
         list(other.atomic("users", indexes=[BY_FUNCTION]).query("email", "a"))
 
@@ -388,3 +389,21 @@ def test_the_entries_of_an_interrupted_drop_are_not_restored(kv, other, tmp_path
     backup.create(kv, tmp_path, share=1)
     backup.restore(other, tmp_path)
     assert (entries(other), states(other)) == ([], {})
+
+
+@pytest.mark.parametrize("cure", ["create_index", "drop_index"])
+def test_a_restore_that_leaves_out_a_unique_index_fails_until_that_is_settled(
+    kv, other, tmp_path, cure
+):
+    """The application had already created another index, and the new ring then took duplicates."""
+    email = Index("email", field="email", unique=True)
+    kv.atomic("users").create_index(email)
+    kv.atomic("users")["ada"] = {"email": "a@x"}
+    backup.create(kv, tmp_path, share=1)
+    users = other.atomic("users")
+    users.create_index(Index("city", field="city"))
+    with pytest.raises(UsageError, match=cure):
+        backup.restore(other, tmp_path)
+    assert users["ada"] == {"email": "a@x"}
+    getattr(users, cure)(email if cure == "create_index" else email.name)
+    assert backup.restore(other, tmp_path, keep_existing=True).kept == 1

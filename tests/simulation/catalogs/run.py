@@ -308,7 +308,10 @@ class CatalogRun:
         def load() -> None:
             self._note("imports" if is_import else "restores", f"{overwrite=}")
             if is_import:
-                backup.import_from(self._operator, io.BytesIO(self._export), overwrite=overwrite)
+                file, is_empty = io.BytesIO(self._export), not self._export
+                backup.import_from(
+                    self._operator, file, overwrite=overwrite, accept_missing=is_empty
+                )
             else:
                 backup.restore(
                     self._operator, self._folder, overwrite=overwrite, keep_existing=not overwrite
@@ -323,6 +326,10 @@ class CatalogRun:
             self._cure_if_needed()
             for name in sorted(FUNCTIONS & self._states().keys()):
                 self._drop(name)
+            # A unique index of the file that the ring has forgotten is given up by its name.
+            for name in sorted(INDEXES.keys() - self._states().keys()):
+                if f"'name': {name!r}" in str(error):
+                    self._drop(name)
             try:
                 self._attend(load)
             except UsageError as error:
