@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import re
+from contextlib import nullcontext
+from unittest.mock import patch
 
 import pytest
 
+from dynamokv.cli import main
 from dynamokv.protocol.membership.health.regions import region_fault, region_healths
 from dynamokv.testing.ring import Ring
 from tests.advice.following import command_in, named, refusal, said
@@ -107,3 +110,17 @@ def test_a_ring_is_healthy_after_the_command_for_its_silent_region():
         assert run(ring, command_in(line_with(ring[0].session.process.reports, "is cut off"))) == 0
         assert ring[0].status()["healthy"]
         assert_serves(ring[0])
+
+
+def test_the_check_fails_at_a_region_that_was_dropped_while_it_was_cut_off():
+    """Its members led the command to the other region, which passed."""
+    with Ring(6, regions=TWO, partitions=4) as ring:
+        eu, us = ring.nodes_in("eu"), ring.nodes_in("us")
+        ring.partition(eu, us)
+        ring.advance(10)
+        eu[0].drop_region("us", accept_loss=True)
+        ring.heal()
+        ring.advance(10)
+        for asked, status in ((us, 1), ([us[0], eu[0]], 0)):
+            with patch("dynamokv.connect", return_value=nullcontext(ring.client(asked))):
+                assert main(["status", *(it.address for it in asked), "--check"]) == status

@@ -379,6 +379,13 @@ class OneMemberSilent(OneMemberDown):
         return super().metrics() | {"node_id": node_id, "hinted_keys": 0}
 
 
+@pytest.fixture
+def seeds_are_members(monkeypatch) -> None:
+    internals = SimpleNamespace(seeds_were_removed=lambda: False)
+    monkeypatch.setattr("dynamokv.cli.check.Internals", lambda _: internals)
+
+
+@pytest.mark.usefixtures("seeds_are_members")
 @pytest.mark.parametrize(("words", "code"), [(["--check"], 1), ([], 0), (["--all"], 0)])
 def test_a_silent_member_is_named_before_the_ring_lists_it_as_down(
     words, code, monkeypatch, capsys
@@ -391,6 +398,7 @@ def test_a_silent_member_is_named_before_the_ring_lists_it_as_down(
     assert "degraded" in shown
 
 
+@pytest.mark.usefixtures("seeds_are_members")
 def test_check_waits_for_a_late_member(monkeypatch, capsys) -> None:
     monkeypatch.setattr(dynamokv, "connect", lambda *_, **__: nullcontext(OneMemberSilent(7)))
     assert main(["status", "a:1", "--timeout", "60", "--check"]) == 0

@@ -37,6 +37,7 @@ class Peers:
         greeted_by: those whose own connection to this process has worked.
         changed_at: when each last went down or came up. A new topology resets it for those up.
         returned: when each that was unreachable came back.
+        seeds_were_removed: all seeds of this client are processes that the ring no longer has.
     """
 
     def __init__(self, node_id: NodeId) -> None:
@@ -57,6 +58,7 @@ class Peers:
         self.greeted_by: set[NodeId] = set()
         self.changed_at: dict[NodeId, float] = {}
         self.returned: dict[NodeId, float] = {}
+        self.seeds_were_removed = False
 
     def on_new_topology(self, members: Iterable[NodeId], now: float) -> None:
         """Keep ``changed_at`` for these members only. One that is down keeps its time."""

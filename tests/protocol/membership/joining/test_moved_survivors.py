@@ -42,3 +42,10 @@ def test_a_client_calls_a_member_at_a_seed_only_while_it_is_there():
     assert not of(e.Connect, client.after(2 * LINK_SECONDS))
     client.step(e.PeerDown(member.node_id))
     assert of(e.Connect, client.after(2)) == [e.Connect(member.node_id, member.address)]
+
+
+def test_a_client_notes_when_all_its_seeds_are_processes_that_the_ring_lacks():
+    client, removed = Asking(), m.Identified(0, bytes(16), RING.epoch)
+    for seed, are_all_removed in ((SEED, False), (OTHER_SEED, True)):
+        assert client.receive(seed, removed) == []
+        assert client.client.state.peers.seeds_were_removed is are_all_removed
