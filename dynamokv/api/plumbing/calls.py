@@ -465,7 +465,7 @@ def receipt_of_read(scope: Scope, reply: m.GetDone, position: int, started: floa
     return Receipt(
         context=token_of(reply.records[position], reply.seals[position]),
         needed=reply.needed,
-        replicas=hex_of(reply.replicas),
+        replicas=hex_of(*reply.replicas),
         sloppy=reply.sloppy,
         epoch=reply.epoch,
         duration=scope.clock.monotonic() - started,

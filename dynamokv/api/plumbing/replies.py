@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import Any, Final
 
 from dynamokv import errors
@@ -11,6 +12,9 @@ from dynamokv.api.receipts import Receipt
 from dynamokv.api.serializers.key_names import whole_key
 from dynamokv.wire import messages as m
 from dynamokv.wire.schema import code_without_answer
+
+REPLICA_LISTS_MAX: Final = 256
+"""The lists of node ids whose text is cached. Three members answer in at most 15 orders."""
 
 _blank: Final = object.__new__
 
@@ -101,13 +105,15 @@ def receipt_of(reply: m.PutDone, position: int, duration: float) -> Receipt:
     receipt = _blank(Receipt)
     receipt.context = contexts[position]
     receipt.needed = needed
-    receipt.replicas = hex_of(replicas)
+    receipt.replicas = hex_of(*replicas)
     receipt.sloppy = sloppy
-    receipt.hinted = hex_of(hinted) if hinted else ()
+    receipt.hinted = hex_of(*hinted) if hinted else ()
     receipt.epoch = epoch
     receipt.duration = duration
     return receipt
 
 
-def hex_of(ids: list[bytes]) -> tuple[str, ...]:
+@lru_cache(REPLICA_LISTS_MAX)
+def hex_of(*ids: bytes) -> tuple[str, ...]:
+    """Node ids as a receipt shows them. The receipts of a batch share the result."""
     return tuple(map(bytes.hex, ids))
