@@ -2,54 +2,43 @@
 
 Each process does that at its first write or query, and again for each new version of the catalog.
 
-    any use                         the class has neither retyped nor renamed an indexed field
-    any write                       the value has the index's kinds of key, and leaves its notes
+    any use                         class and value keep the index's field (``class_rules.py``)
+    any write                       it leaves its notes for other classes (``index_readers.py``)
     a query, or a new unique value  the class has read every item (``class_proofs.py``)
 
-A bucket object without a class reads values as they are stored, so only the second line concerns
+A bucket object without a class reads values as they are stored, so the last line does not concern
 it. A write that keeps its keys, or stores them as the class reads them, needs no proof. So
 ``rewrite`` can mend the items that keep a class from being proven.
 
-Rules:
-    - A class that has lost the field, as the older one of a deploy, writes only values from which
-      the index's class reads no default instead.
-    - A validator or serializer may change under its old name, which no fingerprint shows. So such a
-      class is also tried on a sample by each process, and its queries check their matches.
+A validator or serializer may change under its old name, which no fingerprint shows. So each process
+also tries a class with such code on a sample, and its queries check their matches.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, Final
 
 from dynamokv import errors
-from dynamokv.api.atomic import calls
 from dynamokv.api.atomic.bucket_catalog import StoredIndex
 from dynamokv.api.indexes.class_proofs import ClassProof, Pace
-from dynamokv.api.indexes.class_readings import MISSING, ByPath, ClassReading, kinds_of, may_lack
+from dynamokv.api.indexes.class_readings import MISSING, ByPath, ClassReading, kinds_of
+from dynamokv.api.indexes.class_rules import ClassRules, Types, misfit_of, plain_in, types_in
 from dynamokv.api.indexes.index_definitions import keys_in
 from dynamokv.api.indexes.index_entries import IndexEntries
-from dynamokv.api.indexes.index_readers import ABANDONED_MS, IndexReaders, Reader, ReadersKey
+from dynamokv.api.indexes.index_readers import ABANDONED_MS, IndexReader, IndexReaders, ReadersKey
 from dynamokv.api.indexes.index_samples import SAMPLE_ITEMS, sample
-from dynamokv.api.indexes.query_hints import in_other_types
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.key_errors import describe_key
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.serializers.values import TypedSerializer
 from dynamokv.api.transactions.workspace import KeyCopy
-from dynamokv.api.typed.field_readings import ANY, type_of
-
-_NEW_FIELD: Final = (
-    "keep the field as it was, and add a new field with a new index; or call drop_index(), "
-    "rewrite() and create_index()"
-)
+from dynamokv.api.typed.field_readings import ANY
 
 
 def checked_reading(entries: IndexEntries) -> ClassReading | None:
     """The reading of the bucket object's class; None without one, or for an index by a function.
     Raises ``UsageError`` if no query could use this index with this class."""
-    if (reading := _reading_of(entries)) and (problem := _misfit(entries, reading)):
+    if (reading := _reading_of(entries)) and (problem := misfit_of(entries, reading)):
         raise errors.UsageError(problem)
     return reading
 
@@ -69,13 +58,10 @@ class ClassAdmission:
         self._record = IndexReaders({}, {}, {})
         self._reading = reading = _reading_of(entries)
         self._fingerprint = reading.fingerprint if reading else ""
-        self._has_serializer = bool(reading and reading.has_serializer)
-        self._has_code = bool(reading and reading.conversions) or self._has_serializer
+        self._rules = ClassRules(entries, reading, self._record)
+        self._has_code = bool(reading and (reading.conversions or reading.has_serializer))
         self._is_sampled = not self._has_code
-        self._lost: list[str] = []
-        self._renamed: dict[str, bool] = {}
-        self._other_kinds: ByPath = {}  # those of the index, if this writer may store others
-        self._looks_at_values = True
+        self._other_readers: dict[str, IndexReader] = {}
         self.problem = ""
         self.is_proven = reading is None
 
@@ -95,10 +81,9 @@ class ClassAdmission:
         record = yield from self._key.read(self._stored)
         if reading := self._reading:
             kinds = record.kinds or (yield from self._sampled_kinds(session))
-            self._lost = reading.lost(record.members)
-            self._renamed = reading.renamed(record.members)
-            self.problem = self._problem_with(reading, kinds)
-            may_record = not (self.problem or self._renamed or (self._lost and not is_creator))
+            rules = ClassRules(self._entries, reading, record)
+            self.problem = rules.problem_with(kinds)
+            may_record = not (self.problem or rules.renamed or (rules.lost and not is_creator))
             if may_record and reading.members != record.members and not reading.lacking:
                 record = yield from self._save_class(reading, record)
                 if reading.retyped(record.kinds):  # another class was first
@@ -119,7 +104,7 @@ class ClassAdmission:
         from one than are stored."""
         if (reading := self._reading) is None:
             return
-        if problem := self.problem or _misfit(self._entries, reading):
+        if problem := self.problem or misfit_of(self._entries, reading):
             raise errors.UsageError(problem)
         proof = self._proof_of(reading)
         if not self._needs_no_pass():
@@ -137,14 +122,15 @@ class ClassAdmission:
         Make the pass for that class now, so that its first requests need not wait."""
         reading = _reading_of(self._entries)
         if reading and reading.undeclared:
-            seen = yield from self._sampled_types(session)
+            _, items = yield from sample(session, self._entries, SAMPLE_ITEMS)
+            seen = _types_of_all(self._entries, items)
             reading.types |= {it: sorted(seen[it] | {MISSING}) for it in reading.undeclared}
             if not reading.lacking:
                 proof = self._proof_of(reading)
                 yield from proof.pass_items(session, self._check_items, pace)
 
     def _proof_of(self, reading: ClassReading) -> ClassProof:
-        new = Reader.of(reading, self._stored)
+        new = IndexReader.of(reading, self._stored)
         return ClassProof(self._entries, self._stored, reading.fingerprint, new)
 
     def _check_items(self, items: dict[bytes, bytes]) -> Call[None]:
@@ -156,7 +142,7 @@ class ClassAdmission:
         """Raise ``UsageError`` if the class reads other keys from an item than are stored."""
         entries = self._entries
         as_read = entries.entries_as_read(item, content) if content else None
-        if not as_read and self._lost and not self._renamed:
+        if not as_read and self._rules.lost and not self._rules.renamed:
             return  # an older class keeps the field that it does not read
         if as_read not in (None, entries.present_entries(item, content)):
             raise errors.UsageError(
@@ -171,7 +157,7 @@ class ClassAdmission:
             index = self._entries.index
             with suppress(errors.UsageError, TypeError, ValueError):
                 as_read = keys_in(index, typed.value_type.to_plain(value))
-                if as_read == keys_in(index, self._plain_in(content)):
+                if as_read == keys_in(index, plain_in(self._entries, content)):
                     return
             self.check_item(item, content)
 
@@ -188,19 +174,11 @@ class ClassAdmission:
         fingerprints of the readers that need a note."""
         if self.problem:
             raise errors.UsageError(self.problem)
-        if not self._looks_at_values:
+        if not (self._rules.looks_at_values or self._other_readers):
             return []
-        plain = self._plain_in(after)
-        types = _types_in(self._entries, plain)
-        for path, kinds in self._other_kinds.items():
-            if not {*kinds_of(types[path])} <= {*kinds, ANY}:
-                self._check_kind(path, item, before, plain)
-        for steps in self._entries.index._paths:
-            path = ".".join(steps)
-            if path in self._lost or (MISSING in types[path] and self._has_serializer):
-                self._check_presence(steps, item, before, after)
-        readers = self._record.readers.items()
-        return [name for name, it in readers if name != self._fingerprint and not it.takes(types)]
+        types = types_in(self._entries, after)
+        self._rules.check_value(item, before, after, types)
+        return [name for name, it in self._other_readers.items() if not it.takes(types)]
 
     def notes(self, readers: list[str], item: bytes) -> dict[bytes, KeyCopy] | None:
         """The notes of an item for these readers. None until ``turn_notes_on`` was called."""
@@ -226,22 +204,17 @@ class ClassAdmission:
             yield from self._key.delete_notes(session, name)
 
     def _use(self, record: IndexReaders) -> None:
-        own = self._reading.kinds if self._reading else {}
-        self._other_kinds = {
-            path: kinds
-            for path, kinds in record.kinds.items()
-            if ANY not in kinds and not {*own.get(path, [ANY])} <= {*kinds}
-        }
         self._record = record
-        others = record.readers.keys() - {self._fingerprint}
-        self._looks_at_values = self._has_serializer or any([self._other_kinds, self._lost, others])
+        self._rules = ClassRules(self._entries, self._reading, record)
+        readers = record.readers.items()
+        self._other_readers = {name: it for name, it in readers if name != self._fingerprint}
 
     def _save_class(self, reading: ClassReading, record: IndexReaders) -> Call[IndexReaders]:
         def step(it: IndexReaders) -> IndexReaders:
             if reading.retyped(it.kinds):
                 return it
             if not (it.kinds or reading.reads_as_stored):  # this saves a change of the fence
-                it = it.with_reader(self._fingerprint, Reader.of(reading, self._stored))
+                it = it.with_reader(self._fingerprint, IndexReader.of(reading, self._stored))
             return it._replace(kinds=it.kinds or reading.kinds, members=reading.members)
 
         try:
@@ -251,73 +224,26 @@ class ClassAdmission:
                 raise
             return record
 
-    def _problem_with(self, reading: ClassReading, kinds: ByPath) -> str:
-        entries = self._entries
-        if path := reading.retyped(kinds):
-            return (
-                f"{entries.misfit}, which stores the field {path!r} as "
-                f"{' or '.join(reading.kinds[path])}, while the index has it as "
-                f"{' or '.join(kinds[path])}: {_NEW_FIELD}"
-            )
-        renamed = [path for path, has_serializer in self._renamed.items() if not has_serializer]
-        if renamed or reading.unsorted or {*reading.lacking} - {*self._lost}:
-            return _misfit(entries, reading) or self._no_longer_stored(renamed[0])
-        return ""
-
-    def _no_longer_stored(self, path: str) -> str:
-        assert self._reading is not None
-        return _misfit(self._entries, self._reading) or (
-            f"{self._entries.misfit}, one of whose classes no longer stores the field {path!r}: "
-            f"{_NEW_FIELD}. To remove a member of a union, call create_index() without it, before "
-            "a later deploy adds or changes a member"
-        )
-
-    def _check_kind(self, path: str, item: bytes, before: bytes, plain: object) -> None:
-        """Refuse a new key that the index has as another kind, such as a UUID as text."""
-        steps, kinds = path.split("."), self._other_kinds[path]
-        had = _values_at(steps, self._plain_in(before)) or []
-        for key in _values_at(steps, plain) or []:
-            [kind] = kinds_of([type_of(key)])
-            others = kinds_of(map(type_of, in_other_types(key)))
-            if kind not in (ANY, *kinds) and {*others} & {*kinds} and key not in had:
-                raise errors.UsageError(
-                    f"{describe_key(item)} has the field {path!r} as {kind}, while "
-                    f"{self._entries.index} has it as {' or '.join(kinds)}, so nothing was "
-                    "written: convert the value. To change the type, add a new field with a new "
-                    "index"
-                )
-
-    def _check_presence(self, steps: list[str], item: bytes, before: bytes, after: bytes) -> None:
-        """Refuse a value that lacks an indexed field, although a class would read one from it."""
-        path, items = ".".join(steps), self._entries.items
-        plain = self._plain_in(after)
-        if path in self._renamed:  # an update keeps the old field, also if the serializer does not
-            plain = self._plain_in(calls.encode(items, calls.decode(items, after)))
-        if _values_at(steps, plain) is not None:
-            return
-        has_lacked = before and _values_at(steps, self._plain_in(before)) is None
-        is_checked = path in self._renamed or (path in self._lost and not has_lacked)
-        is_hidden = _attribute_at(steps, calls.decode(items, after)) is not None
-        if is_hidden or (is_checked and not may_lack(self._record.members, steps, plain)):
-            raise errors.UsageError(self._no_longer_stored(path))
-
-    def _plain_in(self, content: bytes) -> Any:
-        """None if it is empty, or has another serializer, which the index refuses by itself."""
-        with suppress(errors.SerializationError):
-            return calls.decode(self._entries.scope, content) if content else None
-        return None
-
-    def _sampled_types(self, session: Access) -> Call[dict[str, set[str]]]:
-        found = _types_in(self._entries, None)
-        for content in (yield from sample(session, self._entries, SAMPLE_ITEMS))[1].values():
-            for path, types in _types_in(self._entries, self._plain_in(content)).items():
-                found[path] |= types
-        return found
-
     def _sampled_kinds(self, session: Access) -> Call[ByPath]:
-        """Those of an index that no class has used. They only refuse a mistake early."""
-        types = (yield from self._sampled_types(session)) if self._stored.is_complete else {}
-        return {path: kinds_of(it - {ANY}) for path, it in types.items()}
+        """Those of an index that no class has used, to refuse a retyped class early. Empty if this
+        class reads some indexed item as it is stored."""
+        entries = self._entries
+        if not self._stored.is_complete:
+            return {}
+        _, items = yield from sample(session, entries, SAMPLE_ITEMS)
+        for item, content in items.items():
+            present = entries.present_entries(item, content)
+            if present and entries.entries_as_read(item, content) == present:
+                return {}
+        return {path: kinds_of(it - {ANY}) for path, it in _types_of_all(entries, items).items()}
+
+
+def _types_of_all(entries: IndexEntries, items: dict[bytes, bytes]) -> Types:
+    found = types_in(entries, b"")
+    for content in items.values():
+        for path, types in types_in(entries, content).items():
+            found[path] |= types
+    return found
 
 
 def _reading_of(entries: IndexEntries) -> ClassReading | None:
@@ -325,49 +251,6 @@ def _reading_of(entries: IndexEntries) -> ClassReading | None:
     if type(typed) is not TypedSerializer or entries.index.key is not None:
         return None
     return ClassReading(typed.value_type.schema, entries.index)
-
-
-def _misfit(entries: IndexEntries, reading: ClassReading) -> str:
-    if reading.lacking:
-        return (
-            f"{entries.misfit}, whose field {reading.lacking[0]!r} is never stored: keep the "
-            "field under that name, and not as an alias, until drop_index(). If several classes "
-            "share the bucket, pass their union as type="
-        )
-    if reading.unsorted:
-        return (
-            f"{entries.misfit}, whose field {reading.unsorted[0]!r} is stored as text, and so "
-            "would be sorted and found as text: index a field with a number, or use a function"
-        )
-    return ""
-
-
-def _types_in(entries: IndexEntries, plain: object) -> dict[str, set[str]]:
-    """The stored types of a value at each path of the index."""
-    found = {".".join(it): _values_at(it, plain) for it in entries.index._paths}
-    return {path: {MISSING} if it is None else {*map(type_of, it)} for path, it in found.items()}
-
-
-def _values_at(steps: list[str], plain: Any) -> list[Any] | None:
-    """The stored value at a path, or its elements, without None. None if a field is missing."""
-    for step in steps:
-        if type(plain) is not dict:
-            return []
-        if step not in plain:
-            return None
-        plain = plain[step]
-    elements = plain if isinstance(plain, (list, tuple, set)) else [plain]
-    return [it for it in elements if it is not None]
-
-
-def _attribute_at(steps: list[str], value: Any) -> object:
-    """What the application sees at a path of its object; None if that has no such field."""
-    from dynamokv.api.typed.differences import fields_of  # it imports pydantic
-
-    for step in steps:
-        value = (value if isinstance(value, Mapping) else fields_of(value) or {}).get(step)
-    is_empty = isinstance(value, (list, tuple, set, frozenset)) and not value
-    return None if is_empty else value
 
 
 def _first_step_only(_count: int) -> Call[None]:

@@ -23,7 +23,7 @@ from dynamokv.api.atomic import calls
 from dynamokv.api.atomic.bucket_catalog import StoredIndex
 from dynamokv.api.atomic.ranges import AtomicRangePages
 from dynamokv.api.indexes.index_entries import NO_ENTRY, IndexEntries
-from dynamokv.api.indexes.index_readers import NOTES_ON_MS, IndexReaders, Reader, ReadersKey
+from dynamokv.api.indexes.index_readers import NOTES_ON_MS, IndexReader, IndexReaders, ReadersKey
 from dynamokv.api.indexes.index_samples import contents_by_name
 from dynamokv.api.listings.listing import Pages
 from dynamokv.api.plumbing.calls import Call
@@ -47,7 +47,7 @@ class ClassProof:
     """The proof of the reading with this fingerprint. ``new`` is its reader before the pass."""
 
     def __init__(
-        self, entries: IndexEntries, stored: StoredIndex, fingerprint: str, new: Reader
+        self, entries: IndexEntries, stored: StoredIndex, fingerprint: str, new: IndexReader
     ) -> None:
         self._items = entries.items
         self._stored = stored
@@ -55,7 +55,7 @@ class ClassProof:
         self._new = new
         self._key = ReadersKey(entries.items, stored.name)
 
-    def reader_in(self, record: IndexReaders) -> Reader | None:
+    def reader_in(self, record: IndexReaders) -> IndexReader | None:
         """Its reader, if the record has one for this very index."""
         found = record.readers.get(self._fingerprint)
         return found if found and found.created == self._stored.created else None
@@ -84,7 +84,11 @@ class ClassProof:
         return record
 
     def read_notes(
-        self, session: Access, reader: Reader, check: Callable[[bytes, bytes], None], pace: Pace
+        self,
+        session: Access,
+        reader: IndexReader,
+        check: Callable[[bytes, bytes], None],
+        pace: Pace,
     ) -> Call[None]:
         """Pass each item that other writers have noted to ``check``, with its content, and delete
         the notes."""
@@ -124,7 +128,7 @@ class ClassProof:
         yield from space.read_all([item_of(it) for it, at in [*space.reads.items()] if at.content])
         return (yield from attempt_of(step)(space))
 
-    def _step(self, session: Access, check: CheckItems, reader: Reader) -> Call[Reader]:
+    def _step(self, session: Access, check: CheckItems, reader: IndexReader) -> Call[IndexReader]:
         """Check the next items, and return the reader behind them."""
         pages = Pages(self._items.of_any_kind(), b"", reader.cursor or None)
         names: list[bytes] = []
@@ -138,7 +142,7 @@ class ClassProof:
         cursor = None if is_last else split_name(names[-1])[1]
         return reader._replace(passed=reader.passed + len(names), cursor=cursor)
 
-    def _advanced(self, done: Reader, found: Reader | None) -> Reader:
+    def _advanced(self, done: IndexReader, found: IndexReader | None) -> IndexReader:
         """The reader after a step. If it was given up meanwhile, its pass begins again."""
         if found is None or found.cursor is None:
             return found or self._new
@@ -146,7 +150,9 @@ class ClassProof:
             return found  # another caller is ahead
         return found._replace(passed=done.passed, cursor=done.cursor)
 
-    def _change(self, step: Callable[[Reader | None], Reader | None]) -> Call[IndexReaders]:
+    def _change(
+        self, step: Callable[[IndexReader | None], IndexReader | None]
+    ) -> Call[IndexReaders]:
         return self._key.change(
             self._stored, lambda it: it.with_reader(self._fingerprint, step(self.reader_in(it)))
         )

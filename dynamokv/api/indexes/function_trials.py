@@ -22,7 +22,7 @@ from dynamokv.api.atomic.bucket_catalog import StoredIndex, catalog_in, catalog_
 from dynamokv.api.indexes.class_proofs import ClassProof, Pace
 from dynamokv.api.indexes.class_readings import whole_fingerprint
 from dynamokv.api.indexes.index_entries import IndexEntries
-from dynamokv.api.indexes.index_readers import Reader
+from dynamokv.api.indexes.index_readers import IndexReader
 from dynamokv.api.indexes.index_samples import contents_by_name, sample
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.key_errors import describe_key
@@ -66,7 +66,9 @@ class FunctionTrial:
         typed = self._entries.items.serializer
         if type(typed) is TypedSerializer and self._stored.is_complete and not self.problem:
             name = whole_fingerprint(typed.value_type.schema)
-            proof = ClassProof(self._entries, self._stored, name, Reader({}, self._stored.created))
+            proof = ClassProof(
+                self._entries, self._stored, name, IndexReader({}, self._stored.created)
+            )
             with suppress(_Differs):
                 yield from proof.pass_items(self._session, partial(self._compare, listed={}), pace)
 

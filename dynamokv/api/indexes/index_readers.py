@@ -63,7 +63,7 @@ ABANDONED_MS: Final = 86_400_000
 """A reader that has not turned its notes off for this long is given up, with its notes."""
 
 
-class Reader(NamedTuple):
+class IndexReader(NamedTuple):
     """One reading that relies on an index.
 
     Attributes:
@@ -82,7 +82,7 @@ class Reader(NamedTuple):
     noted_ms: int = 0
 
     @classmethod
-    def of(cls, reading: ClassReading, index: StoredIndex) -> Reader:
+    def of(cls, reading: ClassReading, index: StoredIndex) -> IndexReader:
         """A new one, which has read nothing."""
         return cls(None if reading.conversions else reading.types, index.created)
 
@@ -107,10 +107,10 @@ class IndexReaders(NamedTuple):
 
     kinds: ByPath
     members: Members
-    readers: dict[str, Reader]
+    readers: dict[str, IndexReader]
     version: int = 0
 
-    def with_reader(self, fingerprint: str, reader: Reader | None) -> IndexReaders:
+    def with_reader(self, fingerprint: str, reader: IndexReader | None) -> IndexReaders:
         """With this reader in the place of any other of its fingerprint. None removes that."""
         readers = [it for it in (self.readers | {fingerprint: reader}).items() if it[1]]
         return self._replace(readers=dict(readers[-READERS_MAX:]))  # type: ignore[arg-type]
@@ -216,6 +216,6 @@ def _record_in(value: Any) -> IndexReaders:
     match value:
         case [int(format), dict(kinds), dict(members), list(readers), int(version)]:
             if format == FORMAT:
-                by_name = {name: Reader(*fields) for name, *fields in readers}
+                by_name = {name: IndexReader(*fields) for name, *fields in readers}
                 return IndexReaders(kinds, members, by_name, version)
     return IndexReaders({}, {}, {})

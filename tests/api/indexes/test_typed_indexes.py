@@ -327,6 +327,14 @@ def test_an_item_that_the_class_converts_has_to_be_rewritten(simulated, key):
         users["eve"] = kind(other)
 
 
+def test_a_time_that_is_stored_as_text_is_no_change_of_type(simulated, key):
+    """The first class was refused by an index that a command had created on its items."""
+    visits, noon = simulated[0].atomic(key, type=dict[str, datetime]), "2027-01-05T12:00:00"
+    visits["a"] = {"at": datetime.fromisoformat(noon)}
+    simulated[0].atomic(key).create_index(Index("at", field="at"))
+    assert [it.key for it in visits.query("at", noon)] == ["a"]
+
+
 def test_a_dropped_index_refuses_no_class(simulated, key):
     indexed(simulated[0], key, [EMAIL], type=User)
     users = simulated.client().atomic(key, type=(kind := class_with(email=UUID)))

@@ -150,6 +150,7 @@ _REWRITES = (
 
 _INDEXES = _API + "indexes."
 _ADMISSION = _INDEXES + "class_admission:ClassAdmission."
+_RULES = _INDEXES + "class_rules:ClassRules."
 _PROOF = _INDEXES + "class_proofs:ClassProof."
 _READERS = _INDEXES + "index_readers:"
 _TRIALS = _INDEXES + "index_trials:IndexTrials."
@@ -276,17 +277,17 @@ _INDEXED_FIELDS = (
     ),
     Mutant(
         "a serializer hides an indexed field",
-        Edit(_ADMISSION + "_check_presence", "if is_hidden or", "if False or"),
+        Edit(_RULES + "_check_presence", "if is_hidden or", "if False or"),
         _TYPED + "a_member_with_a_serializer_has_to_store_the_field",
     ),
     Mutant(
         "an update hides a rename behind the field that it keeps",
-        Edit(_ADMISSION + "_check_presence", "if path in self._renamed:", "if False:"),
+        Edit(_RULES + "_check_presence", "if path in self.renamed:", "if False:"),
         _TYPED + "an_update_does_not_hide_a_rename_behind_the_field_that_it_keeps",
     ),
     Mutant(
         "a writer without a class stores an indexed key as another type",
-        Edit(_ADMISSION + "_check_kind", "if kind not in", "if False and kind not in"),
+        Edit(_RULES + "_check_kind", "if kind not in", "if False and kind not in"),
         _TYPED + "a_value_is_not_taken_again_as_another_type",
     ),
     Mutant(

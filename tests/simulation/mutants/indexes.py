@@ -126,7 +126,7 @@ INDEXES = (
     ),
     Mutant(
         "the older class of a deploy is refused",
-        Edit(_API + "class_admission:ClassAdmission._problem_with", " - {*self._lost}", ""),
+        Edit(_API + "class_rules:ClassRules.problem_with", " - {*self.lost}", ""),
         "catalogs",
     ),
     Mutant(
@@ -143,7 +143,7 @@ INDEXES = (
     Mutant(
         "an older class replaces an item, which then reads a default",
         Edit(
-            _API + "class_admission:ClassAdmission._check_presence",
+            _API + "class_rules:ClassRules._check_presence",
             "and not has_lacked",
             "and not before",
         ),
@@ -153,8 +153,8 @@ INDEXES = (
         "the first class is not compared with the items",
         Edit(
             _API + "class_admission:ClassAdmission._sampled_kinds",
-            "if self._stored.is_complete",
-            "if False",
+            "if not self._stored.is_complete",
+            "if True",
         ),
         _TYPED + "retyped_class_is_refused_by_the_items_alone",
     ),
@@ -170,7 +170,7 @@ INDEXES = (
     ),
     Mutant(
         "an index sorts durations as text",
-        Edit(_API + "class_admission:_misfit", "if reading.unsorted:", "if False:"),
+        Edit(_API + "class_rules:misfit_of", "if reading.unsorted:", "if False:"),
         _TYPED + "creation_refuses_the_paths_that_do_not_suit",
     ),
     Mutant(

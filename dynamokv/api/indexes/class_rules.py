@@ -1,0 +1,176 @@
+"""Refuses a class or a value that changes the name or the type of an indexed field.
+
+An index by fields works on stored names and values. After a rename, new items would get no entries.
+After a change from text to ``UUID``, a unique value would be free again. No stored item shows that
+in advance, so class and value are compared with what the ring knows of the index's class.
+
+Rules:
+    - A class that only lacks the field is the older one of a deploy. It may write a value unless
+      the index's class would read a default from it, which no query would find.
+    - A schema cannot tell what a class's own serializer stores, or a writer without a class. So
+      each of their values is checked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final, TypeAlias
+
+from dynamokv import errors
+from dynamokv.api.atomic import calls
+from dynamokv.api.indexes.class_readings import MISSING, ByPath, ClassReading, kinds_of, may_lack
+from dynamokv.api.indexes.index_entries import IndexEntries
+from dynamokv.api.indexes.index_readers import IndexReaders
+from dynamokv.api.indexes.query_hints import in_other_types
+from dynamokv.api.plumbing.key_errors import describe_key
+from dynamokv.api.typed.field_readings import ANY, type_of
+
+Types: TypeAlias = dict[str, set[str]]
+"""The stored types of one value, for each path of an index."""
+
+_NEW_FIELD: Final = (
+    "keep the field as it was, and add a new field with a new index; or call drop_index(), "
+    "rewrite() and create_index()"
+)
+
+
+class ClassRules:
+    """Those for a bucket object with this reading, which is None if it has no class.
+
+    Attributes:
+        lost, renamed: as in ``ClassReading``, compared with the record.
+        looks_at_values: False if the class alone shows that ``check_value`` passes.
+    """
+
+    def __init__(
+        self, entries: IndexEntries, reading: ClassReading | None, record: IndexReaders
+    ) -> None:
+        self._entries = entries
+        self._reading = reading
+        self._members = record.members
+        self._has_serializer = bool(reading and reading.has_serializer)
+        own = reading.kinds if reading else {}
+        # The index's kinds at the paths where this writer may store others.
+        self._other_kinds = {
+            path: kinds
+            for path, kinds in record.kinds.items()
+            if ANY not in kinds and not {*own.get(path, [ANY])} <= {*kinds}
+        }
+        self.lost = reading.lost(record.members) if reading else []
+        self.renamed = reading.renamed(record.members) if reading else {}
+        self.looks_at_values = bool(self._other_kinds or self.lost or self._has_serializer)
+
+    def problem_with(self, kinds: ByPath) -> str:
+        """Why the class may not use an index with these kinds of key at all; empty if it may."""
+        entries, reading = self._entries, self._reading
+        assert reading is not None
+        if path := reading.retyped(kinds):
+            return (
+                f"{entries.misfit}, which stores the field {path!r} as "
+                f"{' or '.join(reading.kinds[path])}, while the index has it as "
+                f"{' or '.join(kinds[path])}: {_NEW_FIELD}"
+            )
+        renamed = [path for path, has_serializer in self.renamed.items() if not has_serializer]
+        if renamed or reading.unsorted or {*reading.lacking} - {*self.lost}:
+            return misfit_of(entries, reading) or self._no_longer_stored(renamed[0])
+        return ""
+
+    def check_value(self, item: bytes, before: bytes, after: bytes, types: Types) -> None:
+        """Raise ``UsageError`` unless an item may get the content ``after``, with these types."""
+        for path, kinds in self._other_kinds.items():
+            if not {*kinds_of(types[path])} <= {*kinds, ANY}:
+                self._check_kind(path, item, before, after)
+        for path, found in types.items():
+            if path in self.lost or (MISSING in found and self._has_serializer):
+                self._check_presence(path, before, after)
+
+    def _no_longer_stored(self, path: str) -> str:
+        assert self._reading is not None
+        return misfit_of(self._entries, self._reading) or (
+            f"{self._entries.misfit}, one of whose classes no longer stores the field {path!r}: "
+            f"{_NEW_FIELD}. To remove a member of a union, call create_index() without it, before "
+            "a later deploy adds or changes a member"
+        )
+
+    def _check_kind(self, path: str, item: bytes, before: bytes, after: bytes) -> None:
+        """Refuse a new key that the index has as another kind, such as a UUID as text."""
+        steps, kinds = path.split("."), self._other_kinds[path]
+        had = _values_at(steps, plain_in(self._entries, before)) or []
+        for key in _values_at(steps, plain_in(self._entries, after)) or []:
+            [kind] = kinds_of([type_of(key)])
+            others = kinds_of(map(type_of, in_other_types(key)))
+            if kind not in (ANY, *kinds) and {*others} & {*kinds} and key not in had:
+                raise errors.UsageError(
+                    f"{describe_key(item)} has the field {path!r} as {kind}, while "
+                    f"{self._entries.index} has it as {' or '.join(kinds)}, so nothing was "
+                    "written: convert the value. To change the type, add a new field with a new "
+                    "index"
+                )
+
+    def _check_presence(self, path: str, before: bytes, after: bytes) -> None:
+        """Refuse a value that lacks an indexed field, although a class would read one from it."""
+        steps, items = path.split("."), self._entries.items
+        plain = plain_in(self._entries, after)
+        if path in self.renamed:  # an update keeps the old field, also if the serializer does not
+            plain = plain_in(self._entries, calls.encode(items, calls.decode(items, after)))
+        if _values_at(steps, plain) is not None:
+            return
+        has_lacked = before and _values_at(steps, plain_in(self._entries, before)) is None
+        is_checked = path in self.renamed or (path in self.lost and not has_lacked)
+        is_hidden = _attribute_at(steps, calls.decode(items, after)) is not None
+        if is_hidden or (is_checked and not may_lack(self._members, steps, plain)):
+            raise errors.UsageError(self._no_longer_stored(path))
+
+
+def misfit_of(entries: IndexEntries, reading: ClassReading) -> str:
+    """Why no query could use this index with this class; empty if one can."""
+    if reading.lacking:
+        return (
+            f"{entries.misfit}, whose field {reading.lacking[0]!r} is never stored: keep the "
+            "field under that name, and not as an alias, until drop_index(). If several classes "
+            "share the bucket, pass their union as type="
+        )
+    if reading.unsorted:
+        return (
+            f"{entries.misfit}, whose field {reading.unsorted[0]!r} is stored as text, and so "
+            "would be sorted and found as text: index a field with a number, or use a function"
+        )
+    return ""
+
+
+def plain_in(entries: IndexEntries, content: bytes) -> Any:
+    """The stored value. None if there is none, or it has another serializer, which is no value that
+    an index by fields takes."""
+    with suppress(errors.SerializationError):
+        return calls.decode(entries.scope, content) if content else None
+    return None
+
+
+def types_in(entries: IndexEntries, content: bytes) -> Types:
+    """The stored types of a content at each path of the index."""
+    plain = plain_in(entries, content)
+    found = {".".join(it): _values_at(it, plain) for it in entries.index._paths}
+    return {path: {MISSING} if it is None else {*map(type_of, it)} for path, it in found.items()}
+
+
+def _values_at(steps: list[str], plain: Any) -> list[Any] | None:
+    """The stored value at a path, or its elements, without None. None if a field is missing."""
+    for step in steps:
+        if type(plain) is not dict:
+            return []
+        if step not in plain:
+            return None
+        plain = plain[step]
+    elements = plain if isinstance(plain, (list, tuple, set)) else [plain]
+    return [it for it in elements if it is not None]
+
+
+def _attribute_at(steps: list[str], value: Any) -> object:
+    """What the application sees at a path of its object; None if that has no such field."""
+    from dynamokv.api.typed.differences import fields_of  # it imports pydantic
+
+    for step in steps:
+        value = (value if isinstance(value, Mapping) else fields_of(value) or {}).get(step)
+    is_empty = isinstance(value, (list, tuple, set, frozenset)) and not value
+    return None if is_empty else value
