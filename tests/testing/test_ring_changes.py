@@ -117,6 +117,16 @@ def test_nonsense_is_refused_as_by_a_real_member() -> None:
         assert names(ring) == ["n1", "n2"]
 
 
+def test_an_idle_client_lists_a_ring_after_the_only_member_that_it_knows_has_left() -> None:
+    """That member kept running and refused each page, so the client never asked for a topology."""
+    with Ring(1) as ring:
+        client, first = ring.client(), ring[0]
+        client.put("cart", "tea")
+        ring.add()
+        first.leave()
+        assert dict(client.items()) == {"cart": "tea"}
+
+
 def test_the_last_member_cannot_leave() -> None:
     with Ring(1) as ring:
         with pytest.raises(dynamokv.ChangeRefused, match=r"the last member .*cannot leave"):

@@ -109,7 +109,10 @@ def _of_no_member(state: NodeState, peer: bytes, message: Any) -> m.Message:
     """The answer of a node that has no place in a ring. A former member sends clients to the new
     owners, because they may know no other process that would."""
     ring = state.ring
-    if ring.topology is not None and not ring.is_member(peer) and is_outdated(state, message):
+    # The page of a listing names no partition, so after a leave any older version is outdated.
+    has_missed_leave = not ring.is_member(state.node_id) and version_of(message) < ring.version
+    is_from_client = ring.topology is not None and not ring.is_member(peer)
+    if is_from_client and (has_missed_leave or is_outdated(state, message)):
         return m.Refresh(message.id, ring.epoch)
     why = state.health.refusal or "no ring here yet"
     return m.Refused(message.id, m.RefusedReason.NOT_READY, why)
