@@ -139,17 +139,15 @@ def import_from(
         backslashes: how many a ``COPY`` has written for one, 2 or 4. Needed only if it has any.
         as_listed: a ``COPY`` has no header, and its columns have the order of ``columns``.
         table: the table to import, if DynamoDB's JSON has several.
-        accept_missing: take the beginning of an export, an empty file, or a DynamoDB export without
-            manifests. For Redis, see ``import_redis``.
+        accept_missing: take an export that is cut off or empty, or DynamoDB's without manifests.
         overwrite: replace the keys that already exist in the ring. By default, they are skipped.
         share: the fraction of time spent sending requests, above 0 and at most 1.
         progress: called with a ``Progress`` after every 1,024 keys.
         on_first: called with the first entry before it is written, in the form of ``preview``.
 
     Raises:
-        UsageError: an argument or an entry of the file is invalid. The message gives the entry's
-            line or number; all earlier entries were imported. Or the file is empty, or an export
-            that was cut off. Or a stored index has failed.
+        UsageError: an argument or an entry is invalid, an export is cut off or empty, or an index
+            has failed. The message gives an entry's line; all earlier entries were imported.
         BackupError: the file cannot be read.
         TooManySiblings: all keys were written, except those that the ring does not take whole.
         QuorumError, Overloaded: the ring did not answer for two minutes.
