@@ -21,6 +21,7 @@ SUMMARIES: Final = {
     "ring.ordered": "pages and puts of ordered buckets, and counters, against ordinary calls",
     "ring.transactions": "atomic items, transactions and indexes, against an atomic put and etcd",
     "ring.indexes": "the build of an index under load, against batch_put",
+    "ring.feeds": "what a change feed costs its writers; the speed and the cost of a follower",
     "ring.backups": "a backup under transfers, its restore, and its death in the pause",
     "ring.restores": "one key and one bucket from a backup, against its full restore",
     "micro": "the parts of a request, each alone",

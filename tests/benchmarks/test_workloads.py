@@ -15,6 +15,7 @@ from benchmarks.harness import report, servers
 from benchmarks.harness.machine import HAS_PROC
 from benchmarks.workloads import MODULES, NEEDS, WORKLOADS, ring
 from dynamokv.bench.child import ROOT
+from tests.support import needs
 
 pytestmark = pytest.mark.program
 
@@ -118,6 +119,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("ordered", (".failed",)),
         ("transactions", ()),
         ("indexes", (".failed", ".wrong", ".stale")),
+        pytest.param("feeds", (".wrong", ".idle", ".p50", ".p99"), marks=needs.proc),
         ("backups", (".failed", ".wrong")),
         ("restores", ()),
         ("idle", (".written", ".files", ".cpu")),
