@@ -15,8 +15,8 @@ client and all members together.
            return of the follower's batch. The commit lies a little before the put's return, so the
            time from the put's start is reported too.
   backlog  The follower drains a small backlog, and then one of `changes` changes. Its peak memory
-           is compared between the two, and the CPU time of an empty poll with that in the new feed.
-           This is done twice, the second time with a member down, which keeps all tombstones.
+           is compared between the two. Then its empty polls take turns with those of a follower of
+           a new feed. All this is done again with a member down, so that no tombstone is removed.
 """
 
 from __future__ import annotations
@@ -45,7 +45,9 @@ FILLED_KEYS: Final = 16
 """The callers and the keys that make a backlog."""
 
 WARM_POLLS: Final = 50
-"""After this many polls, the follower reads the keys that do not change from its own memory."""
+TIMED_POLLS: Final = 20
+"""The polls before the first turn, and those of each turn. After some polls, a follower reads the
+keys that do not change from its own memory."""
 
 _WRITES: Final = "CPU time of a write, over that in a bucket without a feed"
 _PLAIN: Final = "CPU time of a put in a bucket without a feed"
@@ -68,7 +70,7 @@ FIGURES: Final = {
         f"feeds.{members}.{name}": Figure(group, *row)
         for members, group in _BACKLOG.items()
         for name, row in {
-            "first": ("CPU time of an empty poll of the new feed", "µs"),
+            "first": ("CPU time of an empty poll of a new feed", "µs"),
             "poll": ("an empty poll after the backlog, over that", "x"),
             "memory": ("the follower's peak memory with a small backlog", "MiB"),
             "growth": ("with the long one, over that", "x"),
@@ -253,14 +255,12 @@ class _Run:
         await self._backlog("down")
 
     async def _backlog(self, name: str) -> None:
-        async def polls() -> list[float]:
-            await follower.run(_poll, WARM_POLLS)
-            return [await poll() for _ in range(2 * self.counts.rounds + 1)]
+        counts, results = self.counts, self.results
 
-        async def poll() -> float:
-            before = _cpu_seconds(self.ring, follower)
-            await follower.run(_poll, 10)
-            return (_cpu_seconds(self.ring, follower) - before) / 10
+        async def poll(child: Child) -> float:
+            before = _cpu_seconds(self.ring, child)
+            await child.run(_poll, TIMED_POLLS)
+            return (_cpu_seconds(self.ring, child) - before) / TIMED_POLLS
 
         async def peak_bytes(count: int) -> int:
             progress(f"{count:,} changes")
@@ -271,17 +271,17 @@ class _Run:
             self.wrong += abs(found - count)
             return peaks[follower.pid]
 
-        async with self._follower(name) as follower:
-            await follower.run(_wait, self.counts.seconds / 2)
-            first = median(await polls())
-            small = await peak_bytes(self.counts.changes // 20)
-            long = await peak_bytes(self.counts.changes)
-            await follower.run(_wait, self.counts.seconds / 2)
-            later = await polls()
-        self.results.add(f"feeds.{name}.first", first * calls.MICROSECONDS)
-        self.results.add(f"feeds.{name}.poll", *(it / first for it in later))
-        self.results.add(f"feeds.{name}.memory", small / MiB)
-        self.results.add(f"feeds.{name}.growth", long / small)
+        async with self._follower(name) as follower, self._follower(f"{name}-new") as new:
+            small = await peak_bytes(counts.changes // 20)
+            results.add(f"feeds.{name}.memory", small / MiB)
+            results.add(f"feeds.{name}.growth", await peak_bytes(counts.changes) / small)
+            await follower.run(_wait, counts.seconds / 4)
+            for child in follower, new:
+                await child.run(_poll, WARM_POLLS)
+            for _ in rounds(2 * counts.rounds + 1):
+                first, later = await poll(new), await poll(follower)
+                results.add(f"feeds.{name}.first", first * calls.MICROSECONDS)
+                results.add(f"feeds.{name}.poll", later / first)
 
     @contextlib.asynccontextmanager
     async def _follower(self, bucket: str) -> AsyncIterator[Child]:
