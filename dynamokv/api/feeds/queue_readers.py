@@ -50,15 +50,16 @@ BATCH_BYTES: Final = limits.MiB
 
 FLOOR_LAG: Final = time_at(4000)
 FLOOR_STEP: Final = time_at(1000)
-"""In a busy queue, the floor follows the time at this distance, in these steps. A commit that takes
-longer is repeated."""
+"""In a busy queue, the floor stays ``FLOOR_LAG`` behind the ring's time, and rises in steps of
+``FLOOR_STEP``. A commit that takes longer than the lag is repeated."""
 
 UNDELETED_RECORDS: Final = 16
 """A reader that is not behind deletes acknowledged records once it has this many, or is idle."""
 
 QUIET_SECONDS: Final = 0.1
-QUIET_TOMBSTONES: Final = 32
-"""In a queue that has been empty for so long after so many records, the floor passes them all."""
+QUIET_TOMBSTONES: Final = 8
+"""Once a queue has been empty for this time after this many records, the floor passes all their
+tombstones. About 20 tombstones in each queue would double the cost of a poll."""
 
 _Records: TypeAlias = dict[RecordName, list[Change[Any]]]
 
@@ -180,6 +181,8 @@ class QueueReader:
             return False
         self._start = position.start
         self._undeleted = set()
+        if position.done:  # the last reader may have left any number of tombstones
+            self._tombstones = QUIET_TOMBSTONES
         return (yield from self._save(found.version, self._token, position.done))
 
     def _save(self, expected: int, reader: bytes, done: Collection[RecordName]) -> Call[bool]:

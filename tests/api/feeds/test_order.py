@@ -167,3 +167,17 @@ def test_a_poll_walks_no_tombstones_of_delivered_records(simulated, orders):
         assert follower.get(1) == follower.get(0) == follower.get(0) == []
         [reader] = follower._consumer._readers
         assert reader._start > last - time_at(2 * stamps.MARGIN_MS)
+
+
+@pytest.mark.slow
+def test_a_new_follower_soon_walks_no_tombstones_that_the_last_one_has_left(orders):
+    with orders.changes("search") as follower:
+        for count in 2 * queue_readers.QUIET_TOMBSTONES, 1:
+            for number in range(count):
+                last = orders.put("a", number)
+            assert len(follower.get(0)) == count
+            assert follower.get(0) == []
+    with orders.changes("search") as follower:
+        assert follower.get(1) == follower.get(0) == follower.get(0) == []
+        [reader] = follower._consumer._readers
+        assert reader._start > last - time_at(2 * stamps.MARGIN_MS)
