@@ -9,5 +9,5 @@
 - ``health`` explains to operators and load balancers what a member lacks or waits for.
 
 Beside them, ``management`` serves the calls of operators, ``request_gate`` refuses requests of
-earlier owners, and ``own_rows`` writes and repairs the member's own rows.
+earlier owners, ``identity_row`` stores who the member is, and ``own_rows`` repairs its bookkeeping.
 """

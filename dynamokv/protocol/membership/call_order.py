@@ -5,8 +5,13 @@ delayed, also beyond a restart or a change of the leader. So a request to leave 
 ``stay`` that has called it off, and one for n=5 after a later n=3. Only the ring record reaches
 every later leader, so the order of the calls is kept there.
 
-A *verdict* is a record that changes ``n``, or changes nothing. Each member recognises one by
-comparing it with the record before, so it needs no field of its own.
+The record does not list the calls. Instead, each ``stay`` and each change of ``n`` is confirmed by
+a record of its own, called a *verdict*: one that changes ``n``, or changes nothing. A member
+recognises a verdict by comparing it with the record before. For example::
+
+    epoch 7   leave() begins, and its request, which names epoch 7, is delayed
+    epoch 8   the verdict for a stay() is chosen
+              the request arrives; the leader refuses it, because a verdict is newer than epoch 7
 
 Rules:
     - A ``stay`` or a change of ``n`` succeeds only by a verdict that the leader has proposed after
@@ -18,7 +23,8 @@ Rules:
       wanted.
     - A member that has started, or has missed records, must assume that one of them was a verdict.
       The member that serves the call may have missed fewer than the leader. So while it knows of no
-      verdict, it names its present epoch. The call fails only if neither can rule one out.
+      verdict, it names its present epoch. The call fails only if neither that member nor the leader
+      can rule out a verdict.
 """
 
 from __future__ import annotations
@@ -38,8 +44,8 @@ class Verdicts:
     """What one member knows of the ring's verdicts.
 
     Attributes:
-        epoch: that of the last record which is a verdict, or may follow a missed one.
-        own_epoch: that of the last verdict which this member has proposed.
+        epoch: the epoch of the last record which is a verdict, or may follow a missed one.
+        own_epoch: the epoch of the last verdict which this member has proposed.
     """
 
     def __init__(self, ring: RingMap, ballots: Ballots) -> None:

@@ -92,7 +92,7 @@ class OwnRowRepair:
         if not lost or not state.health.writable or now < self._retry_at:
             return []
         self._retry_at = now + RETRY_SECONDS
-        rows = [row for row in self._rows(topology) if _has(lost, row[0])]
+        rows = [(key, value) for key, value in self._rows(topology) if _has(lost, key)]
         # The identity is in the same batch, or in an earlier one.
         first = [self._write_identity()] if _has(lost, row_keys.IDENTITY_ROW) else []
         return [*first, Write(state.reader.stage(rows), OwnRowsStored(lost), synced=True)]
@@ -137,7 +137,8 @@ def _has(ranges: Iterable[Range], key: bytes) -> bool:
 
 
 def _overlaps(ranges: Iterable[Range], other: Range) -> bool:
-    return any(start < other[1] and other[0] < end for start, end in ranges)
+    other_start, other_end = other
+    return any(start < other_end and other_start < end for start, end in ranges)
 
 
 def _without(ranges: Iterable[Range], holes: Sequence[Range]) -> list[Range]:
@@ -145,9 +146,9 @@ def _without(ranges: Iterable[Range], holes: Sequence[Range]) -> list[Range]:
     left: list[Range] = []
     for first, end in ranges:
         start = first
-        for hole, following in holes:
-            if hole < end and start < following:
+        for hole, hole_end in holes:
+            if hole < end and start < hole_end:
                 left.append((start, hole))
-                start = following
+                start = hole_end
         left.append((start, end))
     return [(start, end) for start, end in left if start < end]

@@ -18,11 +18,13 @@ Rules:
       topology that did not concern it.
     - A refusal (``Refresh``) names the epoch only. Its receiver fetches the topology once, and not
       with each refusal.
-    - A partition is compared with others only when the topology is on the disk. It is there behind
-      all earlier writes, so the comparison cannot miss one that is acknowledged later.
+    - A partition is compared with others only when the topology is on the disk. The topology is
+      written after all earlier writes, so the comparison cannot miss one that is acknowledged
+      later.
     - A vote for the next topology waits for the disk too. It overwrites the stored vote for the
-      present one, which until then may be the only durable copy of that. Comparisons and votes also
-      wait until no holder of a read lease or loan reads what it has cached before a move.
+      present one, which until then may be the only durable copy of the present topology.
+      Comparisons and votes also wait until no holder of a read lease or loan reads what it has
+      cached before a move.
     - Only members send records. Tombstones are collected without a member that was removed, so its
       records could bring deleted values back, or be taken for deleted themselves.
 """
@@ -119,8 +121,8 @@ def _of_no_member(state: NodeState, peer: bytes, message: Any) -> m.Message:
 
 
 def _turn_away(state: NodeState, peer: bytes, message: Any) -> list[Effect]:
-    """Refuse the records of a process that was removed, or has only just joined. With the epoch,
-    the side that is behind learns which it is."""
+    """Refuse the records of a process that was removed, or has only just joined. The epoch is sent
+    along, so that the side that is behind fetches the topology, and learns which case it is."""
     refusal = e.refuse(peer, message.id, m.RefusedReason.NOT_READY, NO_MEMBER)
     return [Send(peer, m.KnownEpoch(state.ring.epoch)), *refusal]
 
@@ -238,7 +240,8 @@ class RequestGate(Mechanism):
         return serve
 
     def vote(self, handler: Handler) -> Callable[[bytes, Any], list[Effect]]:
-        """The same for requests of votes, which only have to wait."""
+        """A handler of Paxos requests for the next topology, behind the gate. Such a request may
+        have to wait, but is never outdated here."""
 
         def serve(peer: bytes, message: Any) -> list[Effect]:
             # Without a topology, it votes only in epoch 0, in which the seeds elect a founder.

@@ -13,6 +13,7 @@ import pytest
 import dynamokv
 from dynamokv.api.for_adapters.background import BackgroundAsyncNode
 from dynamokv.protocol.membership.agreeing.changes import Changes
+from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.repair.range_transfer.incoming_partitions import IncomingPartitions
 from tests.support.half_joins import HALF_WAY, await_alone, await_owners, join_half_way, owners
 from tests.support.small_rings import small_environment
@@ -103,7 +104,7 @@ def test_several_newcomers_with_disks_leave_and_can_join_again(first, new, monke
     with monkeypatch.context() as patch:
         patch.setattr(Changes, "_plan", plan_for_both)
         # Even so, a newcomer may be without a move for a moment, which would end its join.
-        patch.setattr("dynamokv.protocol.membership.lifecycle.Lifecycle._moves", lambda _: True)
+        patch.setattr(Lifecycle, "_lacks_first_share", lambda _: True)
         join_half_way(patch)
         asyncio.run(call_off(first, new("one"), new("two", shared=True)))
     await_alone(first)

@@ -1,18 +1,16 @@
-"""Ballots: this node's part in the choice of the next topology record, over messages and the disk.
+"""Ballots: runs Paxos for the next topology record, over the network and the disk.
 
-The voters choose each record by single-decree Paxos. ``paxos.py`` has its acceptor and proposer;
-this module writes votes before they are answered, and repeats what got lost. The leader's
-``Changes`` calls ``propose``, and ``Lifecycle`` adopts the value that ``on_answer`` returns. The
-acceptor's state is one row of the store:
-
-::
+``paxos.py`` has the acceptor and the proposer as pure state machines. But messages get lost, and a
+voter that crashes must remember its votes. So this module stores each vote before it answers, and
+repeats unanswered requests. The leader's ``Changes`` calls ``propose``, and ``Lifecycle`` adopts
+the value that ``on_answer`` returns. The acceptor's state is one row of the store::
 
     votes row = CBOR [version = 1, epoch, promised, accepted, value]
 
 A voter that has lost this row could help to choose a second record. So it does not vote until the
 other voters have chosen a record that it proposed itself, which ends the epoch of its lost votes.
 Meanwhile it leaves the row unreadable, for the case of a restart, and takes its ballots from the
-clock, so that it uses none twice.
+clock, so that it uses no ballot twice.
 """
 
 from __future__ import annotations
@@ -52,7 +50,8 @@ class Ballots:
 
     Attributes:
         seeds: the voters while there is no record, and the seeds elect the founder of a ring.
-        forgot: this node has lost its votes, and must not vote.
+        forgot: this node has lost its votes, and must not vote. ``Lifecycle`` sets this at the
+            start if the row is damaged. It is cleared when an attempt of this node has succeeded.
         won_epoch: the epoch of the last record that was chosen as this node's own value, and not
             as one that a voter had accepted earlier. So it was chosen after that attempt began.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
@@ -142,8 +141,10 @@ class Ballots:
         votes, answer = voted
         here = peer == self.state.node_id
         if votes is None:  # a refusal, which need not wait for the disk
-            # A refusal chooses no value, so only the effects matter.
-            return self.on_answer(peer, answer)[0] if here else [Send(peer, answer)]
+            if not here:
+                return [Send(peer, answer)]
+            effects, _ = self.on_answer(peer, answer)  # a refusal chooses no value
+            return effects
         # The vote counts once it is durable. The own one comes back as the completion ``Voted``.
         return [self._write(votes, Voted(answer) if here else Send(peer, answer))]
 
@@ -164,7 +165,7 @@ class Ballots:
             return [], outcome.value
         if isinstance(outcome, Outvoted):
             self._above = outcome.promised
-            # No other attempt begins before that.
+            # Back off for a random time. ``is_busy`` holds off further attempts until then.
             now = self.state.clock.monotonic()
             self._until = self.due = now + RIVAL_SECONDS * self.state.rng.random()
             return [], None

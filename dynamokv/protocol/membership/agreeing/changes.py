@@ -1,20 +1,22 @@
-"""Topology changes: the leader, the first voter that is up, collects what has to change, and
-proposes the next record. ``Lifecycle`` calls ``tick``, and ``Ballots`` has the voters choose it by
-Paxos.
+"""Topology changes: the leader decides what the next ring record contains, and proposes it.
 
-A record is built from *steps*, each a function from one record to the next. Some were asked for
-(``Wanted``), such as a join; ``_next_record`` finds the others. A partition moves from its owners
-to its *next owners* in three phases, as in Raft's joint consensus::
+When members come or go, partitions need other owners. A record cannot simply name the new owners:
+they have no data yet, and a quorum of them need not overlap a quorum of the old owners. So a
+partition moves from its owners to its *next owners* in three phases, as in Raft's joint consensus::
 
     copying   the next owners copy in the background, and report when they have *caught up*
     joint     requests need a quorum of both; the next owners compare again, and are *complete*
     settled   the next owners are the owners
 
-A *lost* member is one that the ring has given up. A member *in memory* has no data directory. In a
-ring of two, a member that stops *steps aside*: the other is the only owner until it returns.
+The leader is the first voter that is up. At each ``tick``, it builds the next record from *steps*,
+which are functions from one record to the next. Some steps were asked for (``Wanted``), such as a
+join, and ``_next_record`` finds the others. ``Ballots`` then has the voters choose the record by
+Paxos.
 
-The record gives each member a state: ``LEAVING``, ``LOST``, or else ``UP``, which says that it
-stays, not that it is reachable.
+The record gives each member a state. ``UP`` means that the member stays in the ring, and not that
+it is reachable. ``LEAVING`` means that it hands its partitions over, and ``LOST`` that the ring has
+given it up. A member *in memory* has no data directory. In a ring of two, a member that stops
+*steps aside*: the other one is the only owner until it returns.
 
 Rules:
     - One record carries all changes that are due. So the number of records hardly grows with the
@@ -29,8 +31,8 @@ Rules:
     - A move is aborted if a new owner has stopped copying for lack of room, which frees its rows.
     - Ready partitions wait for each other, to share a record. But they do not wait for a move that
       is *blocked* by a member that is down.
-    - A move to a newcomer that owns nothing ends if that is silent for a while. But a member that
-      has stepped aside keeps its way back.
+    - A move to a newcomer that owns nothing is aborted if the newcomer is silent for a while. But
+      the move back to a member that has stepped aside stays planned.
     - While a member stops, or partitions shrink, the leader is *hurried*, and hardly waits to
       batch changes: the platform will kill that member, or requests wait.
     - A member in memory that is silent for a while is lost: it cannot return with its data. One
@@ -44,8 +46,8 @@ Rules:
     - A region begins to own data once ``n`` of its members are there. Moves need a write quorum of
       the next owners in each region, so none ends while a region is cut off. Nor does such a region
       lose a member for its silence.
-    - A change is not refused while an earlier proposal may still be chosen, because that may
-      contain it. The next record settles the question.
+    - A change is not refused while an earlier proposal may still be chosen, because that proposal
+      may contain the change. The next record settles the question.
     - A voter that is down for a minute is replaced by another member. No data moves for that.
       Voters that change anyway are chosen among the members that are up, and do not step aside.
 """
@@ -91,20 +93,22 @@ from dynamokv.wire.messages import CopyReport, JoinAnswer, JoinReason, TopologyR
 QUORUM: Final = Consistency.QUORUM
 
 JOINT_SHARE: Final = 4
-"""At most one in this many partitions is joint, because their requests need more replicas."""
+"""At most a quarter of the partitions is joint at a time, because their requests need more
+replicas."""
 
 JOINT_MIN: Final = 64
-"""But this many partitions may be joint in any ring."""
+"""The number of partitions that may be joint at a time, even if that exceeds the share above."""
 
 READY_SHARE: Final = 8
-"""Joint moves begin when one in this many of all partitions has caught up, or all that move have.
-Each record holds up the requests of every member and client."""
+"""Joint moves begin when an eighth of all partitions has caught up, or all moving ones have. Each
+record holds up the requests of every member and client."""
 
 READY_SECONDS: Final = 10.0
 """Partitions that are ready for their next phase wait this long for the others."""
 
 RECORD_SECONDS: Final = 0.01
-"""Time between two records for each member, because each has to store it; a second at most."""
+"""The pause between two records is this time for each member, and a second at most. Every member
+has to store every record."""
 
 TAKEOVER_SECONDS: Final = 2.0
 """A voter waits this long for each voter before it, so that seldom two propose at once."""
@@ -166,9 +170,11 @@ class Changes:
 
     Attributes:
         wanted: by the member that they are about.
-        when_idle: each may return a next record, if no other change is due.
+        when_idle: functions that other mechanisms add. If no other change is due, each is called
+            with the present record, and may return a next one.
         is_in_round: whether partitions are being regrouped into fewer sets of owners, and this
             record is halfway there. A plan would then move them back, to even out the loads.
+            ``Regrouping`` sets this function.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
         attendance: who is up, and who has said that it stops.
         departures, removals: which members in memory have ended, and which others are away too
@@ -193,7 +199,7 @@ class Changes:
         # epoch at which the move began, and "complete" the partition's version.
         self._reports: dict[int, dict[bytes, int]] = {}
         self._first_since = math.inf  # since when it is the first voter up; -inf once it leads
-        # Who is up, and who has announced a stop: for good (``exiting``), or until a restart
+        # Who is up, and who has announced a stop: a permanent one (``exiting``), or a restart
         # (``pausing``).
         self._presence = self.attendance.presence()
         self._is_hurried = False
@@ -340,11 +346,20 @@ class Changes:
             else:
                 after = changed
                 steps += wanted.steps
-        # Each finder gets the record with all steps so far (``after``), the present one, and the
+        # Each finder gets the record with all steps so far (``after``), the present record, and the
         # time.
-        losses = (self._lost, self._overdue, _with_too_few_owners)
+        finders = (
+            self._ended_or_silent,
+            self._overdue,
+            _with_too_few_owners,
+            self._phases,
+            self._regions,
+            self._plan,
+            self._gone,
+            self._voters,
+        )
         phase_at = self._phase_at
-        for find in (*losses, self._phases, self._regions, self._plan, self._gone, self._voters):
+        for find in finders:
             for step in find(after, topology, now):
                 after = step(after)
                 steps.append(step)
@@ -365,8 +380,9 @@ class Changes:
             votes.epoch == topology.epoch and bool(votes.value)
         )
 
-    def _lost(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
-        """Members in memory that have ended, or else those that have been silent for a while."""
+    def _ended_or_silent(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
+        """Mark the members in memory as lost whose processes have ended. If there are none, mark
+        those that have been silent for a while."""
         living = [it for it in after.members if it.state is not MemberState.LOST]
         up = self.state.peers.up
         down = [m.node_id for m in living if not m.durable and m.node_id not in up]
@@ -379,9 +395,10 @@ class Changes:
             reached = [it for it in silent if not is_cut_off(after, after.region_of[it], up)]
             lost = lost_owners.expendable(after, reached)
         staying = ids_in_state(after.members, MemberState.UP).difference(lost)
-        if lost and staying:
-            yield voting_without(self.state.peers, after, lost)
-        for node_id in lost if staying else ():
+        if not lost or not staying:
+            return
+        yield voting_without(self.state.peers, after, lost)
+        for node_id in lost:
             yield partial(RingRecord.marked, node_id=node_id, state=MemberState.LOST)
 
     def _overdue(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
@@ -521,8 +538,8 @@ class Changes:
                 yield partial(RingRecord.without_member, node_id=member.node_id)
 
     def _voters(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
-        """Other voters, if one has been down for long, has a full disk or stops, or if there could
-        be more."""
+        """Replace a voter that has been down for long, has a full disk, or is about to stop. Add
+        voters if the ring could have more."""
         up = self.state.peers.up
         kept = {it for it in after.voters if not self._is_silent(it, limits.VOTER_SECONDS, now)}
         # ``voters_of`` lists the members that may vote, and ``choose_voters`` picks among them.
@@ -555,8 +572,8 @@ def _is_hurried(record: RingRecord, presence: Presence) -> bool:
     if presence.up & (presence.exiting | presence.pausing):
         return True
     # Two owners need each other for a quorum. So if one is down, requests wait until the partition
-    # has shrunk to the other. It does not shrink for that if the ring has at most two members or
-    # copies.
+    # has shrunk to the other. But no partition shrinks if ``n`` or the number of members is at most
+    # two.
     if min(record.n, len(record.members)) <= 2 or len(presence.up) == len(record.members):
         return False
     return any(len(it) == 2 and not presence.up.issuperset(it) for it in set(record.owners))

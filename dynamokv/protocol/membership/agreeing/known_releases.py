@@ -1,14 +1,13 @@
 """Durable version negotiation: the feature level that each other member has last named.
 
-The ring's level is the lowest feature level that it admits, and rises to ``FEATURE_LEVEL``, that
-of this release, when an operator finishes an upgrade. The mechanism ``RingLevel`` raises it only if
-the level of every member is known, also of those that are down. So each member stores the levels
-that it has heard (``features.last_levels``) in one row. The row is loaded at the start, and
-``RingLevel`` calls ``store`` once a second. It uses ``of_absent`` if ``may_count``.
+``finish-upgrade`` raises the ring's feature level only if every member is known to support the new
+level, even a member that is down. Members name their levels when they connect. But a deploy
+restarts all running members, so levels that are kept in memory would be forgotten. The ring record
+cannot hold them either, because the previous release has to read it until the upgrade is finished.
 
-Without this row, a deploy would make the ring forget the release of a member that is down. The ring
-record cannot hold the levels, because the previous release has to read it until the upgrade is
-finished.
+So each member stores the levels that it has heard (``features.last_levels``) in one row, which it
+loads at its start. ``RingLevel`` calls ``store`` once a second, and uses ``of_absent`` while
+``may_count`` is true.
 
 Rules:
     - The row is written only while the ring's level can still rise.

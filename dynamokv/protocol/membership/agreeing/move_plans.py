@@ -1,20 +1,23 @@
 """The leader's plan of moves: when it plans again, and which of its moves begin.
 
-A *plan* says which partitions should move to which owners. It follows from the ring record and from
-the *presence*: which members are up, are about to stop, or are ``crowded`` (have no room for
-another partition). Only the moves that fit into the members' free space begin. The others are
-*waiting*. This module caches the plan, and the leader calls ``due`` for each record that it may
-propose.
+A *plan* says which partitions should move to which owners. The leader needs one for each record
+that it may propose, but planning blocks the event loop, and so delays requests. So this module
+caches the plan, and the leader calls ``due`` for the moves that begin now.
+
+A plan follows from the ring record and from a ``Presence``, which says which members are up, are
+about to stop, or are ``crowded`` (have no room for another partition). Only the moves that fit into
+the members' free space begin. The others are *waiting*.
 
 Rules:
-    - A plan holds up requests for some milliseconds. So it is made only if its inputs have changed.
-      If only the members' free space has changed, the waiting moves are checked against that.
+    - A plan is made only if its inputs have changed. If only the members' free space has changed,
+      the waiting moves are checked against that.
     - A new record needs no new plan either while the ring is *calm*: partitions move, all members
       are up, and no copy is missing.
-    - But calm ends after a few seconds. Otherwise one move that hangs would keep the partitions
-      that have settled from moving on.
+    - But even a calm ring plans again after ``CALM_SECONDS``. Otherwise one move that hangs would
+      keep the partitions that have settled from moving on.
     - A plan of many partitions is made in steps, between which requests are served. If its inputs
-      have changed meanwhile, the next one is made at once, or a busy ring might never get any.
+      have changed meanwhile, the next plan is made in a single step. Otherwise a busy ring might
+      never get a valid plan.
 """
 
 from __future__ import annotations
@@ -94,7 +97,8 @@ class MovePlans:
         has_stepped = self._has_stepped
         self._has_stepped = False
         plan = self._last if self._last and self._last.holds_for(record, presence, now) else None
-        if plan is not None and self._in_vain[0] is record and self._in_vain[1] is rooms:
+        tried_record, tried_rooms = self._in_vain
+        if plan is not None and tried_record is record and tried_rooms is rooms:
             return {}
         ledger = RoomLedger(record, rooms)
         presence = presence._replace(crowded=ledger.crowded)
@@ -122,7 +126,8 @@ class MovePlans:
 
 
 def _is_calm(record: RingRecord, presence: Presence) -> bool:
-    # ``exiting`` members have announced that they stop for good, and ``pausing`` ones will return.
+    # ``exiting`` members have announced that they stop permanently, and ``pausing`` ones will
+    # return.
     are_all_there = len(presence.up - presence.exiting - presence.pausing) == len(record.members)
     # ``replicas`` is the fewest copies that a partition has, and ``safe_n`` what it needs.
     return are_all_there and any(record.moves) and record.replicas >= record.safe_n

@@ -1,9 +1,10 @@
 """Move rate: how fast partitions move, and when the last one will have arrived.
 
-``status()`` shows both. A move is first *copying*, and then *joint*, while old and new owners serve
-together. Every member sees these phases in the topology, so each estimates the rate by itself. The
-rate is that of the last steps, up to now. So it follows a change of pace, and falls while the moves
-stand still.
+An operator who adds or removes a member wants to know how long that takes, so ``status()`` shows
+both figures. A move is first *copying*, and then *joint*, while old and new owners serve together.
+Every member sees these phases in the topology, so each estimates the rate by itself. An average
+since the start would hide a stall. So the rate covers only the time from the sixteenth last
+topology change until now. It follows a change of pace, and falls while the moves stand still.
 
 The topology has only the moves that have begun. Others are *waiting*: for room, for a member, or
 for their turn (``ring/admission.py``). They count too, so each member plans them for itself.
@@ -64,10 +65,12 @@ class MoveRate:
         """The moves that have yet to begin. Planning takes so long that it delays requests, so a
         plan is reused for as long as partitions move among the same members."""
         record = self._ring.record
-        if self._plan is None or self._plan.up != up or not _goes_on(self._plan.record, record):
-            self._plan = _CachedPlan(record, frozenset(up), begun(record) | plan_moves(record, up))
+        plan = self._plan
+        if plan is None or plan.up != up or not _is_same_change(plan.record, record):
+            moves = begun(record) | plan_moves(record, up)
+            self._plan = plan = _CachedPlan(record, frozenset(up), moves)
         # Leave out the moves that are under way, and those that have ended since the plan was made.
-        old, _, moves = self._plan
+        old, _, moves = plan
         return {
             p: following
             for p, following in moves.items()
@@ -84,7 +87,8 @@ class MoveRate:
         return (last - first) / seconds if seconds > 0 else None
 
     def seconds_left(self, waiting: int = 0) -> float | None:
-        """Until all moves have ended, and this many that have not begun, at the present rate."""
+        """The time until all moves have ended, at the present rate. ``waiting`` is the number of
+        moves that have not begun."""
         rate = self.per_second()
         return (waiting + sum(map(_work, filter(None, self._moves)))) / rate if rate else None
 
@@ -94,7 +98,7 @@ def begun(record: RingRecord) -> Moves:
     return {partition: move.next_owners for partition, move in enumerate(record.moves) if move}
 
 
-def _goes_on(old: RingRecord, record: RingRecord) -> bool:
+def _is_same_change(old: RingRecord, record: RingRecord) -> bool:
     """Whether a record is this one, or a later step of the same change."""
     is_alike = record.has_same_layout(old)
     return record is old or (is_alike and any(record.moves))

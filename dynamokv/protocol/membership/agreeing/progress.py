@@ -1,15 +1,19 @@
 """Progress of membership changes, for ``status()``: what is left to move, how fast it moves, and
 what blocks it.
 
-The functions only read the member's ``Lifecycle``. A move copies a partition from its owners to its
-``next_owners``. A *lost* member is one that the ring has given up, and nothing is copied from it.
+A move of partitions can take hours, or wait forever for a member that is down. The operator has to
+tell these cases apart, and needs the cure for the second. The functions only read the member's
+``Lifecycle``. A move copies a partition from its owners to its ``next_owners``. A *lost* member is
+one that the ring has given up, and nothing is copied from it.
 
 Rules:
     - Moves that are *waiting*, and so are not in the topology yet, count like those that have
-      begun. Otherwise a change that goes in steps would promise the end of each step as its own.
-    - Moves that would only even out the loads at an owner without room are no change. Otherwise
+      begun. Otherwise a change that goes in several steps would report the end of the present step
+      as its own end.
+    - Moves that would only even out the loads at an owner without room are not reported. Otherwise
       one small member would keep ``status --check`` from ever passing.
-    - A change with an obstacle promises no end, even while some of its partitions still move.
+    - A change with an obstacle gets no estimate of its end, even while some of its partitions still
+      move.
 """
 
 from __future__ import annotations
@@ -66,7 +70,8 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
         owners = topology.owners[partition]
         coming.update(set(following).difference(owners))
         if len(owners) > fewest:
-            surplus = [it for at, it in topology.by_region(owners).items() if len(it) > wanted[at]]
+            by_region = topology.by_region(owners)
+            surplus = [part for region, part in by_region.items() if len(part) > wanted[region]]
             dropping.update(set[NodeId]().union(*surplus).difference(following))
     owned = Counter(owner for owners in topology.owners for owner in owners)
     rows = _rows_of_partition(life.state)
@@ -158,15 +163,15 @@ class _Obstacles:
             # Some member does not work, or has a wrong clock. Moves between the same owners depend
             # on the same members, so each such kind is looked at once.
             kinds = {(record.owners[p], following, p in waiting) for p, following in moves.items()}
-            for kind in kinds:
-                self._note_members(*kind)
+            for owners, following, is_waiting in kinds:
+                self._note_members(owners, following, is_waiting=is_waiting)
         rooms = life.changes.rooms.known
         has_stopped = any(it.large or it.stopped for it in rooms.values())
         # Room matters only if a copy has run out of it, or some member could not hold all data.
         if moves and (has_stopped or lacking_for_all(record, rooms)):
             self._note_rooms(moves)
 
-    def _note_members(self, owners: Owners, following: Owners, is_waiting: bool) -> None:
+    def _note_members(self, owners: Owners, following: Owners, *, is_waiting: bool) -> None:
         """Note which members a move from ``owners`` to ``following`` depends on."""
         record = self._life.state.ring.record
         working = self._working
@@ -199,14 +204,16 @@ class _Obstacles:
                 for it in new
                 if rooms.is_stopped(partition, [it]) or not ledger.book(partition, (it,))
             }
-            for member in (*owners, *new) if crowded else ():
+            if not crowded:
+                continue
+            for member in (*owners, *new):
                 gives = member not in new
                 # A new owner whose move has not begun waits only for its own room.
                 needs_all = gives or record.moves[partition]
                 self._crowded[member, gives] |= crowded if needs_all else crowded & {member}
 
     @cached_property
-    def _of_all(self) -> str:
+    def _common_obstacle(self) -> str:
         """Why no move can end."""
         state = self._life.state
         # The partitions whose remaining owners may lack an acknowledged write.
@@ -228,8 +235,8 @@ class _Obstacles:
             text = f"it has {hints:,} hints to hand on, which may be the only copies of writes"
             cure = ": start it; remove it from the ring if it is permanently gone"
             return text if node_id in state.peers.up else text + cure
-        if self._of_all:
-            return self._of_all
+        if self._common_obstacle:
+            return self._common_obstacle
         # This member's store is at its size limit, so it cannot take partitions.
         if (bound := state.health.memory_full) and node_id == state.node_id and not leaves:
             return bound.text

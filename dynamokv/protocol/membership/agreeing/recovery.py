@@ -1,10 +1,14 @@
 """Recovery: removes members that are permanently lost, also if they were a majority of the voters.
 
-While a majority of the voters is left, they choose the record as usual (``VotedRecovery``); a
-forced record would override one that they choose at the same moment. The request is retried at the
-current leader until the topology has the change. Without a majority, recovery is forced
-(``Recovery``): the remaining members continue from the newest record that any of them has, in an
-epoch above all that a lost member may know::
+Normally, the voters agree on each removal. If most voters are lost, they can never choose a record
+again, and the ring could not replace its lost copies. So there are two ways.
+
+While a majority of the voters is left, they choose the record as usual (``VotedRecovery``). A
+forced record could override one that they choose at the same moment. The request is retried at the
+current leader until the topology has the change.
+
+Without a majority, recovery is forced (``Recovery``): the remaining members continue from the
+newest record that any of them has, in an epoch above all that a lost member may know::
 
     recover() ──> one member ── RecoverRequest ──> each remaining member
                              <── RecoverState ───  its record, and the one that it has accepted
@@ -28,7 +32,8 @@ Rules:
     - The remaining owners compare their copies before they serve
       (``repair/recovery/survivors.py``), so all of them have to be up. The call ends when this
       member has made its comparisons.
-    - A call is refused only if no record can come of it. Otherwise it ends as undecided.
+    - A call is refused only if no proposal with its change can still be chosen. Otherwise it ends
+      as undecided.
     - The first member that is up forces a recovery by itself if most voters were in memory and have
       exited (``departures``): they cannot return with their votes or their data. Silence is not
       enough, because the voters may be running behind a network cut. Then the member waits, and
@@ -170,7 +175,7 @@ class VotedRecovery:
         incomplete = partitions_at_risk(record, without=lost)
         if incomplete and not call.request.accept_loss:
             raise ValueError(too_few(incomplete))
-        after = _given_up(record, call.lost)
+        after = _record_without(record, call.lost)
         if silent := {owner for it in incomplete for owner in after.owners[it]} - up:
             raise ValueError(_no_answer(state, silent, call.lost))
         return after
@@ -227,7 +232,7 @@ def _is_done(record: RingRecord, lost: frozenset[NodeId]) -> bool:
     return lost.isdisjoint(staying) and not partitions_at_risk(record, without=lost_members(record))
 
 
-def _given_up(record: RingRecord, lost: frozenset[NodeId]) -> RingRecord:
+def _record_without(record: RingRecord, lost: frozenset[NodeId]) -> RingRecord:
     """The next record, without these members. Partitions with too few owners belong to those that
     are left."""
     # ``voters_of`` lists the members that may vote, and ``with_voters`` picks among them.

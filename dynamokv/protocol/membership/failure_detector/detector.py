@@ -1,14 +1,16 @@
 """The SWIM failure detector with Lifeguard's local health, as a pure state machine.
 
-``Reachability`` passes it time, messages and connection events, and sends the messages that it
-returns. A member probes a target directly, and then through other members, its *helpers*::
+Requests should avoid a member that has failed. Heartbeats between all pairs would grow with the
+square of the members, and one broken connection would look like a failure. So in each period, a
+member probes a single target: first directly, and then through other members, its *helpers*::
 
     prober ── Probe ──> target ── ProbeAck ──> prober
     prober ── ProbeFor ──> helper ── Probe ──> target; the helper answers ProbeAck or ProbeNack
 
-Every message also carries *updates*, the gossip that a member is alive, slow, suspected or down. A
-*full* probe and its answer carry all of them. The ``MemberTable`` keeps the updates and this node's
-own evidence, and derives the *verdict* on each member: up, slow or down.
+``Reachability`` passes the detector time, messages and connection events, and sends the messages
+that it returns. Every message also carries *updates*, the gossip that a member is alive, slow,
+suspected or down. A *full* probe and its answer carry all of them. The ``MemberTable`` keeps the
+updates and this node's own evidence, and derives the *verdict* on each member: up, slow or down.
 
 A probe that gets no answer has two deadlines::
 
@@ -158,7 +160,7 @@ class FailureDetector:
             known.lacks_own_update = updates[0].rank < known.update.rank
             member_table.needs_verdict[peer] = None
         if type(message) is Probe:
-            self._send(peer, ProbeAck, message.id, full=message.full)
+            self._send(peer, ProbeAck, message.id, with_all_updates=message.full)
         elif type(message) is ProbeAck:
             self._on_ack(peer, message.id, now)
         elif type(message) is ProbeFor:
@@ -303,9 +305,8 @@ class FailureDetector:
         deadline = now + self._timeout(id) * self.health.timeout_factor
         self._own_probes[self._id] = OwnProbe(id, deadline, full=full, uses_helpers=uses_helpers)
         if linked:
-            # The first ``full`` is a field, which asks for a full answer. The second attaches all
-            # updates.
-            self._send(id, Probe, self._id, full, full=full)
+            # The probe's field ``full`` asks for all updates in the answer.
+            self._send(id, Probe, self._id, full, with_all_updates=full)
         else:
             self._ask_others(self._id, now)
 
@@ -326,7 +327,7 @@ class FailureDetector:
             return
         self.member_table.on_probe_overdue(target, id, now)
         if asked.uses_helpers:
-            self._send(target, Probe, id, False)
+            self._send_plain_probe(target, id)
             self._ask_others(id, now)
         else:
             self._forget(id)
@@ -399,13 +400,20 @@ class FailureDetector:
         else:
             self._id += 1
             self._relays[self._id] = relay
-            self._send(target, Probe, self._id, False)
+            self._send_plain_probe(target, self._id)
 
     def _nack(self, relay: IndirectProbe) -> None:
         peer = self.member_table.peers.get(relay.target)
         linked = peer is not None and peer.linked is True
         self._send(relay.asker, ProbeNack, relay.id, linked)
 
-    def _send(self, to: NodeId, kind: type[Any], *fields: object, full: bool = False) -> None:
+    def _send_plain_probe(self, target: NodeId, id: int) -> None:
+        """Queue a probe that does not ask for all updates."""
+        self._send(target, Probe, id, False)
+
+    def _send(
+        self, to: NodeId, kind: type[Any], *fields: object, with_all_updates: bool = False
+    ) -> None:
         """Queue a message with these first fields, followed by the updates for its receiver."""
-        self._out.append((to, kind(*fields, *self.member_table.attached(to, full=full))))
+        updates = self.member_table.attached(to, full=with_all_updates)
+        self._out.append((to, kind(*fields, *updates)))

@@ -5,10 +5,11 @@ reports the stall. Then it *withdraws*: as with a disk that refuses writes, it l
 and leadership to others. Its copy falls behind, so it is not read either, and peers keep hints.
 
 Rules:
-    - The time between two looks counts only up to a limit. So a process that was paused does not
-      blame its disk.
-    - A member withdraws only while the other owners of its partitions are a sound majority. A slow
-      disk is better than none, so a lone member stays, and so do members that are all slow.
+    - The member checks its unfinished disk jobs periodically. The time between two checks counts
+      only up to a limit, so a process that was paused does not blame its disk.
+    - A member withdraws only while the other owners of its partitions are a majority that is up,
+      has working disks, and has lost no writes. A slow disk is better than none, so a lone member
+      stays, and so do members that are all slow.
     - It withdraws a moment after its report. By then it has heard of disks that stalled with it.
     - Calls that already wait for its disk go on without it.
     - A member that has to stay refuses writes while too many wait for its disk.
@@ -45,10 +46,11 @@ QUICK_SECONDS: Final = 2.5
 """How long a disk has to be quick to end a stall: enough for a test write to show as slow."""
 
 LOOK_SECONDS: Final = 0.25
-"""Time between two looks at a slow disk. Any other gets one with each upkeep."""
+"""Time between two looks at a slow disk. A quick disk gets one look a second."""
 
 BACKLOG_BYTES_MAX: Final = 16 * limits.MiB
-"""Of the writes that wait for a stalled disk. They stay queued after their calls have timed out."""
+"""The most bytes of writes that may wait for a stalled disk. Writes stay queued after their calls
+have timed out."""
 
 _WAITING: Final = "this member's disk has stalled, and writes wait until it answers again"
 _WITHDRAWN: Final = "this member's disk has stalled, so other owners serve until it answers again"

@@ -1,8 +1,10 @@
 """SWIM dissemination: updates about members travel in the messages of the failure detector.
 
-An *update* says that a member is ``ALIVE``, ``SLOW``, ``SUSPECT`` or ``DOWN``, in ascending order.
-The ``MemberTable`` keeps the latest one about each member, and asks ``Dissemination`` which of them
-to attach to the next probe or answer.
+A broadcast of each change would need messages of its own, and could get lost. So updates ride on
+the probes and answers that are sent anyway, and spread like an epidemic. An *update* says that a
+member is ``ALIVE``, ``SLOW``, ``SUSPECT`` or ``DOWN``, in ascending order. The ``MemberTable``
+keeps the latest one about each member, and asks ``Dissemination`` which of them to attach to the
+next probe or answer.
 
 Rules:
     - Updates about a member are ordered by incarnation, then by state. The greater one wins on

@@ -1,6 +1,10 @@
 """SWIM member table: for each member, the latest update from gossip, this node's own evidence, and
 the verdict that follows.
 
+Gossip alone cannot decide where requests go: a member that others reach may be cut off from this
+node, and the other way round. So the table keeps gossip and own evidence apart, and derives a
+*verdict* from both: up, slow or down.
+
 The ``FailureDetector`` reports the outcome of its probes here. An *update* says that a member is
 ``ALIVE``, ``SLOW``, ``SUSPECT`` or ``DOWN``, and who says so (``by``). Of two updates, the higher
 ``rank`` wins: first the incarnation, which only that member raises, and then the state in this
@@ -18,7 +22,8 @@ Rules:
       own connection counts first. Without a connection no request can be routed, whatever others
       report. If a member answers here, it is up, whichever peer suspects it.
     - A working connection proves that the process is alive. If it does not answer probes, it is
-      slow, not down. So is one that has yet to speak after a restart: its port opens first.
+      slow, not down. A restarted member also counts as slow until its first message, because its
+      port opens before it can serve.
     - A member whose disk refuses writes announces itself as slow, so that others lead in its place.
     - A suspect is declared down only after a timeout in which it can refute the suspicion. The
       timeout is long with one accuser, and short with several independent ones.
@@ -98,8 +103,8 @@ class DetectorSettings(NamedTuple):
     """Between two full exchanges, which repair lost updates."""
 
     full_retry: float = 1.0
-    """The same until the first full exchange after a new connection succeeds. So the start of a
-    large ring does not cause a full exchange between all pairs."""
+    """Replaces ``full_every`` until the first full exchange after a new connection succeeds. So the
+    start of a large ring does not cause a full exchange between all pairs."""
 
 
 class MemberVerdict(Enum):
@@ -206,11 +211,12 @@ class Peer:
         """Whether to probe it before its turn, because it is suspected, answers badly, or its round
         trip seems to rise. The longer it is silent, the longer the pause, because it has to answer
         all these probes on its return."""
-        quiet = self.silent_since is not None or self.accused or self.lateness.slow or is_rising
-        if self.update.state != ProbedState.SUSPECT and (not quiet or self.linked is False):
+        answers_badly = self.silent_since is not None or self.accused or self.lateness.slow
+        is_worth_probing = (answers_badly or is_rising) and self.linked is not False
+        if self.update.state != ProbedState.SUSPECT and not is_worth_probing:
             return False
-        silent = now - (now if self.silent_since is None else self.silent_since)
-        return self.probed_at + max(settings.recheck_every, silent / 10) <= now
+        silent_seconds = 0.0 if self.silent_since is None else now - self.silent_since
+        return self.probed_at + max(settings.recheck_every, silent_seconds / 10) <= now
 
     def judge(self, now: float, address_of: Callable[[NodeId], str]) -> bool:
         """Update the status. Returns whether the verdict changed."""
@@ -455,11 +461,14 @@ class MemberTable:
         state = ProbedState.SLOW if self.me in self.full or slow else ProbedState.ALIVE
         self.own = Update(self.me, *incarnation, state, self.own.lag_ms, NodeId(by))
 
-    def _note_disk(self, id: NodeId, accuser: bytes) -> None:
+    def _note_disk(self, id: NodeId, by: bytes) -> None:
         """File a member by the state of its disk, which the field ``by`` of its update names."""
-        for members, accusers in (
+        for members, reserved_ids in (
             (self.full, (DISK, WITHDRAWN)),
             (self.stalled, (STALLED_DISK, WITHDRAWN)),
             (self.withdrawn, (WITHDRAWN,)),
         ):
-            (members.add if accuser in accusers else members.discard)(id)
+            if by in reserved_ids:
+                members.add(id)
+            else:
+                members.discard(id)

@@ -1,6 +1,9 @@
 """Reachability: selects the members that receive requests, from connections and the verdicts of the
 failure detector.
 
+A working connection does not prove that a member answers: its process may be frozen or overloaded.
+A request to such a member would wait until its timeout. So members also probe each other.
+
 The SWIM ``FailureDetector`` is a state machine that judges each member as up, slow or down. This
 mechanism passes it the node's ticks, probes and connection events, sends its messages, and copies
 its verdicts into ``state.peers``, which coordinators read.
@@ -16,9 +19,9 @@ Rules:
       not. The probes of the round go on under load, because they carry the gossip.
     - If a verdict changes, outstanding requests continue, because they may yet be answered. If the
       connection breaks, they have failed.
-    - If a member is up again, it may have missed writes. So may one that was slow, because the
-      queue to a peer that does not answer is bounded. ``on_return`` is the one place that starts
-      the repair.
+    - If a member is up again, it may have missed writes. A member that was only slow may have
+      missed some too, because the queue to a peer that does not answer is bounded. ``on_return`` is
+      the one place that starts the repair.
     - Gossip about a member is ordered by its *boot time*, so each run needs a later one. The hybrid
       clock continues from the boot time of this run. So every later run from the same store gets a
       later boot time, whatever its wall clock shows.
@@ -263,9 +266,9 @@ class Reachability(Mechanism):
     def _silent_at(self, peer: NodeId) -> float:
         """When a late member counts as silent: as long after its last answer as slow reads take.
 
-        The wait is at most half of ``answer_within``. If each late read caused a probe, those would
-        still be ``answer_within`` apart, so a member that freezes would get the next after half of
-        that time on average. Waiting no longer than this thus delays no verdict more.
+        The wait is at most half of ``answer_within``, so it does not delay the verdict on a frozen
+        member: extra probes are at least ``answer_within`` apart anyway, so even without this wait,
+        the next one would come after half of that time on average.
         """
         load = self.state.load
         longest = self.detector.settings.answer_within / 2

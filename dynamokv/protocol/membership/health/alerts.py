@@ -85,15 +85,15 @@ def copies_meant(record: RingRecord) -> int:
 
 
 def copies_text(copies: int, n: int) -> str:
-    """What it means that writes reach this many of ``n`` owners."""
+    """A text for operators, if writes reach only ``copies`` of ``n`` owners."""
     fewer = f"some keys are down to {copies} of {n} copies"
     return fewer if copies < n else "writes are still sent to all owners"
 
 
 def lacks_copies(state: NodeState) -> bool:
     """Whether partitions have fewer owners than this site is meant to have. That is one for each
-    seed or member, up to ``safe_n``: further copies are extra. Hosts that come and go behind one
-    name are meant to be that many."""
+    seed or member, up to ``safe_n``: further copies are extra. A site whose hosts come and go
+    behind one DNS name is meant to have ``safe_n`` of them."""
     record = state.ring.topology
     settings = state.settings
     if record is None or record.replicas >= record.safe_n:
@@ -116,7 +116,11 @@ def why_unavailable(state: NodeState) -> str:
         (peers.in_doubt, "{} is in doubt"),
         (peers.full, "the disk refuses writes at {}"),
     )
-    texts = [text.format(", ".join(sorted(map(ring.address_of, it)))) for it, text in faults if it]
+    texts = [
+        template.format(", ".join(sorted(map(ring.address_of, members))))
+        for members, template in faults
+        if members
+    ]
     text = with_cure(state, f"too few owners of some keys are reachable: {'; '.join(texts)}")
     return text if (cut := why_cut_off(state)) in text else f"{text}; {cut}"
 

@@ -1,5 +1,8 @@
 """Health log: warns once of each fault that lasts longer than a restart, and notes its end.
 
+A warning for each missed probe would fill the log during every deploy. So only a fault that lasts
+for ``WARN_SECONDS`` is logged.
+
 About once a second, a member that serves lists the faults that it sees. Each has a short name, and
 details that other modules word, mostly ``alerts.py``. The name tells a new fault from a known one.
 """
@@ -16,7 +19,7 @@ from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.types import Consistency
 
 WARN_SECONDS: Final = 10.0
-"""A member that moves to a recycled worker is back before this."""
+"""Longer than a member is away when its web server replaces the process that runs it."""
 
 HINTS_FULL: Final = "hints are full"
 """This fault is logged at once, because writes fail already."""

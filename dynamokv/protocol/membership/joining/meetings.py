@@ -1,9 +1,14 @@
-"""Split-brain detection: a member keeps asking who runs where its ring should be. So no second
-*history* goes unnoticed: another ring of the same cluster name, or a copy of a member's directory.
+"""Split-brain detection: a member keeps asking which processes run where its ring should be.
+
+A site can end up with two rings: an empty host founds one while the first is out of reach, or
+somebody starts a copy of a data directory. Both sides then accept writes, and can never merge. The
+failure detector does not notice that, because it probes only the members of its own record. So this
+module looks for a second *history*: another ring with the same cluster name, or a copy of a member.
 
 In a *meeting*, two processes exchange an ``Introduction``, the facts about each one's ring. In the
-code, ``me`` is this one's and ``it`` the other's. A *fellow* is another member of this history,
-and a *rival* a process of another history. ``meet`` (``verdicts.py``) says what to do::
+code, ``me`` is the introduction of this process, and ``other`` the one that it has received. A
+*fellow* is another member of this history, and a *rival* a process of another history. ``meet``
+(``verdicts.py``) says what to do::
 
     SAME, IGNORE   nothing
     TELL           go on: the other has an older record, no ring, or is a weaker rival
@@ -11,15 +16,16 @@ and a *rival* a process of another history. ``meet`` (``verdicts.py``) says what
     STOP           this member is *outranked*: serve nothing while the rival is there
     FOLLOW         the same, and then *give way*: set the store aside, and join the rival's ring
 
-``Lifecycle`` calls ``tick`` about once a second. A member asks at its seeds, at the address of a
-member where another process answers, at its own old address, and where a peer's record has it. When
-a link comes up, it sends ``_HELLO``. The answer arrives in ``on_introduction``, and ``_judge`` acts
-on the worst verdict of all that it has met. The process that is asked judges too, so it is enough
-if one side knows the other. A starting member does not serve while it ``is_waiting``.
+``Lifecycle`` calls ``tick`` about once a second. A member asks at four kinds of address: its seeds,
+the address of a member where another process answers, its own old address, and any other address
+that a peer's record gives for it. When a link comes up, it sends ``_HELLO``. The answer arrives in
+``on_introduction``, and ``_judge`` acts on the worst verdict of all that it has met. The process
+that is asked judges too, so it is enough if one side knows the other. A starting member does not
+serve while it ``is_waiting``.
 
 An introduction is a ``QUESTION``, which wants one back, an ``ANSWER``, or a ``RELAY``, by which a
-fellow passes on that of a rival. It travels in ``AskAnyRing``, an effect that sends a frame which
-a process of another ring accepts too.
+fellow passes on the introduction of a rival. It travels in ``AskAnyRing``, an effect that sends a
+frame which a process of another ring accepts too.
 
 Rules:
     - A member that restarts asks before it serves. It waits for slow addresses (``seeds.py``).
@@ -28,10 +34,11 @@ Rules:
       until its seeds lead there (``remembered.py``). They are asked anonymously, and no verdict
       applies to them. If its own ring answers at one (a *sighting*), it records no new address.
     - A member that is outranked stops serving at once, and tells its fellows of the rival. They may
-      not reach that themselves.
+      not reach the rival themselves.
     - It gives way only a moment later, because a fellow may object: a write may be on a single
       member, and a member that is starting belongs to a ring that serves.
-    - A rival that falls silent counts for some seconds more. Its worker may be being replaced.
+    - A rival that falls silent counts for some seconds more. Its web server may only be replacing
+      the worker process.
     - Ports of one machine are reused by unrelated rings with the default name. So another ring is a
       rival only at a seed, or if all hosts have the same settings.
 
@@ -171,7 +178,7 @@ class Meetings:
         return bool(remembered.sightings or (remembered.unconfirmed and self.is_waiting))
 
     def _expects(self, links: set[bytes]) -> bool:
-        """Whether it is still worth waiting for answers on these links."""
+        """Whether answers on these links may still come."""
         # The usual wait, for addresses at which nobody listens, is a second.
         state = self._state
         seconds = limits.FOUND_GRACE_SECONDS
@@ -250,7 +257,7 @@ class Meetings:
         """Where a copy of this member may run; empty if nowhere. If it has answered there, the
         search is prolonged, so the two stay in touch without the peer that led one there."""
         address = self._check.address_of_copy()
-        if (it := self._answers.get(_link(address))) and it.member == self._state.node_id:
+        if (other := self._answers.get(_link(address))) and other.member == self._state.node_id:
             self._check.on_copy_met()
         return address
 
@@ -274,8 +281,9 @@ class Meetings:
         return e.AskAnonymously(link, _HELLO) if is_unconfirmed else Send(link, _HELLO)
 
     def on_peer_down(self, link: bytes) -> None:
-        if it := self._answers.pop(link, None):
-            self._heard[it.address] = _Heard(it, self._state.clock.monotonic() + LAPSE_SECONDS)
+        if other := self._answers.pop(link, None):
+            until = self._state.clock.monotonic() + LAPSE_SECONDS
+            self._heard[other.address] = _Heard(other, until)
 
     def on_other_ring(self, link: bytes, message: m.WrongCluster) -> list[Effect]:
         """A process of another ring has refused the question. If it is a rival, it is asked again
@@ -285,40 +293,40 @@ class Meetings:
         # ``finds_address``: no address is configured, so all hosts may have the same settings.
         # Without a cluster name, the process is ignored as one of another site.
         is_claim = state.settings.finds_address or address in seeds.addresses(state).values()
-        it = self._profile.of_other_ring(address, message.cluster if is_claim else "")
+        other = self._profile.of_other_ring(address, message.cluster if is_claim else "")
         text = f"a process of another ring, {message.cluster!r}, answers at {address}"
-        return [e.Report("ring", "WARNING", text), *self.on_introduction(link, it)]
+        return [e.Report("ring", "WARNING", text), *self.on_introduction(link, other)]
 
-    def on_introduction(self, peer: bytes, it: wire.Introduction) -> list[Effect]:
+    def on_introduction(self, peer: bytes, other: wire.Introduction) -> list[Effect]:
         """Note what a process says of itself, or a fellow of a rival, and act on the verdict."""
         state = self._state
         me = self._profile.sketch()
         # The address may become confirmed: by its record, because a seed has led to it, or because
         # the process there has called.
         if self.asked.get(peer) in self._remembered.unconfirmed:
-            self._remembered.on_answer(self.asked[peer], me, it)
+            self._remembered.on_answer(self.asked[peer], me, other)
         elif peer in self.asked:
-            self._remembered.on_seeds([it.address])
-        elif it.intent != wire.Intent.RELAY:
-            self._remembered.on_caller(it.address)
+            self._remembered.on_seeds([other.address])
+        elif other.intent != wire.Intent.RELAY:
+            self._remembered.on_caller(other.address)
         if peer in self.asked:
-            self._answers[peer] = it
-            self._heard.pop(it.address, None)
+            self._answers[peer] = other
+            self._heard.pop(other.address, None)
         else:
-            self._heard[it.address] = _Heard(it, state.clock.monotonic() + LAPSE_SECONDS)
-        if self._is_unconfirmed(peer, it):
+            self._heard[other.address] = _Heard(other, state.clock.monotonic() + LAPSE_SECONDS)
+        if self._is_unconfirmed(peer, other):
             return self._judge(repeats=False)
-        if is_fellow(me, it):
+        if is_fellow(me, other):
             # What a fellow has at stake, this member has too.
-            self._profile.share(it)
-        verdict = meet(me, it)
+            self._profile.share(other)
+        verdict = meet(me, other)
         effects = list[Effect]()
         invites = state.settings.finds_address and not self.may_be_copy
         if verdict is LEARN:
             effects.append(Send(peer, state.features.topology_request))
         # A process without a ring is told only if all hosts may have the same settings. It may then
         # be the only seed, and know nobody to ask.
-        elif verdict is TELL and (is_fellow(me, it) if it.ring else invites):
+        elif verdict is TELL and (is_fellow(me, other) if other.ring else invites):
             effects.append(Send(peer, m.TopologyReply(id=0, topology=self._topology_for(peer))))
         return effects + self._judge(repeats=False)
 
@@ -326,14 +334,15 @@ class Meetings:
         """Whether this was one of its links. A late answer on it must not count as a call."""
         return link.startswith(_link("")) and link not in self.asked
 
-    def _is_unconfirmed(self, link: bytes, it: wire.Introduction) -> bool:
-        return self.asked.get(link, it.address) in self._remembered.unconfirmed
+    def _is_unconfirmed(self, link: bytes, other: wire.Introduction) -> bool:
+        return self.asked.get(link, other.address) in self._remembered.unconfirmed
 
     # --- judging ----------------------------------------------------------------------------------
 
     def _judge(self, *, repeats: bool) -> list[Effect]:
-        """Stop, go on or give way, by the worst verdict. Tell the others at once if that has
-        changed. ``health_log`` logs a split that lasts."""
+        """Stop, go on or give way, by the worst verdict. Ask the other processes again if the
+        verdict has changed, or in any case with ``repeats``. ``health_log`` logs a split that
+        lasts."""
         state = self._state
         me = self._profile.sketch()
         now = state.clock.monotonic()
@@ -371,8 +380,8 @@ class Meetings:
         return self._ask_again(stronger) if repeats or self.split != before else []
 
     def _stay_out(self, now: float) -> list[Effect]:
-        """Serve nothing, because this member's ring runs where its seeds do not lead. They may yet
-        do so. The refusal is final only if the original of this directory has answered."""
+        """Serve nothing, because this member's ring runs where its seeds do not lead. The seeds may
+        yet lead there. The refusal is final only if the original of this directory has answered."""
         state = self._state
         sightings = self._remembered.sightings
         original = next((at for at, it in sightings.items() if it.member == state.node_id), "")
@@ -396,16 +405,19 @@ class Meetings:
         if stronger and stronger.intent != wire.Intent.RELAY:
             relay = stronger._replace(intent=wire.Intent.RELAY.value)
             effects += [e.AskAnyRing(peer, relay) for peer in told]
-        for link, it in self._answers.items():
+        for link, other in self._answers.items():
             if self.asked[link] in self._remembered.unconfirmed:
                 effects.append(self._hello(link))
                 continue
             # An ignored process stays so, and a fellow that is not ahead has nothing new to say.
-            if it and (meet(me, it) is IGNORE or (is_fellow(me, it) and it.epoch <= me.epoch)):
+            if other and (
+                meet(me, other) is IGNORE or (is_fellow(me, other) and other.epoch <= me.epoch)
+            ):
                 continue  # any other verdict may change: a process without a ring may found one
-            # The other side has to judge too, unless its facts are made up, without a start time. A
-            # request for its record would not do: the answer to a copy goes to the original.
-            if it and it.started_ms:
+            # Send a full introduction, so that the other side can judge too. Asking for its record
+            # would not do, because the answer to a copy goes to the original. But an introduction
+            # without a start time was made up here, and that process is only greeted again.
+            if other and other.started_ms:
                 told.append(link)
             else:
                 effects.append(Send(link, _HELLO))
@@ -418,6 +430,7 @@ def _link(address: str) -> bytes:
 
 
 def _not_led_to(address: str) -> str:
+    """Says that this directory's ring runs at an address to which the seeds do not lead."""
     return (
         f"the ring of this data directory runs at {address}, but the seeds do not lead there: if "
         "this member has moved, add that address to its seeds, or start it at its old address; if "

@@ -13,7 +13,6 @@ Only one rival may serve. Two facts weigh most in that choice:
 - ``reach`` is how much of the ring is there: a ``MINORITY``, a ``MAJORITY``, or it is ``SERVING``.
 
 A process of another ring may not have introduced itself. ``of_other_ring`` makes up facts for it.
-Its ``run ^ 1`` is just a number that differs from this process's.
 """
 
 from __future__ import annotations
@@ -134,7 +133,7 @@ class Profile:
         member that does not serve yet. So it stops no written ring that serves.
         """
         me = self.sketch()
-        # Its node id is unknown, so 16 zero bytes stand in.
+        # Its node id is unknown, so 16 zero bytes stand in. Any ``run`` but this process's will do.
         known = me._replace(cluster=cluster, member=bytes(16), address=address, run=me.run ^ 1)
         # The founding time follows the first six bytes of a ring id. So neither ring is the older,
         # and this id wins a tie.

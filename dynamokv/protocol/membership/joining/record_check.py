@@ -2,9 +2,10 @@
 so that it does not serve beside a copy of its directory that has taken its place.
 
 A peer sends all that is meant for a member to the address in its own record. So a process at an
-earlier address gets neither answers nor gossip. But two questions are answered on the connection by
-which they came: the greeting of a new link, whose answer names the peer's epoch,
-and an *anonymous* request for the record, which has no node id, as if from a client.
+earlier address gets neither answers nor gossip, and would never learn that it is outdated. But two
+questions are answered on the connection by which they came: the greeting of a new link, whose
+answer names the peer's epoch, and an *anonymous* request for the record, which has no node id, as
+if from a client.
 
 For example, the directory of member M is copied from host A to host B. It starts there, and the
 ring records the address B. Later the process at A starts again:
@@ -19,7 +20,8 @@ ring records the address B. Later the process at A starts again:
 Rules:
     - A member that restarts waits for each peer's epoch, unless the connection has failed. Once one
       has answered, the others get only a moment, so that a frozen host does not delay each restart.
-    - If a peer has a newer record, that member serves nothing until it has the record too.
+    - If a peer has a newer record, the restarting member serves nothing until it has the record
+      too.
     - A member that serves already is not stopped by an epoch: it is briefly behind at every change.
       It asks anonymously if a peer greets with another epoch, or is connected and stays silent.
     - A record that has this member at another address supersedes it, unless it is older than the
@@ -93,8 +95,8 @@ class RecordCheck:
         state = self._state
         if self._may_be_passed_over:
             return True
-        # Wait 1 s if some peer has named an epoch, and else 10 s, which is enough
-        # for a slow connection. ``in_progress`` leaves out the peers whose connection has failed.
+        # Wait 1 s if some peer has named an epoch, and else 10 s, which is enough for a slow
+        # connection. ``in_progress`` leaves out the peers whose connection has failed.
         seconds = limits.FOUND_GRACE_SECONDS if any(self._epochs.values()) else seeds.SLOW_SECONDS
         ends = self._began + min(seconds, state.settings.join_timeout / 2)
         return state.clock.monotonic() < ends and bool(seeds.in_progress(state, self._unheard()))
@@ -206,9 +208,13 @@ class RecordCheck:
         # Ask the peers that still owe their feature level again: an answer ends being passed over.
         effects += state.features.repeat(self._epochs) if self._is_passed_over else []
         missing = self._reach.missing_since
-        due = [peer for peer in self._epochs if peer in ahead or missing.get(peer, now) <= since]
-        due = [*self._epochs] if self._may_be_passed_over else due
-        return effects + ([self._ask(due[0])] if due and self._asked_at <= since else [])
+        if self._may_be_passed_over:
+            due = [*self._epochs]
+        else:
+            due = [it for it in self._epochs if it in ahead or missing.get(it, now) <= since]
+        if due and self._asked_at <= since:
+            effects.append(self._ask(due[0]))
+        return effects
 
     def _ask(self, peer: NodeId) -> Effect:
         self._asked_at = self._state.clock.monotonic()

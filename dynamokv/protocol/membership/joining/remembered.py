@@ -148,20 +148,20 @@ class RememberedAddresses:
             self._met |= self.stand_ins
             self._keep(self.unconfirmed - self.stand_ins - ({address} & self.sightings.keys()))
 
-    def on_answer(self, address: str, me: Introduction, it: Introduction) -> None:
-        """A process at an unconfirmed address has introduced itself as ``it``; ``me`` is this
+    def on_answer(self, address: str, me: Introduction, other: Introduction) -> None:
+        """A process at an unconfirmed address has introduced itself as ``other``; ``me`` is this
         member. A *lineage* is a hash of the members' ids and addresses in a record, so equal epochs
         and lineages mean the same record. A former member names no cluster."""
         members = addresses_of(self._state.ring.topology)
         # The record has this member at its present address, or has a member that the seeds have led
         # to, or that has called.
         is_led_to = members[self._state.node_id] == me.address or self._met & {*members.values()}
-        if it.ring != me.ring or not it.cluster:
+        if other.ring != me.ring or not other.cluster:
             self.sightings.pop(address, None)
-        elif is_led_to and (it.epoch, it.lineage) == (me.epoch, me.lineage):
+        elif is_led_to and (other.epoch, other.lineage) == (me.epoch, me.lineage):
             self._keep(self.unconfirmed - {address})
         else:
-            self.sightings[address] = it
+            self.sightings[address] = other
 
     def before_adopting(self, newer: RingRecord) -> None:
         """Note the addresses that a newer record adds, and the seeds that it drops."""

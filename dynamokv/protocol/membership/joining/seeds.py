@@ -6,8 +6,8 @@ orchestrator. Such a seed stands for all of them. The runtime looks names up, ag
 tells the core with ``SeedResolved``. ``state.seeds`` maps each seed to its present addresses.
 
 Rules:
-    - The founder is the least address of the least seed. Both are compared as text, and the seed as
-      it was configured, so that lists agree while their names are looked up.
+    - The founder is the process at the lowest address of the lowest seed. Both are compared as
+      text, and the seed as it was configured, so that lists agree while their names are looked up.
     - How many processes a shared name will have is unknown. Started at the same time, each may see
       only itself, and a name server may list some of them late. Without ``expect_members``, the
       founder therefore waits until the list has settled.
@@ -27,14 +27,17 @@ CALL_SECONDS: Final = 3.0
 """Time for the members of an existing ring to call a seed that has started."""
 
 RECYCLE_SECONDS: Final = 8.0
-"""The same while a seed is silent: it may be the only member, whose worker is being replaced."""
+"""Replaces ``CALL_SECONDS`` while a seed is silent: that seed may be the only member, whose worker
+is being replaced."""
 
 SETTLE_SECONDS: Final = 5.0
-"""How long an only or a shared seed stands for the same addresses before a ring is founded.
-Meanwhile, name servers list the processes that have started, and members call."""
+"""How long a single seed, or a name with several addresses, must resolve to the same addresses
+before a ring is founded. Meanwhile, name servers list the processes that have started, and members
+call."""
 
 SILENT_SECONDS: Final = 20.0
-"""The same while some of the listed processes are silent: they may be a ring that restarts."""
+"""Replaces ``SETTLE_SECONDS`` while some of the listed processes are silent: they may be a ring
+that restarts."""
 
 SLOW_SECONDS: Final = 10.0
 """The longest wait for a seed whose connection makes progress. It covers a DNS query that is
@@ -54,7 +57,7 @@ def addresses(state: ProcessState) -> dict[bytes, str]:
 
 
 def founding_addresses(state: ProcessState) -> list[str]:
-    """What the least seed stands for, in ascending order. The process at the first address founds
+    """The addresses of the lowest seed, in ascending order. The process at the first address founds
     the ring."""
     least = min(state.seeds, default="")
     return sorted(state.seeds[least]) if least else [state.settings.address]
@@ -80,6 +83,6 @@ def settle_seconds(state: ProcessState, *, some_are_silent: bool) -> float:
 
 
 def shared_seed(state: ProcessState) -> str:
-    """The least seed, if it stands for several processes; empty otherwise."""
+    """The lowest seed, if it stands for several processes; empty otherwise."""
     least = min(state.seeds, default="")
     return least if least and state.seeds[least] != (least,) else ""

@@ -1,8 +1,13 @@
 """Attendance: which members have said that they stop, and which are expected back in a moment.
 
-A member that is about to stop repeats a ``StopNotice`` to all others (``hand_over.py``). It stops
-``for_good``, or returns with its disk. It stops *on a guess* if perhaps only its worker process is
-recycled. A notice is *urgent* if there is no time left to keep the number of copies.
+The leader has to treat an absent member differently if it restarts, leaves or has crashed: a
+restart should move no data, while a host that is thrown away needs its partitions moved at once. A
+broken connection looks the same in all three cases.
+
+So a member that is about to stop repeats a ``StopNotice`` to all others (``hand_over.py``). It
+either stops permanently (``for_good``), or returns with its disk. It stops *on a guess* if perhaps
+only its worker process is recycled. A notice is *urgent* if there is no time left to keep the
+number of copies.
 
 The leader plans moves by the summary, ``presence``. This is soft state, and not part of the ring
 record. Every member keeps it, so that a new leader can go on at once.
@@ -83,7 +88,7 @@ class Attendance:
                 self._crashed_at.setdefault(member, self._clock.monotonic())
 
     def has_crash_since(self, since: float) -> bool:
-        """Whether a member has gone without a word since then, and is still down."""
+        """Whether a member has gone without any notice since that time, and is still down."""
         return any(at >= since for at in self._crashed_at.values())
 
     def on_return(self, member: NodeId) -> list[Effect]:
@@ -104,8 +109,8 @@ class Attendance:
         self._guessed_at = {m: self._guessed_at[m] for m in self.may_come_back()}
 
     def presence(self) -> Presence:
-        """Who is up, who is awaited, and who stops: ``exiting`` for good, or ``pausing``. This
-        also drops the notices that have expired."""
+        """Who is up, who is awaited, and who stops: permanently (``exiting``), or for a restart
+        (``pausing``). This also drops the notices that have expired."""
         peers = self._peers
         now = self._clock.monotonic()
         self._notices = {

@@ -24,7 +24,7 @@ Rules:
 from __future__ import annotations
 
 import math
-from typing import Final
+from typing import Final, NamedTuple
 
 from dynamokv import limits
 from dynamokv.ports import Clock
@@ -36,6 +36,13 @@ from dynamokv.wire.messages import VACANT, Identified
 
 CONFIRM_SECONDS: Final = 2.0
 """Age at which evidence is confirmed. The process at a member's address is asked every second."""
+
+
+class _Newcomer(NamedTuple):
+    """A process that is no member, and when it first asked for a place."""
+
+    node_id: bytes
+    asked_at: float
 
 
 class Departures:
@@ -51,15 +58,14 @@ class Departures:
         self._refused: set[NodeId] = set()  # those whose hosts refuse connections
         # By the name of the link that watches its address.
         self._watched: dict[bytes, NodeId] = {}
-        # By address: a new process, and when it asked first.
-        self._newcomers: dict[str, tuple[bytes, float]] = {}
+        self._newcomers: dict[str, _Newcomer] = {}  # by address
 
     def ended(self) -> set[NodeId]:
         """The members that have ended, or probably have."""
         return (self._refused | self._proved_at.keys()) - self._peers.up
 
     def confirmed(self) -> set[NodeId]:
-        """Those of them that may be given up even if data is lost with them."""
+        """The ``ended`` members that may be given up even if data is lost with them."""
         ended = self.ended()
         before = self._clock.monotonic() - CONFIRM_SECONDS
         since = min((self._linked_at[member] for member in ended), default=math.inf)
@@ -89,8 +95,9 @@ class Departures:
 
     def on_newcomer(self, node_id: bytes, address: str) -> None:
         """A process that is no member asks for a place."""
-        if self._newcomers.get(address, (b"",))[0] != node_id:
-            self._newcomers[address] = node_id, self._clock.monotonic()
+        known = self._newcomers.get(address)
+        if known is None or known.node_id != node_id:
+            self._newcomers[address] = _Newcomer(node_id, self._clock.monotonic())
 
     def tick(self, now: float) -> list[Effect]:
         """Watch the addresses of members whose links broke lately, and forget former members."""
@@ -107,7 +114,7 @@ class Departures:
         self._refused.intersection_update(self._linked_at)
         ended = self.ended()
         since = min([now - limits.REMOVE_SECONDS, *(self._linked_at[m] for m in ended)])
-        self._newcomers = {at: it for at, it in self._newcomers.items() if it[1] >= since}
+        self._newcomers = {at: it for at, it in self._newcomers.items() if it.asked_at >= since}
         before = self._watched
         self._watched = {
             VACANT.encode() + member: member

@@ -31,8 +31,8 @@ def partitions_at_risk(record: RingRecord, without: Collection[NodeId]) -> list[
 
 
 def expendable(record: RingRecord, members: Iterable[NodeId]) -> list[NodeId]:
-    """Those of these members that can be given up together, because each of their partitions keeps
-    enough owners. The first ones go before the others."""
+    """The members of this list that can be given up together, because each of their partitions
+    keeps enough owners. Earlier members of the list are preferred."""
     left = record.region_of.keys() - lost_members(record)
     owner_sets = set(record.owners)
     found = []

@@ -1,9 +1,10 @@
 """Dropping a region: all its members leave in one record, and ordinary moves take its copies away.
 
-A region is a datacenter with ``n`` copies of each key. ``Manager`` passes the operator's call to
-``begin``, at a member of another region. That member sends ``DropRegion`` to the leader, which has
-the region's members marked as leaving. With ``accept_loss``, the caller agrees to lose the writes
-that only this region has.
+A region is a datacenter with ``n`` copies of each key. Its members cannot leave one by one, because
+the remaining ones would have to take over all copies of the region. ``Manager`` passes the
+operator's call to ``begin``, at a member of another region. That member sends ``DropRegion`` to the
+leader, which has the region's members marked as leaving. With ``accept_loss``, the caller agrees to
+lose the writes that only this region has.
 
 Of the leader's answers only a refusal counts, because success shows in the record. A call ends as
 ``done``, as ``refused``, as ``not_here``, which sends a client to another member, or as
@@ -18,7 +19,8 @@ Rules:
       wait for it forever. So the call looks once more, after ``NOTICE_SECONDS``. A cut that begins
       later is not the loss that the caller has accepted.
     - The members of a lost region are noticed one by one. So if most of them have just gone down,
-      such a call is repeated, and is refused only once the others have outlasted that time.
+      such a call is repeated. It is refused only if the other members are still up after
+      ``NOTICE_SECONDS``.
     - A call ends when the record has no member of the region. Until they are leaving, the request
       is repeated to whichever member leads.
 """

@@ -1,5 +1,8 @@
-"""Clean shutdown: from the request to stop until the clean-shutdown record is written. That record
-lets the next run trust its store, and keep its actor id in vector clocks.
+"""Clean shutdown: from the request to stop until the clean-shutdown record is written.
+
+After a crash, a store may lack its last writes, so the next run has to take a new actor id for its
+vector clocks. The clean-shutdown record proves that nothing was lost. It lets the next run trust
+its store, and keep its actor id.
 
 The node first drains its requests (``coordinator/request_drain.py``), and then calls ``begin``.
 When the write of ``begin`` has ended, the event ``WriteCleanShutdown`` has the record written.
