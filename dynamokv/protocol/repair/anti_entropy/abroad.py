@@ -22,8 +22,9 @@ class ComparisonsAbroad:
 
     Attributes:
         returned, broken: the members that are up again, and those whose links broke, each with the
-            time at which to compare. The scheduler enters them with a delay, because the links to a
-            region tend to change together, and the delegates are known only afterwards.
+            time at which to compare. The scheduler adds the entries, with a time in the near
+            future, because the links to a region tend to change together, and the delegates are
+            known only afterwards.
     """
 
     def __init__(self, state: NodeState) -> None:

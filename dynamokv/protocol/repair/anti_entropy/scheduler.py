@@ -1,19 +1,24 @@
 """Anti-entropy scheduler: chooses when each partition is compared with each of its other owners.
 
-A comparison of Merkle trees, with the repair of what differs, is an *exchange*. One is due:
+Comparing all partitions all the time would delay requests, and a slow periodic round alone would
+leave a returning member outdated for long. So comparisons follow the events that make copies
+differ, and a slow round finds the rest.
+
+A comparison of Merkle trees, with the repair of what differs, is an *exchange*. An exchange is due:
 
     - at once, with all other owners, when a partition's tree has been built, as after a start, or
       its owners change. That also gives a future owner the data that no bulk copy has brought;
     - until one has succeeded with each owner, if the partition is *in doubt*: this member may have
       lost writes of it;
-    - soon, with an owner that is up again. If that one was down, it starts at once itself, and gets
-      all that it missed from one peer. The others then find it equal;
-    - soon, after one that repaired a key or was given up, until both roots are equal;
+    - soon, with an owner that is up again. If that owner has restarted, it begins its own exchanges
+      at once, and gets all that it missed from one peer. The other owners then find it equal;
+    - soon, after an exchange that repaired a key or was given up, until both roots are equal;
     - once in each slow round, without any cause. Owners *abroad*, in other regions, are compared
       less often, by one *delegate* of each region.
 
-One that is due stays so until this node has seen it succeed, even if the peer has no tree yet, or
-compares by itself. Operators take it for caught up when nothing is ``waiting``.
+An exchange stays due until this node has seen it succeed, even if the peer has no tree yet, or
+compares by itself. That matters because operators take a member for caught up when nothing is
+``waiting``.
 
 A pair of peer and partition moves from ``_later`` (waits for its time) to ``_scheduled`` (waits for
 room) to ``sessions`` (in progress). ``_start`` finds the room, within the *background rate*, the
@@ -326,9 +331,9 @@ class AntiEntropyScheduler(Mechanism):
         state.trees.fresh.clear()
         if now >= self._rounds_at:
             self._run_rounds(now)
-        for at in [at for at, soon in self._later.items() if soon <= now]:
-            del self._later[at]
-            self._schedule(*at)
+        for peer, partition in [pair for pair, soon in self._later.items() if soon <= now]:
+            del self._later[peer, partition]
+            self._schedule(peer, partition)
         self._later_at = min(self._later.values(), default=math.inf)
         effects = self.responder.step(now) if self.responder.due <= now else []
         # The sessions share a budget of rows to read in this step.
@@ -360,7 +365,11 @@ class AntiEntropyScheduler(Mechanism):
         # Former members leave nothing behind.
         self._scheduled = {peer: left for peer, left in self._scheduled.items() if left}
         self._under_way = +self._under_way  # drops the counts of zero
-        self._later = {at: soon for at, soon in self._later.items() if at[1] not in changed}
+        self._later = {
+            (peer, partition): soon
+            for (peer, partition), soon in self._later.items()
+            if partition not in changed
+        }
         before = self._scheduled
         self._scheduled = {}
         for partition in changed:
@@ -491,12 +500,9 @@ class AntiEntropyScheduler(Mechanism):
         if peer in ring.abroad:
             return self._on_question_from_abroad(peer, question)
         partition = question.partition
-        may_wait = partition in state.trees.by_partition and not ring.is_moving(partition)
-        if (
-            may_wait
-            and partition not in state.health.doubt.partitions
-            and type(question) is CompareRoot
-        ):
+        is_at_rest = partition in state.trees.by_partition and not ring.is_moving(partition)
+        is_in_doubt = partition in state.health.doubt.partitions
+        if type(question) is CompareRoot and is_at_rest and not is_in_doubt:
             was_due = partition in self._scheduled.get(peer, ())
             self._scheduled.get(peer, {}).pop(partition, None)
             session = self.sessions.get((peer, partition))

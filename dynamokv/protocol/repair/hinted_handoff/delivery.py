@@ -1,8 +1,12 @@
 """Hinted handoff (Dynamo, section 4.6): keeps writes for unreachable owners, and delivers them.
 
-A *hint* is a stored note that an owner, its *target*, has missed a write. On a *fallback replica*,
-which stands in for that owner, it has the record itself (*with data*). On another owner it only
-names the key (*by reference*).
+An owner that is down misses writes. Anti-entropy would find them after its return, but only by
+reading whole partitions, and until then each write has one copy less. So other members note what
+the owner has missed, and send just that when it is back.
+
+A *hint* is such a stored note, and its *target* is the owner that has missed the write. On a
+*fallback replica*, which stands in for the target, the hint has the record itself (*with data*). On
+another owner, which has the record anyway, it only names the key (*by reference*).
 
     - ``fallback_replicas`` and ``hint_targets`` tell a coordinator where hints go.
     - ``serve_hint`` stores them on a fallback replica, and ``serve_fetch_hints`` shows them to a
@@ -157,7 +161,8 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint | m.Renewal) -> li
         return refuse(peer, message.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
     rows: list[Row] | None
     if is_handed_on:
-        # Also the hints that are known to be absent: the first new hint ends that knowledge.
+        # Fetch the rows of all owners' hints, also where the hint store knows that there are none:
+        # it stops knowing that with the first new hint.
         hints = [
             row_keys.hint_row(owner, key)
             for key in message.keys
@@ -217,7 +222,7 @@ def _receivers(state: NodeState, target: NodeId) -> list[NodeId]:
         # region without data. ``peers.full`` are those whose disks refuse writes.
         able = set(voters_of(ring.record)) - state.peers.full - {target}
         staying = [it.node_id for it in ring.record.members if it.state is MemberState.UP]
-        members += sorted(filter(able.__contains__, staying), key=ring.abroad.__contains__)
+        members += sorted([it for it in staying if it in able], key=lambda it: it in ring.abroad)
     return [member for member in members if member in state.peers.up]
 
 
@@ -234,7 +239,7 @@ def serve_fetch_hints(state: NodeState, peer: bytes, message: m.FetchHints) -> l
     """Answer a read as a fallback replica."""
     try:
         found = read_hints(state, message.keys)
-    except (StorageError, IndexError) as error:  # the latter: there is no such partition
+    except (StorageError, IndexError) as error:  # ``IndexError``: there is no such partition
         return refuse(peer, message.id, m.RefusedReason.STORAGE, str(error))
     return [Send(peer, m.Fetched(message.id, found))]
 
@@ -246,7 +251,8 @@ class DeliveryProgress:
     Attributes:
         cursor: where the next page begins.
         backoff: the pauses after failed attempts. An acknowledgement resets it.
-        turn: all failed attempts. After each, a departing member tries the next receiver.
+        turn: the number of failed attempts. After each one, a departing member tries the next
+            receiver.
         items: the most hints in the next page.
         wait_until: no page is sent before this time.
         page: the last page that was sent. Its ``rows`` are the hints as stored, its ``keys`` and
@@ -488,7 +494,7 @@ class HintDelivery(Mechanism):
         added = _keep_for_owners(state, kept)
         # A hint with data may replace a stray by reference, in the same row.
         replaced = dict(added)
-        gone = [it for it in strays if it[0] not in replaced]
+        gone = [(at, value) for at, value in strays if at not in replaced]
         return self._store(state.hints.forget(gone, are_new=True) + added)
 
     def _store(self, rows: list[Row]) -> list[Effect]:

@@ -2,9 +2,9 @@
 
 Each member has a *background rate*, a limit for repair and copying, which falls when its client
 requests become slow. The receiver of a partition copies at its own rate. A newcomer serves no
-requests yet, so by itself it would copy at full speed, whatever that costs the owners. So they send
-it ``SlowDown``, which counts like slow requests of its own, as an explicit congestion notification
-does (RFC 3168).
+requests yet, so by itself it would copy at full speed, whatever that costs the owners. So the
+owners send it ``SlowDown``, which counts like slow requests of its own, as an explicit congestion
+notification does (RFC 3168).
 
 The *pace* says how readily the rate yields to requests. ``PATIENT`` is for moves that can wait, and
 ``USUAL`` for ordinary repair. ``URGENT`` yields only down to a high floor.

@@ -36,7 +36,7 @@ class CatchUp(Mechanism):
     Attributes:
         sources: for each partition whose bulk copy has ended, the owner that sent its last block.
             ``StreamReceiver`` enters them.
-        behind: the same for the joint partitions that have yet to catch up.
+        behind: the entries of ``sources`` for the joint partitions that have yet to catch up.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
@@ -80,7 +80,7 @@ class CatchUp(Mechanism):
             self.due = now + rate.pause(now)
             return []
         source = next(iter(self.behind.values()))
-        partitions = sorted(p for p, its in self.behind.items() if its == source)
+        partitions = sorted(p for p, owner in self.behind.items() if owner == source)
         # A row key begins with the two bytes of its partition.
         start = self._start if self._start.startswith(partitions[0].to_bytes(2)) else b""
         self._page = FetchChanges(
@@ -125,9 +125,10 @@ class CatchUp(Mechanism):
         request = self._page
         self._page = None
         self._start = following
+        is_over = following <= request.start  # also if the source makes no progress
         for partition in request.partitions:
-            # The first test holds for ``b""``, and for a source that makes no progress.
-            if following <= request.start or partition.to_bytes(2) < following[:2]:
+            # A row key begins with the two bytes of its partition.
+            if is_over or partition.to_bytes(2) < following[:2]:
                 self.behind.pop(partition, None)
         self._on_ended()
         return self._ask(self.state.clock.monotonic())

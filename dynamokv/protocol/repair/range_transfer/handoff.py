@@ -1,8 +1,9 @@
 """Ownership handoff: a former owner sends the present owners the rows that they may lack.
 
-A move ends without an owner that is down or cut off, and carries only the writes of a quorum for
-certain. The writes at ``ONE`` or ``ANY`` that such an owner has acknowledged may be nowhere else.
-So it *owes* these partitions to their owners, and keeps their rows until it has handed them off.
+A member cannot simply delete a partition that has moved away. A move ends even if one owner is down
+or cut off, and is only sure to carry the writes that a quorum has. The writes at ``ONE`` or ``ANY``
+that the absent owner has acknowledged may be nowhere else. So that member *owes* these partitions
+to their new owners, and keeps their rows until it has handed them off.
 
 The rows go to all owners that are up, one page at a time. A *receipt* is one owner's answer that it
 has stored a page, or knows its records to be deleted. After the receipt for its last page, a

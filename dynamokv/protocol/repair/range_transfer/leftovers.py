@@ -5,8 +5,9 @@ has to begin empty, because old rows would bring back values that were deleted s
 
 Over several calls of ``delete_some``, a partition goes through these stages:
     - It waits until its owners are known to have all of these rows, or a write could be lost.
-    - Its horizon is deleted, in memory and then on the disk. While a member has a horizon, it takes
-      each older version that it lacks for deleted, and refuses it.
+    - Its *horizon*, the time up to which its tombstones were collected, is deleted: in memory and
+      then on the disk. While a member has a horizon, it takes each older version that it lacks for
+      deleted, and refuses it.
     - Its whole key range is *dropped*, once. Rows that are still found then are deleted in pages.
     - A scan finds it empty. It leaves ``partitions``, and any copy that waits for it begins.
 
@@ -135,7 +136,9 @@ class Leftovers:
         me = self._ring.node_id
         rows = list[Row]()
         ring = self._ring
-        for partition, move in enumerate(following.moves) if ring.topology is not None else ():
+        if ring.topology is None:
+            return []
+        for partition, move in enumerate(following.moves):
             if move is None or move.began != ring.epoch + 1 or not ring.is_moving(partition):
                 continue
             is_new = me in move.next_owners and me not in following.owners[partition]
@@ -231,9 +234,10 @@ class Leftovers:
         first, end = row_keys.partition_range(partition)
         # Resume at the cursor, because a scan from the first key passes over all deleted rows
         # again. Only if that finds nothing, check the whole partition.
-        for start in (self._cursor, first) if first < self._cursor < end else (first,):
+        starts = (self._cursor, first) if first < self._cursor < end else (first,)
+        for start in starts:
             page = self._read_budget.page("leftovers", self._reader.scan(start, end), count)
             if page.rows:
-                self._cursor = page.rows[-1][0]
+                self._cursor, _ = page.rows[-1]
                 break
         return page

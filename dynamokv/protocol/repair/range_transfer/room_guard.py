@@ -4,18 +4,18 @@ The ring's leader plans moves by the average size of a partition, but partitions
 each member also guards its own *reserve*, the last part of its size limit, which is kept for puts.
 A copy that would reach the reserve goes through two stages:
 
-    - It is *held back*: nothing more is fetched for it. That is all while the member deletes
-      partitions that have moved away, because those will make room.
+    - It is *held back*: nothing more is fetched for it. It stays in this stage while the member
+      deletes partitions that have moved away, because those will make room.
     - Otherwise it is *stopped* after ``STOP_SECONDS``. The member reports that, and the leader
       aborts the move, which frees its rows.
 
 Rules:
     - A copy in its joint phase is never held back. It lacks only the latest writes, and requests
       wait for it.
-    - Nor is a partition that returns. In a region of two members, one may *step aside*: it leaves
-      its partitions to the other, keeps their rows, and takes them back later. This counts only for
-      partitions that it has owned. The topology looks the same if a hurried leave has left one
-      owner, and the next one has to copy everything.
+    - A partition that returns to this member is not held back either. In a region of two members,
+      one may *step aside*: it leaves its partitions to the other, keeps their rows, and takes them
+      back later. The member has to remember which partitions it has owned, because the topology
+      looks the same if a hurried leave has left one owner, and a new owner has to copy everything.
     - A stopped copy that had got rows counts as twice as large from then on. So a partition that
       cannot fit is tried only a few times. That is forgotten when its owners store less.
     - If a new member has to stop a copy while its start waits for its partitions, the start fails.
@@ -47,7 +47,8 @@ ROW_BYTES: Final = 200
 """About what a store needs for a row beside its record."""
 
 SHRUNK_SHARE: Final = 7 / 8
-"""The owners of a large partition have shrunk if they store less than this share of before."""
+"""The owners of a large partition have shrunk if they store less than this share of what they
+stored when its copy was stopped."""
 
 
 class _AssumedSize(NamedTuple):

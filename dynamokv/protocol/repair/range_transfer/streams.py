@@ -1,6 +1,8 @@
 """Range streaming, receiving side: a member copies the partitions that it is to own, in bulk.
 
-A *stream* fetches one partition in key order, as blocks in the storage engine's format::
+Anti-entropy could fill a new copy, but it merges and writes each row by itself, which is slow for a
+whole partition. An empty copy has nothing to merge. So a *stream* fetches one partition in key
+order, as blocks in the storage engine's format::
 
     _fetch, _on_block        ask an owner for the next block, and keep it
     _build, on_built         the store checks several blocks, and makes one table (SSTable) of them
@@ -14,8 +16,8 @@ only in the first phase of a move, in which the copy counts in no quorum, and no
 partition is collected. In the second, *joint* phase, ``catch_up`` fetches up to 4,096 keys that
 were written meanwhile, and anti-entropy finds any others.
 
-Anti-entropy copies a partition instead after six failures in a row, or unless both sides have the
-default engine.
+Streams need the default engine on both sides. Without it, or after six failures in a row,
+anti-entropy copies the partition instead.
 
 There is one table at a time. Each is installed only if the store has no later row in its
 partitions. So the store's last key of a partition is always a safe place to resume. A stream ends
@@ -261,7 +263,9 @@ class StreamReceiver(Mechanism):
         self._paused = {source: until for source, until in self._paused.items() if until > now}
         # The sources that get no further request in this step.
         busy = set(self._paused)
-        for stream in list(self.by_partition.values()) if self._may_write() else ():
+        if not self._may_write():
+            return effects
+        for stream in list(self.by_partition.values()):
             # A stream whose ``start`` is its ``end`` has all blocks, and waits for their table.
             if stream.source in busy or stream in self._calls.open or stream.start == stream.end:
                 continue
@@ -422,9 +426,8 @@ class StreamReceiver(Mechanism):
         if not all(self._is_running(piece.stream) for piece in table.pieces):
             return [e.DiscardTable(), *self._give_up(table, "", now)]
         # As in any record from a peer, timestamps advance the clock, unless they are too far ahead.
-        if not state.hybrid.observe(
-            max(it.latest for it in table.summaries), state.clock.wall_ms()
-        ):
+        latest = max(summary.latest for summary in table.summaries)
+        if not state.hybrid.observe(latest, state.clock.wall_ms()):
             state.counters["clock_drift_refused"] += 1
             reason = "it has a timestamp that is too far ahead of this member's clock"
             return [e.DiscardTable(), *self._give_up(table, reason, now)]

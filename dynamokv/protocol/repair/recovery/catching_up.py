@@ -121,7 +121,9 @@ def _lacks_undamaged_copies(state: NodeState, partition: int) -> bool:
     """Whether this copy is damaged, and most owners' copies are too, or have not been fetched."""
     doubt = state.health.doubt
     owners = [*filter(state.ring.is_member, state.ring.owners[partition])]
-    undamaged = [*filter(doubt.partitions[partition].get, owners)]
+    # By owner whose copy was fetched, whether that copy was undamaged.
+    fetched = doubt.partitions[partition]
+    undamaged = [owner for owner in owners if fetched.get(owner)]
     return doubt.is_damaged(partition) and 2 * len(undamaged) < len(owners)
 
 
@@ -148,7 +150,7 @@ def doubt_status(state: NodeState) -> dict[str, Any] | None:
 
 
 def why_in_doubt(state: NodeState) -> str:
-    """The same as a text for operators; empty without a doubt."""
+    """``doubt_status`` as a text for operators; empty without a doubt."""
     status = doubt_status(state)
     if status is None:
         return ""

@@ -4,10 +4,14 @@ In a plain round (``RoundDriver``), the owners prove by equal Merkle roots that 
 writes below a time C. They then ``ADOPT`` C as the partition's *horizon*, and ``COLLECT`` the
 tombstones below it. That fails if some write is always on its way: the roots are never equal.
 
-So here each owner *notes* which keys change. They compare the roots that they had when their notes
-began, in which each *busy key* counts only with its part below C. The busy keys are those that
-change on the *driver*, which leads the round, from a pause before the other owners begin their
-notes until a pause after it. So they include the keys whose writes were on their way then.
+So a busy round compares the few keys that are being written separately from all others:
+
+- Each owner *notes* which keys change, and remembers the root that it had when its notes began.
+- The *driver*, which leads the round, begins its notes a pause before the other owners do. A pause
+  after they have begun, it lists the keys that have changed on it. These *busy keys* include all
+  keys whose writes were on their way when the others began.
+- The owners compare their remembered roots, in which each busy key counts only with its part below
+  C. New writes are above C, so they do not change that part.
 
 A *fence* makes an owner refuse unknown writes below C. A *context* is a record's version vector. A
 member has *settled* once it has promised to create no write below C.
@@ -22,13 +26,14 @@ member has *settled* once it has promised to create no write below C.
                                            the same root below C?
     ADOPT and COLLECT, as in any round
 
-Why it is safe: what a plain round proves for a whole partition at once is proved for each key.
+This is safe, because it proves for each key what a plain round proves for a whole partition:
     - A busy key is compared behind the fence, by its part below C: the versions below C, which of
       them are dead below C, and the context up to C. So all owners know the same writes below C,
       also those that a later write has replaced, and agree on whether the row may be deleted.
-    - Any other key had the same record on all owners, on each at a moment after it had settled. So
-      the record covers each write below C that its coordinator has stored. Behind its fence, each
-      owner checks that the key has gained nothing since that the fence would have refused.
+    - Any other key had the same record on all owners. Each owner had that record at some moment
+      after it had settled. So the record covers each write below C that its coordinator has stored.
+      Behind its fence, each owner checks that the key has gained nothing since that the fence would
+      have refused.
     - Nothing depends on the pauses, or on which keys are listed. If a write takes longer than a
       pause, the roots differ, and a later round tries again. They also differ if a coordinator's
       first write of a busy key since C is still on its way at ``CONFIRM``.

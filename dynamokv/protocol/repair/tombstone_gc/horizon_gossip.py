@@ -1,5 +1,8 @@
 """Spreads the results of tombstone collection, so that a member that has missed or lost them can
-catch up. A *statement*, the message ``Horizons``, has the sender's Merkle roots and these times:
+catch up. An owner that has missed a round of collection may still hold deleted values, and does not
+know that their tombstones are gone. So members tell each other how far they have come.
+
+A *statement*, the message ``Horizons``, has the sender's Merkle roots and these times:
 
     - Its *write watermark*: it has promised to create no write below this time.
     - The *horizon* of each partition: the owners have agreed on all writes below it. So an unknown
@@ -23,8 +26,6 @@ at the time of sending. So it stays true even if the sender has lost data since.
 """
 
 from __future__ import annotations
-
-from typing import Any
 
 from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import Effect, Send, Write, WriteBarrier
@@ -194,8 +195,9 @@ class HorizonGossip:
 
 def _part(message: Horizons, indexes: list[int]) -> Horizons:
     """The statement, reduced to the partitions at these indexes."""
-    # After ``epoch`` and ``watermark`` come the parallel lists: partitions, horizons, collected
-    # times and Merkle roots.
-    lists: tuple[list[Any], ...] = message[2:]
-    parts = ([items[at] for at in indexes] for items in lists)
-    return Horizons(message.epoch, message.watermark, *parts)
+    return message._replace(
+        partitions=[message.partitions[at] for at in indexes],
+        horizons=[message.horizons[at] for at in indexes],
+        collected=[message.collected[at] for at in indexes],
+        trees=[message.trees[at] for at in indexes],
+    )

@@ -98,7 +98,11 @@ class Resync(BackgroundTask):
             return []
         self._cursor = page.following
         # An empty vector clock knows nothing, so this finds any version below the horizon.
-        old = [row for row in page.rows if horizon_rules.unknown_below(row[1], {}, self._horizon)]
+        old = [
+            (key, record)
+            for key, record in page.rows
+            if horizon_rules.unknown_below(record, {}, self._horizon)
+        ]
         if not old:
             return [] if self._cursor else self._end()
         self._keys = [key for key, _ in old]
@@ -139,7 +143,11 @@ class Resync(BackgroundTask):
 
     def on_peer_down(self, peer: bytes) -> None:
         """Drop the queued partitions that this peer was to answer for."""
-        self._waiting = {p: it for p, it in self._waiting.items() if it[0] != peer}
+        self._waiting = {
+            partition: (asked, horizon)
+            for partition, (asked, horizon) in self._waiting.items()
+            if asked != peer
+        }
 
     def _require(self, _: Rpc[int], message: RpcResult) -> None:
         """Before ``_on_outcome``: read the rows that it will update. If they have to be fetched

@@ -1,13 +1,17 @@
 """Tombstone collection round: all owners prove that they hold the same writes below a time C, so
 that tombstones below C can be dropped.
 
+If a tombstone is dropped while one owner still has the deleted value, repair brings the value back.
+Equal copies at one moment are not enough, because an old write may still be on its way, or wait in
+a hint. A round rules out both.
+
 This is the side of the *driver*, the member that leads the round. ``TombstoneCollector`` starts it,
 passes it the answers, and performs the steps on each member, the driver included.
 
 A member answers the first three steps with ``Agreed``, which lists the partitions for which the
 round may go on. It has *settled* once it has answered ``SETTLE``. A *root* is that of a partition's
 Merkle tree. An owner's *fence* refuses unknown writes below C during the round, and its *horizon*
-does so for good.
+does so permanently.
 
 ::
 
@@ -141,7 +145,8 @@ class RoundDriver:
         # they are equal already, and removed on any failure.
         fenced = self.step in (RoundStep.CONFIRM, RoundStep.ADOPT)
         effects: list[Effect] = []
-        for owner in self._owners(dropped) if fenced else ():
+        fenced_owners = self._owners(dropped) if fenced else []
+        for owner in fenced_owners:
             # Id 0, because no answer is awaited.
             message = self._round(0, RoundStep.ABANDON, owner, dropped)
             here = owner == self.state.node_id

@@ -4,10 +4,10 @@ A row is *dead* if all its versions were deleted or had expired before the parti
 here, the time up to which all owners have agreed to drop such rows. The tombstone collector calls
 ``begin`` when that time has risen, and ``tick`` on its ticks.
 
-A partition's *expiry index* says where rows will die. It *lists* some by key, and knows others only
-by a *span*, a range of keys. A sweep first scans the spans that may have dead rows, and then reads
-the listed rows one by one. A row is read and deleted in the same step, so no write can come in
-between and be lost.
+Scanning a whole partition for a few dead rows would be wasteful. So its *expiry index* says where
+rows will die. It *lists* some by key, and knows others only by a *span*, a range of keys. A sweep
+first scans the spans that may have dead rows, and then reads the listed rows one by one. A row is
+read and deleted in the same step, so no write can come in between and be lost.
 """
 
 from __future__ import annotations
