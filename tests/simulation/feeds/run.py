@@ -537,7 +537,10 @@ class FeedRun:
                 selection = random.choice(({}, {"key": "key-0"}, {"prefix": "key-"}))
                 backup.restore(operator, self._folder, bucket=BUCKET, exact=True, **selection)
             case "imports":
-                backup.import_from(operator, io.BytesIO(export.getvalue()), overwrite=True)
+                data = export.getvalue()
+                backup.import_from(
+                    operator, io.BytesIO(data), overwrite=True, accept_missing=not data
+                )
             case "drills":
                 self._drill()
         self._note(way)
