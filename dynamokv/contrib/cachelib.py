@@ -15,6 +15,7 @@ Rules:
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
@@ -63,7 +64,7 @@ class DynamoKVCache(BaseCache):
             keys.
         ignore_delete_many_errors: has no effect, because ``delete_many`` raises the store's error.
         evict: whether the ring may evict what ``set`` stores, when it needs room. It never evicts
-            integers, and sessions that the cache recognises.
+            integers or the sessions of Flask-Session.
         settings: further settings of ``dynamokv.from_url``, if ``store`` is a URL.
 
     Attributes:
@@ -144,11 +145,21 @@ class DynamoKVCache(BaseCache):
         return data if data is None or type(data) in (int, dict) else self.serializer.loads(data)
 
     def _is_session(self, key: str, value: Any) -> bool:
-        """Flask-Session's keys begin with ``session:``, and its values have ``_permanent``, unless
-        the application has changed that."""
+        """Whether the entry is named like a session, or Flask-Session has made it."""
         prefix = self.key_prefix() if callable(self.key_prefix) else self.key_prefix
-        is_named = f"{key}".startswith("session:") or "session" in f"{prefix}".lower()
-        return is_named or (isinstance(value, dict) and "_permanent" in value)
+        if f"{key}".startswith("session:") or "session" in f"{prefix}".lower():
+            return True
+        return isinstance(value, dict) and ("_permanent" in value or self._is_of_flask_session(key))
+
+    def _is_of_flask_session(self, key: str) -> bool:
+        """Whether the current Flask application keeps its sessions in this cache, under such keys.
+        Nothing else shows that if it has its own ``SESSION_KEY_PREFIX``, and its sessions are not
+        permanent."""
+        flask = sys.modules.get("flask")  # cachelib also works without Flask
+        if flask is None or not flask.has_app_context():
+            return False
+        sessions = flask.current_app.session_interface
+        return getattr(sessions, "cache", None) is self and f"{key}".startswith(sessions.key_prefix)
 
     def _bucket_for(self, key: str, value: Any) -> LargeBucket:
         """The bucket to which ``set`` writes this entry."""

@@ -278,6 +278,7 @@ def test_tests_leave_the_live_ring_alone(project, runner):
 
 
 OUTAGE = """
+import sys
 import logging
 import dynamokv, own
 from django.conf import settings
@@ -295,7 +296,7 @@ with dynamokv.join(partitions=8) as own.up, dynamokv.join(partitions=8) as own.d
         return page.content.decode() if page.status_code == 200 else page.status_code
 
     for engine in ("cache", "cached_db"):
-        settings.SESSION_ENGINE = f"django.contrib.sessions.backends.{engine}"
+        settings.SESSION_ENGINE = sys.argv[1] + engine
         old, new = Client(raise_request_exception=False), Client(raise_request_exception=False)
         ask(old, "login", own.up)
         during = [ask(old, "page", own.down), ask(new, "login", own.down)]
@@ -304,16 +305,59 @@ with dynamokv.join(partitions=8) as own.up, dynamokv.join(partitions=8) as own.d
 """
 
 
-@pytest.mark.parametrize("ignore", [False, True])
-def test_an_outage_logs_no_user_out(project, ignore):
+OWN_ENGINE = """
+from django.contrib.sessions.backends import {engine}
+
+class SessionStore({engine}.SessionStore):
+    cache_key_prefix = "shop.{engine}."
+"""
+
+
+@pytest.mark.parametrize(
+    ("engines", "ignore"),
+    [
+        ("django.contrib.sessions.backends.", False),
+        ("django.contrib.sessions.backends.", True),
+        ("own_", True),
+    ],
+)
+def test_an_outage_logs_no_user_out(project, engines, ignore):
     """The engine ``cache`` took the error for an unknown session, and the cookie was deleted. The
-    engine ``cached_db`` raised when it copied the session from the database."""
+    engine ``cached_db`` raised when it copied the session from the database. With a prefix of
+    the project's own, a logout seemed to succeed, but the session stayed in the cache."""
     (project.folder / "own.py").touch()
+    for engine in ("cache", "cached_db"):
+        (project.folder / f"own_{engine}.py").write_text(OWN_ENGINE.format(engine=engine))
     project.write_settings({"store": "own.kv", "IGNORE_EXCEPTIONS": ignore})
-    assert project.run("-c", SETUP + OUTAGE).splitlines() == [
+    assert project.run("-c", SETUP + OUTAGE, engines).splitlines() == [
         "cache 500 500 ada anonymous 500 anonymous",
         "cached_db ada ada ada ada 500 anonymous",
     ]
+
+
+EVICTED = """
+import os, dynamokv, own
+from own_cache import SessionStore
+
+with dynamokv.join(partitions=8, memory_bytes_max=2_000_000) as own.kv:
+    session = SessionStore()
+    session.create()
+    session["cart"] = os.urandom(4000)
+    session.save()
+    cache.set("page", os.urandom(4000))
+    for number in range(600):
+        cache.set(number, os.urandom(8000))
+    print("page" in cache, "cart" in SessionStore(session.session_key))
+"""
+
+
+def test_a_full_cache_keeps_the_sessions_of_an_engine_with_its_own_prefix(project):
+    (project.folder / "own.py").touch()
+    (project.folder / "own_cache.py").write_text(OWN_ENGINE.format(engine="cache"))
+    project.write_settings({"store": "own.kv"})
+    with (project.folder / "settings.py").open("a") as settings:
+        settings.write('SESSION_ENGINE = "own_cache"')
+    assert project.run("-c", SETUP + EVICTED).split() == ["False", "True"]
 
 
 STRICT_SITE = """

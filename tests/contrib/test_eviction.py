@@ -5,6 +5,7 @@ import math
 
 import flask
 import flask_caching
+import flask_session
 import pytest
 
 import dynamokv
@@ -90,6 +91,26 @@ def test_cachelib_marks_what_set_stores_but_no_session_counter_or_lock(kv):
     assert marked_keys(kv, "cachelib") == {"set", "set2"}
     assert marked_keys(kv, "cachelib:sessions") == set()
     assert cache.get_dict(*entries, *many) == entries | many
+
+
+def test_no_session_of_flask_session_is_marked_whatever_its_settings(kv):
+    """With its own prefix, a session that was not permanent was evicted from a full cache."""
+    app, cache = flask.Flask("shop"), DynamoKVCache(kv)
+    app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=cache)
+    app.config.update(SESSION_KEY_PREFIX="shop:", SESSION_PERMANENT=False)
+    flask_session.Session(app)
+
+    @app.get("/")
+    def log_in():
+        flask.session["user"] = "ada"
+        cache.set("page", {"title": "Shop"})
+        DynamoKVCache(kv, key_prefix="pages").set("shop:page", {"title": "Shop"})
+        return ""
+
+    assert app.test_client().get("/").status_code == 200
+    assert len(list(kv.atomic("cachelib"))) == 2
+    assert marked_keys(kv, "cachelib") == {"page"}
+    assert marked_keys(kv, "cachelib:pages") == {"shop:page"}
 
 
 @pytest.mark.parametrize("evict", [True, False])

@@ -1,6 +1,7 @@
 """What Django's session engines need from a cache while the ring is unreachable.
 
-The engines are recognised by the prefixes of their keys, so projects keep Django's own.
+A session is recognised by the prefix of its key: that of one of Django's two engines, or the
+``cache_key_prefix`` of the project's own ``SESSION_ENGINE``.
 
 - The engine ``cache`` treats any error of ``get`` as "no such session", and the middleware then
   deletes the cookie: a permanent logout. So ``get`` returns an ``UnreadSession``, which raises the
@@ -12,8 +13,12 @@ The engines are recognised by the prefixes of their keys, so projects keep Djang
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator, MutableMapping
 from typing import Any, Final, NoReturn
+
+from django.conf import settings
+from django.contrib.sessions.backends import cached_db
 
 from dynamokv.errors import DynamoKVError
 
@@ -22,14 +27,28 @@ COPY: Final = "django.contrib.sessions.cached_db"
 
 
 def is_session(key: object) -> bool:
-    """Whether the key belongs to either engine."""
-    return isinstance(key, str) and key.startswith(SESSION)
+    """Whether the key belongs to either engine, or to a subclass of one."""
+    return isinstance(key, str) and (key.startswith(SESSION) or _own_engine_of(key) is not None)
 
 
 def is_copy(key: object) -> bool:
-    """Whether the key belongs to ``cached_db``. A session id has no underscore, so no key of the
-    other engine begins like this."""
-    return isinstance(key, str) and key.startswith(COPY)
+    """Whether the key belongs to ``cached_db``, or to a subclass of it. A session id has no
+    underscore, so no key of the engine ``cache`` begins like ``COPY``."""
+    if not isinstance(key, str):
+        return False
+    if key.startswith(COPY):
+        return True
+    engine = _own_engine_of(key)
+    return engine is not None and issubclass(engine, cached_db.SessionStore)
+
+
+def _own_engine_of(key: str) -> type | None:
+    """The project's ``SessionStore``, if the key has its prefix. An engine that is not imported yet
+    has no sessions, and importing it here could load models before Django is ready for them."""
+    module = sys.modules.get(settings.SESSION_ENGINE) if settings.configured else None
+    engine = getattr(module, "SessionStore", None)
+    prefix = getattr(engine, "cache_key_prefix", None)
+    return engine if isinstance(prefix, str) and key.startswith(prefix) else None
 
 
 class UnreadSession(MutableMapping[str, Any]):
