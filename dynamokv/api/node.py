@@ -20,6 +20,7 @@ from dynamokv.api.scopes import scope_of
 from dynamokv.api.views import NodeView
 from dynamokv.config import NodeConfig
 from dynamokv.config.parsing import rate_limit
+from dynamokv.config.settings import has_files
 from dynamokv.config.url import load_member
 from dynamokv.runtime.process.loop import Hooks, Runtime
 from dynamokv.runtime.process.rate_limits import apply_limits, changed
@@ -46,6 +47,8 @@ def _session(node: RealMember, seconds: float, hint: str) -> RingConnection:
     interval = node.config.switch_interval
     hands_over = may_hand_over(node.config)
     if node.config.shared:
+        if node.config.shared != "attach" and not has_files(node.config):
+            uwsgi.refuse_member_in_memory()
         return RingConnection(
             lambda hooks: _open_worker(node, seconds, hooks),
             hint,

@@ -8,7 +8,9 @@ Rules:
     - No connection outlives the preloading. One that can wait is opened ``in_workers``, and one
       that a call has needed is closed ``when_loaded``.
     - uWSGI has no hook before its forks. But it calls the application from C, so the loading has
-      ended when the outermost frame returns. A trace function sees that.
+      ended when the outermost frame returns. A trace function sees that. Under pyuwsgi, a Python
+      script calls uWSGI, so that frame never returns, and calls during the preloading are refused.
+    - A member without files would lose its data when it is closed, so it refuses such calls too.
     - uWSGI has room for one ``post_fork_hook``, which ``uwsgidecorators`` and applications
       overwrite. So ours is set again after the loading, and calls the one that it has replaced.
     - uWSGI does not tell a worker why it ends. But its signal handlers do their work before they
@@ -114,9 +116,24 @@ def _seems_to_stop(server: Any) -> bool:
 
 
 def when_loaded(action: Callable[[], object]) -> None:
-    """Run an action at the end of the preloading."""
+    """Run an action at the end of the preloading. Raises ``ConfigError`` under pyuwsgi."""
+    if "pyuwsgi" in sys.modules:
+        raise ConfigError(
+            "a call was made while pyuwsgi loads the application, and the workers that it then "
+            "forks could hang: add --lazy-apps, or make the call in a worker"
+        )
     _when_loaded.callback(action)
     _await_end_of_loading()
+
+
+def refuse_member_in_memory() -> None:
+    """Raise ``ConfigError`` during the preloading, at whose end the member would be closed."""
+    if is_preloading():
+        raise ConfigError(
+            "a call was made while uWSGI loads the application, and this member keeps its data in "
+            "memory, which is lost when uWSGI forks its workers: add --lazy-apps, or make the call "
+            "in a worker"
+        )
 
 
 def in_workers(action: Callable[[], object]) -> None:
