@@ -37,8 +37,9 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
         """Return the cache of an application.
 
         Raises:
-            ConfigError: no setting names a ring. Or the cache has the default prefix, although it
-                had a Redis database of its own, or another application of this process has it too.
+            ConfigError: no setting names a ring. Or the cache has the default prefix or an empty
+                one, although it had a Redis database of its own, or another application of this
+                process has that prefix too.
         """
         options = {"key_prefix": config.get("CACHE_KEY_PREFIX"), **kwargs}
         options.setdefault("evict", config.get("CACHE_DYNAMOKV_EVICT", True))
@@ -46,20 +47,21 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
             raise dynamokv.ConfigError(
                 "the cache has no ring: set CACHE_DYNAMOKV_URL, for example to dynamokv://host:7401"
             )
-        is_default = options["key_prefix"] == DEFAULT_PREFIX
-        if is_default and _had_own_database(config):
+        prefix = options["key_prefix"] or ""
+        lacks_own_prefix = prefix in (DEFAULT_PREFIX, "")
+        if lacks_own_prefix and _had_own_database(config):
             raise dynamokv.ConfigError(
                 "a ring has no databases, so the one in CACHE_REDIS_DB or CACHE_REDIS_URL does not "
                 "keep this cache apart from others: give it its own CACHE_KEY_PREFIX. To keep the "
-                f"entries under {DEFAULT_PREFIX!r}, remove that setting of Redis instead"
+                f"entries under {prefix!r}, remove that setting of Redis instead"
             )
         cache = cls(*args, **options)
         cache.application_name = app.name
-        if is_default and (other := _other_application(cache)):
+        if lacks_own_prefix and (other := _other_application(cache)):
             cachelib.CACHES.discard(cache)
             raise dynamokv.ConfigError(
                 f"the applications {other!r} and {app.name!r} would serve each other's cached "
-                "pages, because both have the default prefix in one ring: give each its own "
+                f"pages, because both have the prefix {prefix!r} in one ring: give each its own "
                 "CACHE_KEY_PREFIX"
             )
         return cache

@@ -87,6 +87,16 @@ def test_flask_caching_refuses_a_leftover_database(node, left):
     flask_cache("site", node, CACHE_KEY_PREFIX="pages", **left)
 
 
+def test_an_empty_prefix_keeps_no_flask_application_apart():
+    """With a database each and no prefix, two applications served each other's pages."""
+    with Ring(1, partitions=8) as ring:
+        message = refusal(flask_cache, "shop", ring[0], CACHE_KEY_PREFIX="", CACHE_REDIS_DB=2)
+        assert "CACHE_REDIS_DB" in message
+        shop = flask_cache("shop", ring[0], CACHE_KEY_PREFIX="")
+        assert "'shop'" in refusal(flask_cache, "office", ring[0], CACHE_KEY_PREFIX="")
+        assert shop.set("view//", "lamps")
+
+
 def test_two_flask_applications_never_share_the_default_prefix():
     """The back office served the shop's cached page."""
     with Ring(1, partitions=8) as ring:
