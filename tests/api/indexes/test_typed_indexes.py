@@ -196,6 +196,8 @@ def test_a_class_that_renames_an_optional_field_is_refused(simulated, key):
     indexed(simulated[0], key, [EMAIL], type=before)["ada"] = before("Ada", "a")
     with pytest.raises(UsageError, match=NEVER):
         simulated[0].atomic(key, type=after)["eve"] = after("Eve", "a")
+    with pytest.raises(UsageError, match=NEVER):
+        simulated[0].atomic(key, type=after).update("ada", lambda _: after("Ada", "b"))
 
 
 def member(name, **fields):
@@ -229,9 +231,10 @@ def test_a_union_that_renames_the_field_in_one_member_is_refused(simulated, key,
     users["eve"] = renamed(2, "a")
 
 
-def test_a_union_that_also_gains_a_member_does_not_hide_a_rename(simulated, key):
-    indexed(simulated[0], key, [EMAIL], type=ADMIN | GUEST)
-    renamed, staff = member("Guest", mail=str), member("Staff", email=str)
+@pytest.mark.parametrize("gains", [False, True])
+def test_a_union_that_also_gains_or_loses_a_member_does_not_hide_a_rename(simulated, key, gains):
+    indexed(simulated[0], key, [EMAIL], type=ADMIN | GUEST | (ADMIN if gains else member("Bot")))
+    renamed, staff = member("Guest", mail=str), member("Staff", email=str) if gains else ADMIN
     with pytest.raises(UsageError, match="no longer stores the field 'email'"):
         simulated[0].atomic(key, type=ADMIN | renamed | staff)["eve"] = renamed(2, "a")
 

@@ -182,6 +182,11 @@ _PROOFS = (
         _PROVEN + "a_required_field_that_gains_a_default_is_proven",
     ),
     Mutant(
+        "an enum with a hook for unknown values counts as plain text",
+        Edit(_API + "typed.field_readings:_conversions_in", 'yield "_missing_"', "pass"),
+        _PROVEN + "an_enum_that_reads_an_unknown_value_as_a_member_is_noticed",
+    ),
+    Mutant(
         "a class takes a unique value without its proof",
         Edit(_TRIALS + "check_write", "if not is_proven and", "if False and"),
         _SINGLE_ITEM,
@@ -258,7 +263,9 @@ _PROOFS = (
     Mutant(
         "the class of an index by a function is only sampled",
         Edit(
-            _INDEXES + "function_trials:FunctionTrial.pass_items", "if type(typed)", "if not typed"
+            _INDEXES + "function_trials:FunctionTrial.pass_items",
+            "if type(typed)",
+            "if False and type(typed)",
         ),
         _PROVEN + "a_validator_that_changes_a_single_key_of_a_function_is_noticed",
     ),
@@ -268,12 +275,12 @@ _INDEXED_FIELDS = (
     Mutant(
         "a union renames an indexed field in one member",
         Edit(_INDEXES + "class_readings:_has_lost", "len(now) < len(before)", "not now and before"),
-        _TYPED + "a_union_that_renames_the_field_in_one_member_is_refused",
+        _TYPED + "a_union_that_also_gains_or_loses_a_member_does_not_hide_a_rename",
     ),
     Mutant(
         "a new member of a union hides a rename",
         Edit(_INDEXES + "class_readings:_has_lost", "and not has_successors", "and False"),
-        _TYPED + "a_union_that_also_gains_a_member_does_not_hide_a_rename",
+        _TYPED + "a_union_that_also_gains_or_loses_a_member_does_not_hide_a_rename",
     ),
     Mutant(
         "a serializer hides an indexed field",

@@ -117,7 +117,7 @@ INDEXES = (
     Mutant(
         "a class writes without a trial",
         Edit(_API + "class_admission:ClassAdmission.check_write", "if self.problem:", "if False:"),
-        "catalogs",
+        _TYPED + "class_that_renames_or_retypes_the_field_is_refused",
     ),
     Mutant(
         "a class queries without a trial",
