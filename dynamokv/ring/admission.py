@@ -1,22 +1,25 @@
 """Admission of moves: which of the planned ones begin now. The others wait for a later record.
 
-The leader passes every plan through ``admit``, whatever has caused it: a join, a leave, a removal,
-a hand-over, regrouping, or a change of ``n``.
+If all planned moves began at once, members could run out of space, and most partitions would lose
+their local reads at the same time. So the leader passes every plan through ``admit``, whatever has
+caused it: a join, a leave, a removal, a hand-over, regrouping, or a change of ``n``.
 
 ``planned`` maps partitions to their next owners (``following``). ``presence`` says which members
-are ``up``, have a ``full`` disk, or are ``exiting`` for good. The ``ledger`` tracks their room.
+are ``up``, have a ``full`` disk, or are ``exiting`` (about to stop permanently). The ``ledger``
+tracks their room.
 
 Rules:
     - A move begins only if each new owner has room for it (``room.py``). So a change goes in steps
       that fit. The partitions with the fewest copies get the room first.
     - A needed copy may find no room, although other members have some: they own its partition
-      already. Shares then follow room in place of weights, so that full members hand other
-      partitions to those. Otherwise a leave that fits would wait for ever.
+      already. The members' shares then follow their room in place of their weights, so that full
+      members hand other partitions to the members that have room. Otherwise a leave that fits would
+      wait for ever.
     - A copy is *extra* if its partition keeps ``safe_n`` owners without it. Few partitions get
       extra copies at a time, because a partition that moves has no local reads.
     - A move *hangs* if a new owner is down or full, or too few present owners work to copy from. It
-      does not count among these few, or it would block all others.
-    - Each member that is to get extra copies is always getting one, even beyond these few. A
+      does not count against the limit on extra copies, or it would block all other moves.
+    - Each member that is to get extra copies is always getting one, even beyond that limit. A
       newcomer to which nothing moves would conclude that its join has ended.
     - A move is never slowed if it replaces an owner that is lost, or about to stop.
 """
@@ -56,7 +59,11 @@ def plan_in_room(record: RingRecord, ledger: RoomLedger, presence: Presence) -> 
 def needed(record: RingRecord, planned: Moves) -> list[int]:
     """The partitions to which these moves add an owner that stays. The others only rebalance."""
     staying = ids_in_state(record.members, MemberState.UP)
-    return [p for p, it in planned.items() if len(it) > len(staying.intersection(record.owners[p]))]
+    return [
+        partition
+        for partition, following in planned.items()
+        if len(following) > len(staying.intersection(record.owners[partition]))
+    ]
 
 
 def admit(

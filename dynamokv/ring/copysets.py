@@ -1,8 +1,11 @@
 """Copysets: gathers the partitions in few sets of owners, and keeps zones and loads as they are.
 
 Keys share a request only if they have the same set of owners. With few sets, it is also rare that
-members which fail together own the same key. The planner calls ``gather`` for each *round* of
-regrouping, ``gather_at_once`` for a new ring, and ``gather_resized`` when n has changed.
+members which fail together own the same key. But joins and leaves, which move as few copies as
+possible, add ever more sets.
+
+The planner calls ``gather`` for each *round* of regrouping, ``gather_at_once`` for a new ring, and
+``gather_resized`` when n has changed.
 
 All three change an ``OwnerTable``, in which members are indices. It is *repaired* if each partition
 has its ``replicas`` owners in the right zones, and *balanced* if the loads are even too. Its
@@ -106,7 +109,7 @@ def gather(table: OwnerTable, leaders: Sequence[int | None]) -> bool:
     if not _pays(set(present), set(target), shares_moved=moved * len(table.shares)):
         return False
     # An even sample of the sorted moves keeps the loads nearly even, and ``balance`` does the rest.
-    moves = sorted([(new, present[at], at) for at, new in enumerate(target) if new != present[at]])
+    moves = sorted([(new, present[p], p) for p, new in enumerate(target) if new != present[p]])
     # Take every ``rounds``-th move, and a larger sample if that makes no progress.
     for rounds in range(ceil(moved * ROUNDS_FOR_ALL_COPIES), 0, -1):
         sample = {partition: new for new, _, partition in moves[::rounds]}
@@ -225,7 +228,8 @@ class Unplaced:
             for member in owners:
                 lacking[self._zones[member]] -= self._partitions
                 shared.update(chain(*self._sets_of[member]))
-            # So has a zone that lacks as many. Otherwise any zone that lacks a copy will do.
+            # So does a member of each zone that lacks a copy of every partition. Otherwise any zone
+            # that lacks a copy will do.
             needed = self._partitions if max(lacking.values()) >= self._partitions else 1
             able = [m for m in self._due if lacking[self._zones[m]] >= needed and m not in owners]
             owners.append(max(able, key=lambda member: (shared.get(member, 0), self._due[member])))
@@ -243,7 +247,7 @@ def _by_member(sets: Iterable[Copyset]) -> defaultdict[int, list[Copyset]]:
 def _assigned(present: Sequence[Copyset], sizes: Counter[Copyset]) -> list[Copyset]:
     """A set for each partition. Those that can keep the most owners choose first."""
     sets_of = _by_member(sizes)
-    # The number of owners that would stay -> partition -> the sets that keep so many.
+    # The number of owners that would stay -> partition -> the sets that keep that number of owners.
     fitting: defaultdict[int, dict[int, list[Copyset]]] = defaultdict(dict)
     for partition, owners in enumerate(present):
         overlapping = [it for member in owners for it in sets_of[member]]

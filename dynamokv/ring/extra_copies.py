@@ -11,11 +11,12 @@ Rules:
     - A visitor (a member in memory, in a ring with disks) gets no extra copy. Visitors could
       otherwise be a majority, and acknowledge a write that no disk has.
     - No extra copy gives one zone half of the owners, if three copies would outlive every zone.
-      Nor the lighter of two zones, if three copies would outlive that one.
+      With two zones, no extra copy gives the lighter one half of the owners, if three copies would
+      outlive that zone.
     - No region has more extra copies than the first. The first wins a tie between two regions, and
       could not if the other had more owners.
-    - Copies that a zone has too many of are dropped only if the ring then survives as many crashes
-      as before. Any other trade is for the operator to choose.
+    - Existing copies that break these rules are dropped only if the ring then survives as many
+      crashes as before. Any other trade is for the operator to choose.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Local search over the table of owners: it adds missing copies, and then evens out the loads by
 exchanges between two members. ``ring/planner.py`` has the rules, and makes moves of the result.
 
+Computing a balanced table from scratch would move most of the data. So the search begins with the
+present owners, and changes one copy at a time.
+
 The loads are compared as *excess*: the copies of a member less its fair share. The member with the
 least excess is the lowest, the one with the most is the highest.
 
@@ -162,8 +165,8 @@ class OwnerTable:
         """Member -> its partitions, in the order in which it gives them away.
 
         Those of its team go after all others. Only a partition that moves gets another first owner.
-        So within both kinds, those go first whose first owner is that too often, and last those of
-        which the member itself should stay the first owner.
+        So within both groups, a partition goes early if its first owner is first in too many
+        partitions, and last if this member is its first owner and should stay so.
         """
         excess = [-(share // self.replicas) for share in self.shares]
         for leader in leaders:
@@ -232,23 +235,25 @@ class OwnerTable:
         there is none."""
         source = self.zones[giver]
         target = self.zones[taker]
-        same = source == target
+        is_same_zone = source == target
         fixed = self._low[source] == self._high[source] or self._low[target] == self._high[target]
-        if giver in self._own_all or (fixed and not same):  # Saves a search that would find none.
+        # If a zone's number of copies is fixed, a search across zones would find no partition.
+        if giver in self._own_all or (fixed and not is_same_zone):
             return None
         gives = self._gives[giver]
         for _ in range(len(gives)):
             partition = gives.popleft()
             if taker not in self.held[partition] and (
-                same
-                or (
-                    self._count(partition, source) > self._low[source]
-                    and self._count(partition, target) < self._high[target]
-                )
+                is_same_zone or self._may_change_zone(partition, source, target)
             ):
                 return partition
             gives.append(partition)
         return None
+
+    def _may_change_zone(self, partition: int, source: int, target: int) -> bool:
+        """Whether both zones stay within their limits if a copy moves from one to the other."""
+        can_spare = self._count(partition, source) > self._low[source]
+        return can_spare and self._count(partition, target) < self._high[target]
 
     def _exchange(self, partition: int, giver: int, taker: int) -> None:
         self._remove(partition, giver)
@@ -309,8 +314,8 @@ class OwnerTable:
     def _rank(self, member: int) -> tuple[int, int, int]:
         """The place in ``_order``, which goes from the lowest member to the highest.
 
-        Equals are in another order after each copy. So the copies that a repair adds to similar
-        partitions are spread over many members.
+        Members with equal excess are in another order after each copy. So the copies that a repair
+        adds to similar partitions are spread over many members.
         """
         excess = self._excess[member]
         copies = (excess + self.shares[member]) // COPY

@@ -1,8 +1,8 @@
 """Rebalancing planner: says which partitions get which owners next, after members have joined, left
 or failed. A pure function of the members and the present owners.
 
-Consistent hashing would recompute every placement. Here a partition moves only for a reason, and
-the first reasons go before the others:
+Plain consistent hashing would recompute every placement, and so move more data than a change needs.
+Here a partition moves only for a reason, and earlier reasons take priority:
 
 1. The copies of a partition are spread evenly over as many zones as there are. Otherwise the loss
    of one zone could take all of them.
@@ -226,7 +226,7 @@ def _steps(
 
 
 def _without_surplus(staying: Sequence[PlannedMember], target: Sequence[NodeId]) -> list[NodeId]:
-    """As many of the present owners as the target has, and its own as far as possible (rule 6)."""
+    """As many of the present owners as the target has, preferring the target's members (rule 6)."""
     kept: list[PlannedMember] = []
     for _ in target:
         zones = [member.zone for member in kept if member.zone]

@@ -1,8 +1,9 @@
 """Replanning: which moves begin or are replaced, given which members are down or about to stop.
 
-``planner`` knows only the record. This module is as pure, and decides only *where* partitions go.
-Each change is an ordinary move by joint consensus, so a wrong belief about a member loses no write
-that a quorum has acknowledged.
+``planner`` knows only the record, so its moves may wait for a member that is down, or take longer
+than a stopping member has left. This module adapts them. It has no state either, and decides only
+*where* partitions go. Each change is an ordinary move by joint consensus, so a wrong belief about a
+member loses no write that a quorum has acknowledged.
 
 ``Replanning.moves`` starts from the planner's usual moves. It replaces those that would wait for an
 unavailable member by *detours*, and then lets partitions *shrink* to fewer owners where a member is
@@ -53,7 +54,7 @@ class Presence(NamedTuple):
         awaited: those that are down, and expected back in a moment.
         exiting: those that have said that they stop permanently.
         pausing: those that have said that they step aside, and will return with their disks.
-        urgent: those of both kinds whose time is short, or over.
+        urgent: the exiting and pausing members whose time is short, or over.
         crowded: those that have no room for another partition, beside the moves under way.
     """
 
@@ -169,9 +170,10 @@ class Replanning:
         return len(following) > len(owners) and not is_riskier
 
     def _most_pressing(self, planned: dict[int, Owners]) -> dict[int, Owners]:
-        """Without the moves that would take bandwidth from a hand-over: the copying from an exiting
-        member that is up, and still owns partitions. If its time is short, only the partitions of
-        such members move. Otherwise those do that lose an owner or have fewer than ``safe_n``."""
+        """Leave out the moves that would take bandwidth from a hand-over, in which an exiting
+        member is up, and still owns partitions. If its time is short, only the partitions of such
+        members move. Otherwise the partitions move that lose an owner or have fewer than
+        ``safe_n``."""
         owners = self.record.owners
         handing_over = (self.exiting & self.presence.up) & set[NodeId]().union(*owners)
         if handing_over & self.hurried:

@@ -1,6 +1,7 @@
 """Ring ids, which tell when and how a ring was founded, as a UUID of version 7 tells its time.
 
-::
+If two rings of one site meet, the younger was probably founded by mistake, while the older was out
+of reach. Each side needs to know which is which, so the id carries that::
 
     ring id = 6 random bytes | founding time, u48 in ms since 1970 | "seed" or "solo"
 

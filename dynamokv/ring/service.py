@@ -57,7 +57,9 @@ class GroupService:
         counted = self._members - in_memory if are_durable else self._members
         present = [it for it in record.members if it.node_id in counted]
         near = [it for it in present if not record.regions or it.region == region]
-        copies = max(len(record.by_region(it[0]).get(region, ())) for it in self._partitions)
+        copies = max(
+            len(record.by_region(owners).get(region, ())) for owners, *_ in self._partitions
+        )
         has_majority = copies > 0 and len(near) >= replicas_needed(Consistency.QUORUM, copies)
         reached = {Consistency.ANY: bool(present), Consistency.SLOPPY_QUORUM: has_majority}
         return [int(level) for level, is_reached in reached.items() if is_reached]
@@ -82,7 +84,7 @@ class GroupService:
     def incomplete(self) -> list[int]:
         """The partitions of which the group may lack an acknowledged write: it has fewer than
         N - W + 1 of their owners in some region."""
-        return self._failing(lambda it: have_all_writes(self._record, it[0], self._members))
+        return self._failing(lambda stages: have_all_writes(self._record, stages[0], self._members))
 
     @cached_property
     def _partitions(self) -> dict[tuple[Owners, ...], list[int]]:

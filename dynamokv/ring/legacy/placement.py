@@ -93,7 +93,7 @@ def place(topology: Topology) -> tuple[tuple[NodeId, ...], ...]:
     if topology.n < len(members):
         zones = zones_of(members, topology.n, topology.partitions)
         chosen = _choose(zones, near, topology.n)
-        near = [sorted(mine, key=all_.index) for mine, all_ in zip(chosen, near, strict=True)]
+        near = [sorted(owners, key=order.index) for owners, order in zip(chosen, near, strict=True)]
     return tuple(
         tuple([members[index].node_id for index in indices]) for indices in _primaries_first(near)
     )

@@ -20,4 +20,5 @@ _HIGHEST_LEVELS: Final = {
 
 def release_of(level: int) -> str:
     """The release that has this level."""
-    return next((name for name, its in _HIGHEST_LEVELS.items() if level <= its), "a later release")
+    releases = (name for name, highest in _HIGHEST_LEVELS.items() if level <= highest)
+    return next(releases, "a later release")

@@ -9,15 +9,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.ring.record import (
-    CONTEXT_KEY_BYTES,
-    U64_MAX,
-    RingMember,
-    check_bytes,
-    check_integer,
-    check_row,
-    check_text,
-)
+from dynamokv.ring.field_checks import check_bytes, check_integer, check_row, check_text
+from dynamokv.ring.record import CONTEXT_KEY_BYTES, U64_MAX, RingMember
 from dynamokv.types import CLUSTER_ID_BYTES, NODE_ID_BYTES, ClusterId, NodeId
 from dynamokv.util.classes import NamedTuple
 
@@ -64,28 +57,28 @@ def decode(fields: object) -> Topology:
     Raises:
         ValueError: a field is of another type or out of range; the message names it.
     """
-    row = check_row("topology", fields, low=9, high=9)
-    check_bytes("cluster_id", row[0], CLUSTER_ID_BYTES)
-    check_text("cluster", row[1], at_least=1)
-    check_integer("epoch", row[2], 1, U64_MAX)
-    partitions = check_integer("partitions", row[3], 1, limits.PARTITIONS_MAX)
+    raw = Topology._make(check_row("topology", fields, low=9, high=9))
+    check_bytes("cluster_id", raw.cluster_id, CLUSTER_ID_BYTES)
+    check_text("cluster", raw.cluster, at_least=1)
+    check_integer("epoch", raw.epoch, 1, U64_MAX)
+    partitions = check_integer("partitions", raw.partitions, 1, limits.PARTITIONS_MAX)
     if partitions & (partitions - 1):
         raise ValueError(f"partitions must be a power of two, not {partitions}")
-    check_integer("n", row[4], 1, limits.REPLICAS_MAX)
-    check_integer("seed", row[5], 0, U64_MAX)
-    check_bytes("context_key", row[6], CONTEXT_KEY_BYTES, 0)
-    members = tuple(map(_decode_member, check_row("members", row[7], 1, limits.MEMBERS_MAX)))
+    check_integer("n", raw.n, 1, limits.REPLICAS_MAX)
+    check_integer("seed", raw.seed, 0, U64_MAX)
+    check_bytes("context_key", raw.context_key, CONTEXT_KEY_BYTES, 0)
+    members = tuple(map(_decode_member, check_row("members", raw.members, 1, limits.MEMBERS_MAX)))
     for name in ("node_id", "address", "place"):
         if len({getattr(member, name) for member in members}) < len(members):
             raise ValueError(f"invalid topology: two members have the same {name}")
-    if row[8] is not None:
-        check_bytes("change", row[8], NODE_ID_BYTES)
-    return Topology._make([*row[:7], members, row[8]])
+    if raw.change is not None:
+        check_bytes("change", raw.change, NODE_ID_BYTES)
+    return raw._replace(members=members)
 
 
 def _decode_member(fields: object) -> Member:
     row: list[Any] = [*check_row("member", fields, _MEMBER_FIELDS, _MEMBER_FIELDS + 1)]
-    RingMember(*row[:_MEMBER_FIELDS])  # Checks them.
+    RingMember(*row[:_MEMBER_FIELDS])  # The constructor checks these fields.
     place = row[-1] if len(row) > _MEMBER_FIELDS else row[0]
     check_bytes("place", place, NODE_ID_BYTES)
     return Member._make([*row[:_MEMBER_FIELDS], place])
