@@ -1,6 +1,8 @@
-"""Message declarations: an annotated named tuple says all that there is to say about a message.
+"""Message declarations: one annotated named tuple defines a message completely.
 
-::
+Each message needs an encoder, a decoder, checks of its fields, and an estimate of its size. Written
+by hand for over a hundred messages, these would drift apart, and a forgotten check would let bad
+input into the core. So a message is only declared::
 
     @message(65, Trait.TO_REPLICA | Trait.WRITE)
     class Accept(NamedTuple):

@@ -1,7 +1,9 @@
 """Code generation: the functions that check, write and read a message, made from its declaration.
 
-Each function is compiled when it is first called, as ``dataclasses`` compiles methods. It is as
-fast as one written by hand, and the import compiles nothing. There are three for each message:
+Interpreting a declaration for each message would be too slow, because every request encodes and
+decodes several. So this module writes Python source for each type of message, and compiles it at
+the first call, as ``dataclasses`` compiles methods. The result is as fast as code written by hand,
+and the import compiles nothing. There are three functions for each message:
 
 - ``WRITERS`` encode it as a CBOR list of its tag and its fields.
 - ``READERS`` decode and validate its fixed form.
@@ -25,7 +27,8 @@ Rules:
     - Source text is made of declarations alone, never of what a peer has sent.
     - A reader accepts only what cbor2 and the check would accept, with the same result. It leaves
       anything else to them, and they raise the error.
-    - A reader catches no exception. To tell one from an interrupt costs more than a whole message.
+    - A reader catches no exception. It would have to check whether a signal handler has raised that
+      exception, which costs more than reading a whole message.
 """
 
 from __future__ import annotations
@@ -265,7 +268,8 @@ def _make_reader(cls: type[Any]) -> _Function:
         add(f"if (end := at + {layout.size}) > len(frame): return")
         add(f"{', '.join(targets)}, = {source.bind(layout.unpack_from)}(frame, at)")
         add(f"if [{', '.join(heads)}] != {source.bind([*heads.values()])}: return")
-        ends_with_bytes = run[-1][0] == _LENGTH
+        last_format, _ = run[-1]
+        ends_with_bytes = last_format == _LENGTH
         if ends_with_bytes:  # Their variable holds their length so far.
             add(f"{targets[-1]} = frame[end : (at := end + {targets[-1]})]")
     conditions = []

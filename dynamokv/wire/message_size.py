@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.wire.declaration import fields_of
+from dynamokv.wire.declaration import WireField, fields_of
 from dynamokv.wire.messages import Message
 
 MESSAGE_BYTES: Final = 64
@@ -35,11 +35,20 @@ class _DataFields(dict[type[Any], list[tuple[int, int]]]):
 
     def __missing__(self, cls: type[Any]) -> list[tuple[int, int]]:
         found = self[cls] = [
-            (at, LONG_BYTES if it.type is int else 0 if it.of_list else 1)
-            for at, it in enumerate(fields_of(cls))
-            if (it.type is bytes if it.limits.is_data is None else it.limits.is_data)
+            (at, _item_bytes(field)) for at, field in enumerate(fields_of(cls)) if _counts(field)
         ]
         return found
+
+
+def _counts(field: WireField) -> bool:
+    is_data = field.limits.is_data
+    return field.type is bytes if is_data is None else is_data
+
+
+def _item_bytes(field: WireField) -> int:
+    if field.type is int:
+        return LONG_BYTES
+    return 0 if field.of_list else 1
 
 
 _DATA: Final = _DataFields()

@@ -56,7 +56,7 @@ def _purpose_as_budget(message: Fetch | Replicate) -> tuple[Any, ...]:
         budget_ms = _REPAIR_BUDGETS.get(budget_ms, budget_ms)
     elif budget_ms:
         budget_ms = _REPAIR_BUDGET_MS
-    return message._replace(budget_ms=budget_ms)[:-1]
+    return message._replace(budget_ms=budget_ms)[:-1]  # without ``purpose``
 
 
 def _purpose_from_budget(message: Fetch | Replicate) -> Message:
@@ -165,7 +165,7 @@ def _old_read(done: m.GetDone) -> tuple[Any, ...]:
     if done.sloppy:
         at = int(done.has_owner)
         done = done._replace(replicas=[*done.replicas[:at], _FALLBACKS_FOLLOW, *done.replicas[at:]])
-    return done[:-2]
+    return done[:-2]  # without ``sloppy`` and ``has_owner``
 
 
 def _present_read(done: m.GetDone) -> Message:

@@ -48,7 +48,8 @@ from dynamokv.wire.messages.snapshots import SnapshotRequest
 class PutRequest(NamedTuple):
     """Write these names, which all have the same owners. ``delete`` writes tombstones; the values
     are then empty. At a sloppy level, fallback members count only if ``sloppy`` is set. At other
-    levels they never do, and it is sent as False, because members of 0.9.0 would count them.
+    levels they never do, and it is sent as False, because members of the previous release would
+    count them.
 
     ``contexts`` has, for each name, the token from an earlier read or put, which says what this
     write replaces. ``b""`` stands for none, and the list is empty if no name has one. The values

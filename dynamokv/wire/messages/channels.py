@@ -83,7 +83,8 @@ class MessageNumbers:
         self._last[name] = self._number = max(self._number + 1, int(now * NUMBERS_PER_SECOND))
         if len(self._last) > CHANNELS_MAX:
             self._last.popitem(last=False)
-        return Publish(*publish[:5], self.identity, self._number, previous)  # new last three fields
+        id, version, budget_ms, names, value, *_ = publish
+        return Publish(id, version, budget_ms, names, value, self.identity, self._number, previous)
 
     def take_back(self, publish: Publish) -> None:
         """Undo ``give`` for a message that was certainly not published. If no later one of its

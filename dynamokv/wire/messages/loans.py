@@ -3,8 +3,7 @@
 A member that holds read leases may *lend* records to other processes, which then read their copies
 without a message. Before it confirms a write of a lent key, it *recalls* the copies.
 
-A ``run`` names one borrower for as long
-as its process lives, whatever its connection.
+A ``run`` names one borrower for as long as its process lives, whatever its connection.
 """
 
 from __future__ import annotations
@@ -22,8 +21,8 @@ class LoanRequest(NamedTuple):
 
     Attributes:
         number: rises with each request of a run.
-        wanted, spans_ms: the names of the keys to lend. A key is left out if it was written within
-            its span, the last so many milliseconds.
+        wanted, spans_ms: the names of the keys to lend. Each has a time span in milliseconds, and
+            is left out if it was written more recently than that.
         used, hits: a sample of the lent keys that were read lately, and the total number of reads.
         unused: lent keys that the borrower has dropped.
     """

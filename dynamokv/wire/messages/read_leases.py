@@ -8,9 +8,9 @@ answers no write that the holder has not confirmed. A *copy* is a record as it i
     copy of an ordinary key = checksum of the context, 8 bytes | record, nothing if there is none
     copy of an atomic key   = applied u8 | version u64 | expires_ms u64 | content
 
-In all of the messages, ``run`` is the
-id of the holder's present start, and ``number`` counts its lease requests since then. ``keys`` are
-row keys, and ``record_digests`` has the hash of a record for each.
+In all of the messages, ``run`` is the id of the holder's present start, and ``number`` counts its
+lease requests since then. ``keys`` are row keys, and ``record_digests`` has the hash of a record
+for each.
 """
 
 from __future__ import annotations

@@ -36,7 +36,7 @@ class Absence(NamedTuple):
 
 @message(143)
 class HintsLeft(NamedTuple):
-    """The sender leaves, owns nothing in this epoch, and still has to hand this many hints on."""
+    """The sender leaves, owns nothing in this epoch, and still has ``hints`` hints to hand on."""
 
     epoch: int
     hints: int
@@ -53,8 +53,8 @@ class GivenUp(NamedTuple):
 
 @message(166)
 class QuorumThen(NamedTuple):
-    """Follows an ``Absence``: each write that ``member`` has acknowledged was held by at least this
-    many members (``holders``), the write quorum when it went away."""
+    """Follows an ``Absence``: each write that ``member`` has acknowledged was held by at least
+    ``holders`` members, the write quorum when it went away."""
 
     member: MemberId
     holders: int

@@ -80,7 +80,9 @@ def brief(call: AtomicRequest, outcome: tuple[bool, int, bytes, int]) -> bytes:
 
 def _whole(call: AtomicRequest, outcome: bytes) -> bytes:
     """The reverse of ``brief``. An outcome begins with ``applied``."""
-    is_brief = len(outcome) == atomic.OUTCOME_BYTES and outcome[0] and call.action == atomic.WRITE
+    has_no_content = len(outcome) == atomic.OUTCOME_BYTES
+    is_applied = outcome[0]
+    is_brief = has_no_content and is_applied and call.action == atomic.WRITE
     return outcome + call.content if is_brief else outcome
 
 
