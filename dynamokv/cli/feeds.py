@@ -1,8 +1,8 @@
 """The command ``feed``: lists, creates, follows and drops the change feeds of atomic buckets.
 
 Rules:
-    - A batch is acknowledged only after it is flushed. So a command that is killed, or cannot
-      write, leaves its batch to the next follower.
+    - A batch is acknowledged only after it is flushed, and synced if it goes to a file. So a
+      command that is killed, cannot write or loses power leaves its batch to the next follower.
     - Keys and values have the JSON form of ``export``. A value of another serializer is printed as
       its stored bytes, so that it cannot block its queue.
     - An outage is reported on stderr, once, and the command keeps trying.
@@ -14,9 +14,12 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import stat
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from io import UnsupportedOperation
 from typing import Any, Final
 
 from dynamokv import (
@@ -157,6 +160,7 @@ def _follow(client: connection.Store, arguments: argparse.Namespace) -> int:
         ):
             for batch in _batches(bucket, follower, until_empty=arguments.until_empty):
                 print("\n".join(json.dumps(_plain_change(it)) for it in batch), flush=True)
+                _sync_stdout()
     except FeedGap as gap:
         if gap.feed_id is None:
             say(f"FeedGap: {gap} (with this command: drop, and create --existing)")
@@ -164,6 +168,12 @@ def _follow(client: connection.Store, arguments: argparse.Namespace) -> int:
             say(f"FeedGap: {gap} (with this command: --feed-id {gap.feed_id})")
         return EXIT_INCOMPLETE
     return 0
+
+
+def _sync_stdout() -> None:
+    with suppress(UnsupportedOperation):  # a stream in memory has no descriptor
+        if stat.S_ISREG(os.fstat(descriptor := sys.stdout.fileno()).st_mode):
+            os.fsync(descriptor)
 
 
 def _batches(

@@ -3,6 +3,7 @@
 import errno
 import io
 import json
+import os
 import pickle
 import shlex
 import signal
@@ -109,6 +110,20 @@ def test_a_batch_that_is_not_flushed_comes_again(orders, run, tmp_path):
         run(DRAIN)
     assert json.loads((tmp_path / "changes").read_text())["new"] == 1
     assert drained(orders) == []
+
+
+def test_a_batch_whose_file_is_not_synced_comes_again(orders, run, tmp_path, monkeypatch):
+    def fsync(descriptor, real=os.fsync):
+        if descriptor == file.fileno():
+            raise OSError(errno.EIO, "the disk has failed")
+        real(descriptor)
+
+    orders["a"] = 1
+    with (tmp_path / "changes").open("w") as file, redirect_stdout(file):
+        monkeypatch.setattr(os, "fsync", fsync)
+        assert "the disk has failed" in run(DRAIN, status=1).err
+        monkeypatch.undo()
+    assert [it["new"] for it in lines_in(run(DRAIN))] == [1]
 
 
 def test_until_empty_waits_for_the_queues_of_a_silent_follower(orders, run, monkeypatch):
