@@ -87,9 +87,7 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     errors: list[int] = []
     if request.contexts[1:]:  # With several, ``WriteSet`` drops refused and repeated keys.
         writes = WriteSet(keys, put.versions, request.contexts)
-        keys = writes.keys
-        records = writes.records
-        contexts = writes.contexts
+        keys, records, contexts = writes.keys, writes.records, writes.contexts
         count_refusals(state, errors := writes.errors)
     else:
         records = [*map(_RECORD, put.versions)]
@@ -112,22 +110,28 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         contexts=contexts,
         errors=errors,
     )
-    # The reply waits until no holder of a read lease, which serves reads from its own copy, has
-    # older records.
+    # The reply waits until no holder of a read lease can serve older records from its own copy.
     put.written = _new_acknowledged_records(
         keys, records, confirmed=put.yes, awaited=owners, is_new=True
     )
     message = _new_replicate(id, state.ring.version, request.budget_ms, keys, records)
     # Write the rows here, and send the message to the others. ``sent`` serves retransmission.
     put.sent = effects = replicate(state, id, zip(keys, records, strict=True), message, others)
-
-    # ``make_plain`` may have found a stored record damaged. The sign of that is a new actor id
-    # (this member's name in version vectors), which a member takes when it has lost data. If its
-    # copy is then unfit for a quorum, ``PutOp`` takes over, and counts only the other owners.
-    has_lost_data = state.dots.has_new_actor
-    if has_lost_data and state.health.why_not(eligibility.COUNT, map(partition_of, keys)):
-        cast(PutOp, pending.full_operation(id)).abstain(state)
+    if state.dots.has_new_actor:
+        _abstain_if_unfit(quorums, id, keys)
     return effects
+
+
+def _abstain_if_unfit(quorums: FastQuorums, id: int, keys: list[bytes]) -> None:
+    """Leave this member out of the put's quorum, if its copy of the keys must not count.
+
+    ``make_plain`` may have found a stored record damaged. The sign of that is a new actor id (this
+    member's name in version vectors), which a member takes when it has lost data. If its copy is
+    then unfit for a quorum, ``PutOp`` takes over, and counts only the other owners.
+    """
+    state = quorums.state
+    if state.health.why_not(eligibility.COUNT, map(partition_of, keys)):
+        cast(PutOp, quorums.pending.full_operation(id)).abstain(state)
 
 
 class FastPut(FastWrite):
