@@ -92,9 +92,9 @@ SHARED_COMMITS: Final = Target("waiting writes share a commit", at_most=0.5)
 class Counts:
     """In each of up to `rounds`, each caller has a turn of `turn` seconds, or up to three times as
     long for 20 calls. A case begins no round after `seconds`. The first of several rounds only
-    warms up. Before a case, the stores are watched for 0.1 s until they are quiet, at most
-    `watches` times. New stores `rest` for some seconds, because a new client borrows nothing.
-    No size exceeds `largest`."""
+    warms up. Before a case, and after a long preparation of a turn, the stores are watched for
+    0.1 s until they are quiet, at most `watches` times. New stores `rest` for some seconds, because
+    a new client borrows nothing. No size exceeds `largest`."""
 
     rounds: int = 4
     turn: float = 0.05

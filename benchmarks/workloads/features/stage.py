@@ -23,6 +23,9 @@ from dynamokv.bench.child import Child, Processes
 SETTLE_SECONDS: Final = 0.015
 """In this time after a turn, the last replica finishes its work."""
 
+LONG_PREPARATION_SECONDS: Final = 0.5
+"""A longer one writes enough to start flushes and compactions, which are no cost of the turn."""
+
 BORROWING_TURNS: Final = 10
 """A loan takes a few turns to begin. Without this lead, chance would decide whether it counts."""
 
@@ -144,9 +147,12 @@ class Stage:
     async def _turn(self, store: str, interface: str, case: Case, prepares: bool) -> float | None:
         """The microseconds of CPU time of one call, unless it has failed."""
         if prepares:
+            began = time.monotonic()
             if isinstance(await self._perform(store, interface, case, Caller.prepare), Failure):
                 return None
             await asyncio.sleep(3 * SETTLE_SECONDS)
+            if time.monotonic() - began > LONG_PREPARATION_SECONDS:
+                await self._meter.wait_until_quiet()
         pids = {self._stores[store].callers[interface].pid, *self._stores[store].servers}
         before = meter.read(pids)
         count = await self._perform(store, interface, case, Caller.turn, self._pace.turn)
