@@ -80,7 +80,10 @@ class ClassAdmission:
         remove a member of a union from the record."""
         record = yield from self._key.read(self._stored)
         if reading := self._reading:
-            kinds = record.kinds or (yield from self._sampled_kinds(session))
+            kinds = record.kinds
+            if reading.completed_kinds(kinds) != kinds:
+                sampled = yield from self._sampled_kinds(session)
+                kinds = sampled | {path: it for path, it in kinds.items() if it}
             rules = ClassRules(self._entries, reading, record)
             self.problem = rules.problem_with(kinds)
             may_record = not (self.problem or rules.renamed or (rules.lost and not is_creator))
@@ -215,7 +218,8 @@ class ClassAdmission:
                 return it
             if not (it.kinds or reading.reads_as_stored):  # this saves a change of the fence
                 it = it.with_reader(self._fingerprint, IndexReader.of(reading, self._stored))
-            return it._replace(kinds=it.kinds or reading.kinds, members=reading.members)
+            kinds = reading.completed_kinds(it.kinds)
+            return it._replace(kinds=kinds, members=reading.members)
 
         try:
             return (yield from self._key.change(self._stored, step))
@@ -225,8 +229,8 @@ class ClassAdmission:
             return record
 
     def _sampled_kinds(self, session: Access) -> Call[ByPath]:
-        """Those of an index that no class has used, to refuse a retyped class early. Empty if this
-        class reads some indexed item as it is stored."""
+        """Those of an index whose types no class has declared, to refuse a retyped class. Empty if
+        this class reads some indexed item as it is stored."""
         entries = self._entries
         if not self._stored.is_complete:
             return {}

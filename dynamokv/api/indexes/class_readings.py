@@ -89,6 +89,12 @@ class ClassReading:
         """The kinds of key that the class stores, such as "text". None if it lacks the field."""
         return {path: kinds_of(types) for path, types in self.types.items()}
 
+    def completed_kinds(self, recorded: ByPath) -> ByPath:
+        """The recorded kinds of an index, and this class's where those are empty. A path that only
+        a serializer stores stays empty, until a later class declares its type."""
+        declared = self.kinds | {path: [] for path in self.undeclared}
+        return {path: recorded.get(path) or own for path, own in declared.items()}
+
     @property
     def members(self) -> Members:
         """What the ring keeps of the class, to notice a later rename."""

@@ -55,7 +55,7 @@ class ClassRules:
         self._other_kinds = {
             path: kinds
             for path, kinds in record.kinds.items()
-            if ANY not in kinds and not {*own.get(path, [ANY])} <= {*kinds}
+            if kinds and ANY not in kinds and not {*own.get(path, [ANY])} <= {*kinds}
         }
         self.lost = reading.lost(record.members) if reading else []
         self.renamed = reading.renamed(record.members) if reading else {}

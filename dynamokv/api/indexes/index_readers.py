@@ -99,7 +99,8 @@ class IndexReaders(NamedTuple):
     """What the ring knows about the classes of one index. It is empty until a class uses it.
 
     Attributes:
-        kinds: the kinds of key that the first class stores. No writer may use others instead.
+        kinds: the kinds of key of the first class that declares each path. No writer may use
+            others instead.
         members: the fields of the latest class that has not lost an indexed one.
         readers: by the fingerprints of their readings, the oldest first.
         version: of the catalog. From that version on, each process obeys this record.

@@ -315,6 +315,12 @@ def test_a_class_may_add_the_field_in_its_serializer(simulated, key):
     devices = indexed(simulated[0], key, [Index("id", field="id")], type=Device)
     devices["a"] = Device(serial=str(SERIAL))
     assert [it.key for it in devices.query("id", SERIAL)] == ["a"]
+    declaring, retyped = (class_with(serial=str, id=it) for it in (UUID, str))
+    for _ in range(2):  # first by the items, then by the class that has declared the field
+        with pytest.raises(UsageError, match="stores the field 'id' as text"):
+            simulated.client().atomic(key, type=retyped)["b"] = retyped("b", "b")
+        simulated[0].atomic(key, type=declaring)["a"] = declaring("a", SERIAL)
+        devices.delete("a")
 
 
 def test_an_item_that_the_class_converts_has_to_be_rewritten(simulated, key):

@@ -283,6 +283,11 @@ _INDEXED_FIELDS = (
         _TYPED + "a_union_that_also_gains_or_loses_a_member_does_not_hide_a_rename",
     ),
     Mutant(
+        "a field that a serializer has brought may be retyped for ever",
+        Edit(_INDEXES + "class_readings:ClassReading.completed_kinds", "[] for", "[ANY] for"),
+        _TYPED + "a_class_may_add_the_field_in_its_serializer",
+    ),
+    Mutant(
         "a serializer hides an indexed field",
         Edit(_RULES + "_check_presence", "if is_hidden or", "if False or"),
         _TYPED + "a_member_with_a_serializer_has_to_store_the_field",
