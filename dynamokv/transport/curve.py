@@ -33,9 +33,6 @@ CLIENTS_MAX: Final = 10_000
 ADDRESSES_LOGGED_MAX: Final = 1000
 """The log names each refused address once, and at most this many addresses."""
 
-_QUESTION_PARTS: Final = 9
-"""Route, delimiter, version, request id, domain, address, identity, mechanism, and the key."""
-
 
 class Guard:
     """Sets up a transport's listening socket, so that it admits only the keys of a keyring."""
@@ -96,23 +93,23 @@ class KeyHandler(Watched):
         super().__init__(loop, socket)
 
     def handle(self, question: list[bytes]) -> None:
-        """Answer a ZAP request, whose parts ``_QUESTION_PARTS`` lists. The base class calls this
-        for each. An admitted key becomes the user id that libzmq attaches to its frames."""
-        route, delimiter, version, id = question[:4]
+        """Answer a ZAP request. The base class calls this for each. An admitted key becomes the
+        user id that libzmq attaches to its frames."""
+        route, delimiter, version, id, domain, address, _, mechanism, *credentials = question
         key = ""
-        if len(question) == _QUESTION_PARTS and question[7] == b"CURVE":
-            key = public_text(question[8])
-        is_local = question[4:5] == [LOCAL_DOMAIN]  # a Unix socket, which its file mode protects
+        if mechanism == b"CURVE" and len(credentials) == 1:
+            key = public_text(credentials[0])
+        is_local = domain == LOCAL_DOMAIN  # a Unix socket, which its file mode protects
         admitted = key in self._keyring.roles or is_local
         if not admitted:
             self.refused += 1
-            address = question[5].decode(errors="replace")
-            if address not in self._logged and len(self._logged) < ADDRESSES_LOGGED_MAX:
-                self._logged.add(address)
+            host = address.decode(errors="replace")
+            if host not in self._logged and len(self._logged) < ADDRESSES_LOGGED_MAX:
+                self._logged.add(host)
                 log.warning(
                     "refused a connection from %s: its key is unknown (further refusals of this "
                     "address are not logged)",
-                    address,
+                    host,
                 )
         code, text = (b"200", b"OK") if admitted else (b"400", b"unknown key")
         user = key.encode() if admitted else b""
@@ -157,7 +154,8 @@ class CheckedRouter(Router):
         is_client = role is KeyRole.CLIENT
         # libzmq names a connection by a zero byte and a number. A client that names its connection
         # itself could take the name of a member.
-        if role is None or (is_client and (len(source) != ROUTE_BYTES or source[0] != 0)):
+        has_own_name = is_client and (len(source) != ROUTE_BYTES or source[0] != 0)
+        if role is None or has_own_name:
             self.refused += 1
             return
         if is_client and source not in self.clients:

@@ -42,7 +42,7 @@ def look_up(host: str) -> list[str]:
             raise
         # The final dot marks a complete name for name servers. /etc/hosts has none.
         found = socket.getaddrinfo(host.rstrip("."), None, type=socket.SOCK_STREAM)
-    return [str(entry[4][0]) for entry in found]
+    return [str(ip) for *_, (ip, *_) in found]
 
 
 def literal(host: str) -> tuple[str, ...]:

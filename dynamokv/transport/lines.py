@@ -119,10 +119,11 @@ class Line:
             except OverflowError:
                 # pyzmq keeps the monotonic time in 32 bits, and freezegun sets that to a date.
                 # Without the wait, the event loop receives the answer.
-                ready = [it for it in self._both if nonblocking.readable(it[0])]
+                ready = [(one, flag) for one, flag in self._both if nonblocking.readable(one)]
             if not ready:
                 return None
-            if ready[0][0] is not socket:
+            first_ready, _ = ready[0]
+            if first_ready is not socket:  # only the monitor has news
                 raise Broken
             # A large frame arrives in parts. If they are not of this library, the frame is empty.
             return parts.join(nonblocking.receive(socket)) or b""
@@ -179,7 +180,7 @@ class LinePool:
             self.close()
 
     def add_last(self, line: Line) -> None:
-        """Add a line that may not be connected. It is lent only when all others are."""
+        """Add a line that may not be connected. It is lent only when all others are in use."""
         self.idle.appendleft(line)
         if self.is_closed:
             self.close()

@@ -273,7 +273,7 @@ class Link:
         self._backoff = Backoff(REFUSED_SECONDS, REFUSED_SECONDS_MAX)
         self._is_name = False  # whether the host has to be looked up
         self._look_up_due = inf
-        self._missing = 0  # look-ups in a row that lacked the current address
+        self._look_ups_without_ip = 0  # those in a row that lacked the current address
         if address.startswith(LOCAL):
             self._host = address.removeprefix(LOCAL)
             self._port = 0
@@ -411,7 +411,7 @@ class Link:
         several = len(self._ips) > 1
         now = self.transport.loop.time()
         self._ip = ip
-        self._missing = 0
+        self._look_ups_without_ip = 0
         self._ips_tried += 1
         self._next_ip_due = now + ATTEMPT_SECONDS if several else inf
         self.connection = connection
@@ -451,7 +451,7 @@ class Link:
     def _looked_up(self) -> None:
         if self._is_name:
             self._adopt(self.transport.names.known.get(self._host, ()))
-            settled = self.working is not None and not self._missing
+            settled = self.working is not None and not self._look_ups_without_ip
             pause = SETTLED_SECONDS if settled else SEEKING_SECONDS
             self._look_up_due = self.transport.loop.time() + pause
 
@@ -463,9 +463,9 @@ class Link:
             self._ips = ips
             self._ips_tried = 0
         if self._ip in ips:
-            self._missing = 0
+            self._look_ups_without_ip = 0
             return
-        self._missing += 1
-        if self.working is None or self._missing > 1:
+        self._look_ups_without_ip += 1
+        if self.working is None or self._look_ups_without_ip > 1:
             self._all_failed = False
             self._connect(ips[0])

@@ -86,9 +86,10 @@ class ConnectionMonitor(Watched):
     libzmq names the descriptor of a connection when it opens and when it closes, but not when its
     handshake succeeds. Bytes of another protocol are only reported as a closed connection. So a
     success is assigned to the newest connection without one, because a peer's handshake takes
-    milliseconds. A connection that closes without a success has failed. If that assignment may have
-    been wrong, the closed connection counts as failed, and its success passes to another
-    connection. The total is then right.
+    milliseconds. A connection that closes without a success has failed.
+
+    That guess may be wrong: A and B connect, and A succeeds, but the success goes to B. If B then
+    closes, it counts as failed, and its success passes to A. So the total is right in the end.
 
     ``listening`` gets the descriptors of the listening sockets, ``on_accepted`` and ``on_ended``
     those of the connections.
@@ -105,7 +106,7 @@ class ConnectionMonitor(Watched):
         self.on_ended: Callable[[int], None] = lambda _: None
         self._listening = listening
         self._waiting: list[int] = []  # the descriptors without a success, oldest first
-        self._doubtful: dict[int, bool] = {}  # for the others: it may have been another's success
+        self._doubtful: dict[int, bool] = {}  # for the rest: whether the success is a guess
         self._reported = False  # libzmq has reported a failed handshake, whose end comes next
         super().__init__(loop, socket)
 

@@ -35,10 +35,10 @@ _USER_AND_INODE_AT: Final = 80
 """Places in an answer: a ``nlmsghdr`` and an ``inet_diag_msg``."""
 
 
-def is_tcp(it: plain_socket) -> bool:
+def is_tcp(candidate: plain_socket) -> bool:
     """Whether the kernel takes this for a TCP socket, whatever type its object was given."""
-    is_stream = it.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE) == socket.SOCK_STREAM
-    return is_stream and it.family in (socket.AF_INET, socket.AF_INET6)
+    is_stream = candidate.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE) == socket.SOCK_STREAM
+    return is_stream and candidate.family in (socket.AF_INET, socket.AF_INET6)
 
 
 def plain_address(host: str, port: int, *_: int) -> SocketAddress:
@@ -104,7 +104,8 @@ def _from_tables(local: SocketAddress, remote: SocketAddress) -> tuple[int, ...]
             for line in table:
                 if wanted in line:
                     columns = line.split()
-                    return int(columns[7]), int(columns[9])
+                    user, inode = columns[7], columns[9]
+                    return int(user), int(inode)
     return None
 
 

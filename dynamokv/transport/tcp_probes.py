@@ -1,18 +1,14 @@
-"""Probes by plain TCP connections, for what libzmq does not report.
+"""Finds out why a peer refuses this process's handshake, by a plain TCP connection.
 
-- ``why_refused``: libzmq reports only that a connection closed during the handshake, and a proxy
-  whose server is not running yet looks the same. The peer's greeting shows whether it has keys.
-- ``VacancyWatch``: a host refuses connections after the peer's process has ended, while a network
-  partition lets them time out. libzmq reports both alike.
+libzmq reports only that a connection closed during the handshake. A wrong secret, a missing one,
+and a proxy whose server is not running yet all look the same. But a ZeroMQ peer begins with a
+*greeting*, which names its security *mechanism*: "CURVE" if it has keys, and "NULL" if not.
 """
 
 from __future__ import annotations
 
 import asyncio
-import errno
 import os
-import socket
-from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Final
 
@@ -85,46 +81,3 @@ async def mechanism_of(ip: str, port: int) -> str:
                 return greeting[_MECHANISM].rstrip(b"\0").decode("ascii", "replace")
 
     return ""
-
-
-ATTEMPT_SECONDS: Final = 0.5
-"""Time after which an attempt to connect is judged, and the next one begins."""
-
-
-class VacancyWatch:
-    """Connects to an IP address again and again. Calls ``vacant`` once, at the first refusal."""
-
-    def __init__(
-        self, loop: asyncio.AbstractEventLoop, to: tuple[str, int], vacant: Callable[[], None]
-    ) -> None:
-        self._loop = loop
-        self._to = to
-        self._vacant = vacant
-        self._socket: socket.socket | None = None
-        self._error = 0
-        self._attempt()
-
-    def close(self) -> None:
-        self._timer.cancel()
-        if self._socket is not None:
-            self._socket.close()
-            self._socket = None
-
-    def _attempt(self) -> None:
-        self._timer = self._loop.call_later(ATTEMPT_SECONDS, self._judge)
-        # An attempt without a free descriptor proves nothing.
-        with suppress(OSError):
-            self._socket = socket.socket(socket.AF_INET6 if ":" in self._to[0] else socket.AF_INET)
-            self._socket.setblocking(False)
-            self._error = self._socket.connect_ex(self._to)
-
-    def _judge(self) -> None:
-        refused = self._socket is not None and errno.ECONNREFUSED in (
-            self._error,
-            self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR),
-        )
-        self.close()
-        if refused:
-            self._vacant()
-        else:
-            self._attempt()

@@ -60,18 +60,19 @@ class UserGate(Watched):
     def watch(self, monitor: ConnectionMonitor, addresses: Collection[SocketAddress]) -> None:
         """Follow the connections of the socket that listens at these addresses, by its monitor."""
         self._monitor = monitor
-        self._addresses = {plain_address(*it) for it in addresses}
+        self._addresses = {plain_address(*address) for address in addresses}
         monitor.on_accepted = self._unadmitted.add
         monitor.on_ended = self._on_ended
 
     def handle(self, question: list[bytes]) -> None:
-        domain = question[4]
+        _route, _delimiter, _version, _id, domain, *_ = question
         if domain == LOCAL_DOMAIN:  # a Unix socket, which its file mode protects
             self._answer(question)
             return
         while self._monitor.readable():  # learn of all connections that were accepted so far
             self._monitor.take()
-        self._unadmitted -= {it for it in self._unadmitted if self._admit_or_cut(it)}
+        admitted = {descriptor for descriptor in self._unadmitted if self._admit_or_cut(descriptor)}
+        self._unadmitted -= admitted
         if self._unadmitted:
             self._held.append((question, set(self._unadmitted)))
         else:

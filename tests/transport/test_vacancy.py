@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from dynamokv.transport import tcp_probes
+from dynamokv.transport import vacancy
 from dynamokv.wire.messages import VACANT
 from tests.transport.ends import ends
 from tests.waiting import until_async
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.asyncio
 
 @pytest.fixture(autouse=True)
 def quick_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tcp_probes, "ATTEMPT_SECONDS", 0.01)
+    monkeypatch.setattr(vacancy, "ATTEMPT_SECONDS", 0.01)
 
 
 async def test_the_address_of_a_peer_that_has_ended_is_reported() -> None:
@@ -39,6 +39,6 @@ async def test_an_address_that_never_worked_proves_nothing() -> None:
         watcher.transport.connect(b"peer", address)
         watcher.transport.connect(b"watch", VACANT + address)
         refused = asyncio.Event()
-        tcp_probes.VacancyWatch(asyncio.get_running_loop(), bound.getsockname(), refused.set)
+        vacancy.VacancyWatch(asyncio.get_running_loop(), bound.getsockname(), refused.set)
         await until_async(refused.is_set, "the refusal of a later watch")
         assert b"watch" not in watcher.up
