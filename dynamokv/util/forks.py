@@ -28,7 +28,8 @@ class HomeProcess:
     """The process in which something was made.
 
     Attributes:
-        is_parent: ``is_inherited`` without a system call, for the path of a get or put. It is set
+        is_parent: this process is an ancestor of the caller's. It says the same as
+            ``is_inherited``, but without a system call, for the path of a get or put. It is set
             just before the actions of a child run, which is too late for a finalizer.
     """
 
@@ -47,7 +48,7 @@ class HomeProcess:
 _origin = HomeProcess()
 _actions: Final[list[Callable[[], object]]] = []
 _locks: Final[dict[int, RLock]] = {}
-"""By process id, because a child may inherit its parent's while that is held."""
+"""By process id, because a child may inherit its parent's lock while that is held."""
 
 
 def origin() -> HomeProcess:

@@ -41,7 +41,7 @@ def preload_if_private() -> None:
 def _is_private(folder: Path) -> bool:
     with suppress(OSError):  # no real folder, as in a zip file
         folder = folder.resolve()
-        return not all(it.stat().st_mode & stat.S_IXOTH for it in (folder, *folder.parents))
+        return not all(path.stat().st_mode & stat.S_IXOTH for path in (folder, *folder.parents))
     return False
 
 

@@ -101,7 +101,9 @@ def explained() -> Iterator[None]:
         # Both OSError and zmq.ZMQError have this attribute.
         number = getattr(error, "errno", None)
         if isinstance(error, (ImportError, SystemError)):
-            number = next((it for text, it in _IMPORT_ERRORS.items() if text in str(error)), None)
+            number = next(
+                (code for text, code in _IMPORT_ERRORS.items() if text in str(error)), None
+            )
         if number in NO_DESCRIPTOR:
             text = f"{error}: raise the limit of open files (ulimit -n), or close other files"
             raise ResourceExhausted(text) from error
