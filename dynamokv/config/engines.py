@@ -88,7 +88,8 @@ def _loader(name: str) -> Callable[[], Any]:
     if len(found) > 1:
         raise ValueError(f"{name!r} is registered twice: use one of the paths {sorted(found)}")
     if found:
-        return found.popitem()[1].load
+        [point] = found.values()
+        return point.load
     if ("." in name or ":" in name) and name.replace(":", "_", 1).replace(".", "_").isidentifier():
         return partial(_import, name)
     raise ValueError(f"{_FORMS}, not {name!r} (installed: {sorted(installed.names) or 'none'})")

@@ -9,7 +9,7 @@ If a value is invalid, the parser raises ``ValueError``. The caller puts the nam
 before the message: "weight" and "must be a whole number, not 'x'".
 
 A signal handler may raise an exception of any class within a parser. ``raise_interrupt`` raises
-such a one again, and otherwise returns. ``ignoring`` is a ``suppress`` that lets it pass.
+such an exception again, and otherwise returns. ``ignoring`` is a ``suppress`` that lets it pass.
 """
 
 from __future__ import annotations
@@ -138,7 +138,8 @@ def unquoted(value: str) -> str:
 
 
 def has_remark(value: object) -> bool:
-    """Whether a text has a remark outside of its quotes. A number, as in ``rack #3``, is none."""
+    """Whether a text has a remark outside of its quotes. A number, as in ``rack #3``, is no
+    remark."""
     if not isinstance(value, str):
         return False
     outside = re.sub(r"""(?s)^(["']).*?\1""", "", stripped(value))
@@ -238,7 +239,8 @@ def _with_unit(value: Any, units: dict[str, float] | dict[str, int]) -> float | 
     found = re.fullmatch(r"(\d+(?:\.\d+)?)\s*([a-z]+)", unquoted(value).lower(), re.ASCII)
     if found is None or found[2] not in units:
         return None
-    return float(found[1]) * units[found[2]]
+    number, unit = found.groups()
+    return float(number) * units[unit]
 
 
 def rate_limit(value: Any) -> RateLimit:
@@ -438,12 +440,14 @@ def _has_stray_text(word: str) -> bool:
     """Whether a path has a remark, a stray quote or final punctuation. Such a mistake would lead to
     a new, empty directory.
 
-    A name that exists is never a mistake. An unclear one, such as ``ring #2`` or ``ring,``, is one
-    only if ``ring`` exists."""
+    A name that exists is never a mistake. An unclear name, such as ``ring #2`` or ``ring,``, is a
+    mistake only if ``ring`` exists."""
+    # A remark (group 1), another sign of a comment, a quote at the start, or punctuation at the
+    # end.
     for found in re.finditer(rf"({_REMARK})|(?:#|;|//)\s|^[{QUOTES}]|[{QUOTES},;\\]$", word):
         before = word[: found.start()]
         rest = word[found.start() :]
-        name = rest[0] + rest[1:].partition("/")[0]
+        name = rest[0] + rest[1:].partition("/")[0]  # up to the end of this part of the path
         is_clear = not before or (found[1] is not None and has_remark(rest))
         if not _exists(before + name) and (is_clear or _exists(before.rstrip())):
             return True
@@ -470,7 +474,7 @@ def secrets(value: Any) -> tuple[Secret, ...]:
         return ()  # the default
     words = [value] if isinstance(value, (str, Secret)) else value
     if not isinstance(words, (list, tuple)) or not all(
-        isinstance(it, (str, Secret)) for it in words
+        isinstance(word, (str, Secret)) for word in words
     ):
         kind = type(value).__name__
         raise ValueError(f"must be a secret string from 'python -m dynamokv keygen', not {kind}")

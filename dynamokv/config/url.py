@@ -75,7 +75,7 @@ def load(url: str, settings: Mapping[str, Any]) -> tuple[ClientConfig | NodeConf
     kind = NodeConfig if is_member else ClientConfig
     known = {"config", "timeout", *(field.name for field in fields(kind))}
     role = "member" if is_member else "client"
-    of_members = [it.name for it in fields(NodeConfig)]
+    of_members = [field.name for field in fields(NodeConfig)]
     refuse_unknown(found, known, f"option of a {role}: ", of_members=of_members)
     source = found.pop("config", None)
     timeout = found.pop("timeout", None)
