@@ -1,5 +1,7 @@
 """Latencies: percentiles over a sliding window of the last calls, and histograms of all calls.
 
+A local read takes a few microseconds, so timing it must cost almost nothing, and take no lock.
+
 Rules:
     - A call only appends its duration to a list. A timer sorts those into the window and the
       histogram, many at a time, and so does whoever reads them.
@@ -83,7 +85,7 @@ class Window:
             calls = calls[:]
             # Only local reads come in great numbers, and they all belong in the first bucket.
             quickest = BOUNDS[0]
-            slower = [it for it in new if it > quickest]
+            slower = [duration for duration in new if duration > quickest]
             calls[0] += len(new) - len(slower)
             for duration in slower:
                 calls[bisect_left(BOUNDS, duration)] += 1
@@ -115,7 +117,8 @@ class Latencies:
             self.reads.add(seconds)
 
     def count(self) -> None:
-        """Sort in the new durations, so that they take no more memory."""
+        """Move the new durations into the windows and histograms, so that their lists stay
+        short."""
         self.reads.count()
         self.writes.count()
 
@@ -127,7 +130,10 @@ class Latencies:
         """A read or write of a client has arrived."""
         unanswered = self.unanswered
         # A request that has expired before it is read gets no answer.
-        while unanswered and next(iter(unanswered.values()))[2] < now:
+        while unanswered:
+            _, _, oldest_given_up = next(iter(unanswered.values()))
+            if oldest_given_up >= now:
+                break
             unanswered.popitem(last=False)
         given_up = now + request.budget_ms / 1000 + limits.ANSWER_LOST_SECONDS
         window = self.writes if is_write(request) else self.reads

@@ -1,7 +1,10 @@
 """Carries an application's batch of atomic calls to the ring, and collects an outcome for each.
 
-``Calls`` passes an ``AtomicBatch`` of any keys to ``add``. Its caller gets an ``AtomicBatchDone``,
-in which the outcome of a call that has failed is its ``Failed``.
+A batch may name any number of keys, with different owners. One request for each key would be slow,
+and no single member can decide them all. So the batch is split by the members that serve its keys.
+
+``Calls``, which takes all calls of the process, passes an ``AtomicBatch`` to ``add``. Its caller
+gets an ``AtomicBatchDone``, in which the outcome of a call that has failed is its ``Failed``.
 
 The keys with the same *coordinator* (their first owner) and the same owners form a *lane*. A lane
 sends one *group* of them at a time, as one request. So a large batch leaves the members time for
@@ -9,11 +12,13 @@ other callers, and a slow coordinator holds up only its own keys.
 
 Rules:
     - A batch of writes *claims* its keys in the order of writes until each has its outcome, so no
-      later write overtakes a retry. A key with an earlier write under way waits for that, alone.
+      later write overtakes a retry. A key with an earlier write under way is sent alone, after that
+      write.
     - A group that a busy member or queue refuses is sent again after a pause, until the deadline.
     - After a group has failed as a whole, one key of each of its partitions goes alone, because
-      only a single request can win a partition's Paxos ballot. That usually is the cure, so the
-      rest follows as one group. After further failures, it is retried in smaller groups.
+      only a single request can win a partition's Paxos ballot. A missing ballot is the usual cause,
+      so the other keys follow as one group. After further failures, they are retried in smaller
+      groups.
     - A call that may have been applied is marked as a retry. Its key recognises it by its token.
     - A cancelled write that was sent may still be applied, so it keeps its claim until its answer.
     - A read ends early once it has ``BATCH_BYTES_MAX``, and the remaining outcomes are empty. Its
@@ -52,7 +57,8 @@ FEW_CALLS: Final = 4
 those with the other callers' requests."""
 
 RETRY_PARTS: Final = 4
-"""The parts of a group that has failed again. Five such splits isolate a key that fails them."""
+"""The parts of a group that has failed again. Five such splits isolate a key that causes the
+failures."""
 
 _SEND_AGAIN: Final = (m.FailedCode.REGROUP, m.FailedCode.REPEAT)
 
@@ -79,8 +85,8 @@ class _BatchCall:
     Attributes:
         names, calls, outcomes: parallel lists.
         left: how many outcomes are missing.
-        answer_bytes: the size of the others.
-        requests: those that are unanswered.
+        answer_bytes: the size of the outcomes that have arrived.
+        requests: its unanswered requests, as an ordered set.
         retried: the positions of the calls whose group has failed before.
     """
 
@@ -112,13 +118,13 @@ class _BatchCall:
 
 
 class _BatchLane:
-    """The calls of a batch that have one route.
+    """The calls of a batch whose keys have the same coordinator and the same owners.
 
     Attributes:
         groups: those that wait, and are sent one after the other.
         urgent: single calls and refused groups. They go first, and together.
         in_flight: the number of its unanswered requests.
-        pause_seconds: how long it waits after those.
+        pause_seconds: the backoff between the last answer and the next request.
     """
 
     def __init__(self) -> None:
@@ -189,10 +195,10 @@ class AtomicBatches:
         positions = range(batch.left)
         is_free = self._order.claim(batch.names) if batch.writes else [True] * batch.left
         sizes = [*map(len, batch.calls)]
-        least = FEW_CALLS if self._calls.unanswered else 1
+        group_size_min = FEW_CALLS if self._calls.unanswered else 1
         for route in self._by_route(batch, [*compress(positions, is_free)]):
             batch.lanes.append(lane := _BatchLane())
-            if len(route) < least:
+            if len(route) < group_size_min:
                 lane.send_alone(route)
             else:
                 lane.groups += cut(route, sizes)
@@ -202,7 +208,7 @@ class AtomicBatches:
             self._submit(_SentGroup(batch, None, [at], self._on_end), request.budget_ms)
 
     def forget(self, ticket: int) -> bool:
-        """Drop a cancelled call. Returns False if it is none of these."""
+        """Drop a cancelled call. Returns False if the ticket is not that of a batch."""
         if (batch := self._batches.pop(ticket, None)) is None:
             return False
         for lane in batch.lanes:
@@ -265,7 +271,7 @@ class AtomicBatches:
         request.ticket = self._calls.submit(message, request, has_turn=request.lane is not None)
 
     def _give_up(self, batch: _BatchCall, lane: _BatchLane, outcome: bytes | m.Failed) -> None:
-        """End the calls that wait in a lane."""
+        """End the calls that wait in a lane. An empty ``outcome`` means "not sent"."""
         group = [*chain(*lane.urgent, *lane.groups)]
         lane.urgent.clear()
         lane.groups.clear()
@@ -308,6 +314,7 @@ class AtomicBatches:
     ) -> None:
         # The answer may be cut at its size limit: request the rest in groups of this size.
         lane.send_next(group[len(outcomes) :], len(outcomes))
+        # An empty outcome asks for that call to be sent again, alone.
         alone = [*compress(group, map(not_, outcomes))]
         if not batch.writes:
             batch.mark_as_retries(alone)  # which only the coordinator serves
@@ -334,9 +341,11 @@ class AtomicBatches:
         """Put a failed group back into its lane."""
         ring = self._state.ring
         partitions = ring.partitions_of(map(batch.names.__getitem__, group))
-        alone = {*dict(zip(partitions, group, strict=True)).values()}
+        last_of_partition = dict(zip(partitions, group, strict=True))
+        alone = set(last_of_partition.values())
         if ring.record.level <= BASE_LEVEL and atomic.is_retry(batch.calls[group[0]]):
-            alone.update(group)  # A member of 0.9.0 takes all calls of a batch for first attempts.
+            # A member of the previous release treats all calls of a batch as first attempts.
+            alone.update(group)
         lane.send_alone(sorted(alone))
         parts = RETRY_PARTS if group[0] in batch.retried else 1
         batch.retried.update(group)

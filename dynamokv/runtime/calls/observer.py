@@ -31,8 +31,8 @@ from dynamokv.wire.messages.inspection import SlowCall
 from dynamokv.wire.schema import is_of_lease_holder, is_write
 
 SLOW_SECONDS: Final = 0.05
-"""A call is slow from here on: ten times a synced write. In this time, a member looks twice at what
-its requests wait for."""
+"""A call that takes longer is slow. That is ten times a synced write. A member samples what its
+requests wait for twice in this time, so it can name the cause."""
 
 SLOW_CALLS_MAX: Final = 128
 """The latest slow calls that a process keeps."""
@@ -42,7 +42,7 @@ APART_SECONDS: Final = 0.01
 all would slow an overloaded process."""
 
 SHARE_MIN: Final = 1 / 4
-"""The share of a slow call's duration that something has to take, to be named as its cause."""
+"""A wait is named as the cause of a slow call only if it took this share of the call's time."""
 
 
 class CallObserver:

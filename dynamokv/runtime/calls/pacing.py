@@ -10,8 +10,8 @@ Rules:
     - Under load, a batch waits for all requests with its options, whichever owners they have. So
       the batches for all owners leave together, and share frames and commits.
     - That wait is bounded by the time that answers usually take on the batch's own route. A fixed
-      bound would give a busy ring ever smaller batches. A common one would let slow owners delay
-      the calls for all others.
+      bound would give a busy ring ever smaller batches. One bound for all routes would let slow
+      owners delay the calls for all others.
     - A request that is older than this bound holds up nothing more: its owner may be frozen.
     - Otherwise a batch waits only while its kind has ``REQUESTS_MAX`` unanswered requests, or its
       coordinator is busy with a batch, and for ``WAIT_SECONDS`` at most.
@@ -29,6 +29,7 @@ WAIT_SECONDS: Final = 0.02
 """How long a batch may wait for one of its own kind, however quick answers are."""
 
 WAIT_SECONDS_MAX: Final = 0.5
+"""The longest that a batch waits under load, however slow answers are."""
 
 UNCOUNTED_SHARE: Final = 1 / 16
 """A wait under this share of a timeout is not deducted, so that the call still shares a batch."""

@@ -7,7 +7,7 @@ until it is the first in all their lines.
 
 ``Calls`` passes each write to ``add``, with its *ticket* (the number of the call) and its *waiter*
 (the future for its reply). Usually its keys are free. Then ``Calls`` sends it, and reports its end
-to ``on_end``. Otherwise it becomes a ``_OrderedPut``, which is sent from here when its turn comes.
+to ``on_end``. Otherwise it becomes an ``_OrderedPut``, which is sent from here when its turn comes.
 
 Rules:
     - The writes that have waited for one key share the next request. So a busy key does not take a
@@ -58,8 +58,9 @@ class _OrderedPut(WaitingWrite):
     """A call that has had to wait, or has several keys.
 
     Attributes:
-        place: in the order of writes. It is its ticket, or that of its batch's first request.
-        reservation: of the batch that it is a part of.
+        place: its position in the order of writes: its own ticket, or the ticket of its batch's
+            first request.
+        reservation: the reserved keys of its batch; None if it is no part of a batch.
     """
 
     reservation: Reservation | None = None
@@ -145,7 +146,8 @@ class PutOrder:
             self._advance_soon([name])
 
     def forget(self, ticket: int) -> bool:
-        """Drop a cancelled call that has had to wait. Returns False if it is none of these."""
+        """Drop a cancelled call that has had to wait. Returns False if no such call has the
+        ticket."""
         put = self._puts.pop(ticket, None)
         if put is None:
             return False
@@ -205,6 +207,7 @@ class PutOrder:
     # --- waiting ----------------------------------------------------------------------------------
 
     def _wait(self, put: _OrderedPut) -> None:
+        """Put a write into the line of each of its keys, unless too many writes wait."""
         self._puts[put.ticket] = put
         if not self._waiting.admit(put, self._now()):
             return
@@ -228,7 +231,7 @@ class PutOrder:
     def _first(self, name: bytes) -> _OrderedPut | None:
         """The first write that waits for a key. Those that have ended meanwhile are skipped."""
         line = self._lines.get(name)
-        while line and line[0].timer is None:
+        while line and line[0].timer is None:  # only a write that still waits has a timer
             line.popleft()
         if line:
             return line[0]
@@ -236,6 +239,7 @@ class PutOrder:
         return None
 
     def _has_turn(self, put: _OrderedPut) -> bool:
+        """Whether no earlier write of its keys is in flight, waiting or reserved."""
         for name in put.names:
             if name in self._in_flight or (name in self._claims and self._is_claimed(name)):
                 return False
@@ -252,7 +256,9 @@ class PutOrder:
         put.is_alone = True
         if type(request.names) is ReservedNames:
             put.reservation = reservation = request.names.reservation
-            if reservation.release != self._free_soon:  # also if an earlier member has had it
+            # A batch that began before this process joined anew is reserved here a second time.
+            is_reserved_here = reservation.release == self._free_soon
+            if not is_reserved_here:
                 self._reserve(reservation, ticket)
             put.place = reservation.place
         if self._has_turn(put):
@@ -268,7 +274,8 @@ class PutOrder:
         if reservation.is_over:  # Its caller has gone before this request came.
             return
         reserved = self._reserved
-        behind = {it: (*reserved[it], reservation) for it in reserved.keys() & reservation.names}
+        contended = reserved.keys() & reservation.names
+        behind = {name: (*reserved[name], reservation) for name in contended}
         reserved |= dict.fromkeys(reservation.names, (reservation,))
         reserved |= behind
 
@@ -292,7 +299,9 @@ class PutOrder:
             if (batches := self._reserved.get(name, alone)) == alone:
                 self._reserved.pop(name, None)
             else:
-                self._reserved[name] = tuple([it for it in batches if it is not reservation])
+                self._reserved[name] = tuple(
+                    [other for other in batches if other is not reservation]
+                )
         if waited_for := sorted(self._lines.keys() & freed):
             self._advance_soon(waited_for)
 
@@ -321,7 +330,8 @@ class PutOrder:
 
     def _take(self, first: _OrderedPut, now: float) -> list[_OrderedPut]:
         """Remove a write from its lines, and the next ones that can share its request."""
-        # First this, or a thread would find the keys free for a moment.
+        # Mark the keys as in flight first, or a thread would find them free for a moment. The 0
+        # stands for the ticket, which ``_send`` fills in.
         self._in_flight.update(dict.fromkeys(first.names, 0))
         self._waiting.end(first)
         puts = [first]
@@ -363,7 +373,8 @@ class PutOrder:
         their line, and let the next writes of its keys go."""
         puts, sent.writes = sent.writes, []
         names = puts[0].names
-        if puts[0].reservation and type(reply) is m.PutDone:  # After a failure, it may try again.
+        # After a failure the keys stay reserved, because the batch may try again.
+        if puts[0].reservation and type(reply) is m.PutDone:
             self._free(puts[0].reservation, names)
         if sent.shared and _is_refused(sent.shared.request, reply):
             line = self._lines.setdefault(names[0], deque())

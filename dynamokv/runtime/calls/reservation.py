@@ -20,7 +20,9 @@ class Reservation:
     Attributes:
         names: those that the batch may still write.
         place: the ticket of its first request. Writes with later tickets wait.
-        release: set by the order that keeps it; any thread may call it to free the remaining keys.
+        release: frees the remaining keys, from any thread. ``PutOrder`` sets it when the batch's
+            first request arrives.
+        is_over: the batch sends nothing more.
     """
 
     place = 0

@@ -56,7 +56,7 @@ class KeySample:
         if self._random() * weight < 1:
             names.append(name)
             if len(names) >= SAMPLE_MAX:  # keep a random half, each with twice the weight
-                self._kept = [it for it in names if self._random() * 2 < 1], weight * 2
+                self._kept = [kept for kept in names if self._random() * 2 < 1], weight * 2
 
     def add_hit(self, look_up: Callable[..., Any], name: bytes, *arguments: Any) -> Any:
         """The tap of a method that returns None for a miss."""

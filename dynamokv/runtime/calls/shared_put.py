@@ -1,10 +1,11 @@
 """One request for the puts of several calls, and each call's share of its reply.
 
-Writes of one key are all of one of three kinds:
+Several of these puts may write the same key. The caller only joins puts of one kind, and the kind
+says what is sent:
 
-- Those with a *context*, which names the versions that a put replaces, are all sent. The
+- Puts with a *context*, which names the versions that a put replaces, are all sent. The
   coordinator applies one after the other.
-- Of those without one, only the last is sent, because it would replace the others at once.
+- Of puts without a context, only the last is sent, because it would replace the others at once.
 - Increments of a counter are added up.
 """
 
@@ -29,7 +30,7 @@ _NOT_TOGETHER: Final = (FailedCode.REGROUP, FailedCode.RATE_LIMITED, FailedCode.
 
 
 def may_succeed_alone(failure: Failed) -> bool:
-    """Whether a shared request has done nothing, for a reason that some of its calls may lack."""
+    """Whether a shared request was not applied, for a reason that may concern only some keys."""
     is_full = failure.code == FailedCode.OVERLOADED and failure.no_room
     return is_full or failure.code in _NOT_TOGETHER
 

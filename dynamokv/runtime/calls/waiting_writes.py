@@ -3,9 +3,9 @@
 ``put_order`` and ``write_order`` decide when a write may go. Until then it is counted here.
 
 Rules:
-    - Waiting uses up the call's timeout (``budget_ms``). But the rest of the event loop's round in
-      which the call was made does not: no answer could be read meanwhile. Otherwise gathered tasks
-      that compute before they write would fail each other.
+    - Waiting uses up the call's timeout (``budget_ms``). The wait counts from the end of the event
+      loop's round in which the call was made, because no answer can be read before then. Otherwise
+      gathered tasks that compute before they write would fail each other.
     - Waiting is bounded in calls and in bytes.
     - A write that is refused here has not been sent, and fails as overloaded.
 """

@@ -54,7 +54,7 @@ class _KeyLine(deque[WaitingWrite]):
 
     Attributes:
         in_flight: the number of its unanswered requests.
-        seconds: how long the last of them took to succeed.
+        seconds: how long its last request took to succeed; 0 after a failure.
     """
 
     in_flight = 0
@@ -121,7 +121,7 @@ class WriteOrder:
             self._loop.call_soon(partial(self._advance, name))
 
     def forget(self, ticket: int) -> bool:
-        """Drop a cancelled call. Returns False if it is none of these."""
+        """Drop a cancelled call. Returns False if the ticket is not that of an atomic write."""
         write = self._writes.pop(ticket, None)
         if write is None:
             return False
@@ -129,7 +129,7 @@ class WriteOrder:
             self._waiting.end(write)
         elif self._is_unsent(sent.ticket):  # the other writes of its batch return to the line
             self._withdraw(sent)
-        elif not any(it.ticket in self._writes for it in sent.writes):  # all are cancelled
+        elif not any(other.ticket in self._writes for other in sent.writes):  # all cancelled
             self._loop.call_at(self._loop.time() + CANCELLED_SECONDS, partial(self._withdraw, sent))
         return True
 
@@ -182,12 +182,12 @@ class WriteOrder:
         now = self._now()
         first = writes[0].request
         # Rounded down, so that requests with similar deadlines can share a message.
-        budget_ms = coarse_ms(min(it.deadline for it in writes) - now)
+        budget_ms = coarse_ms(min(write.deadline for write in writes) - now)
         if len(writes) == 1:
             request = first._replace(budget_ms=budget_ms)
         else:
-            calls = [atomic.encode_call(it.request) for it in writes]
-            # ``id`` and ``version`` are filled in when it is sent. Receivers ignore ``confirmed``.
+            calls = [atomic.encode_call(write.request) for write in writes]
+            # ``id`` and ``version`` are filled in when it is sent.
             request = m.AtomicBatch(
                 id=0,
                 version=0,

@@ -30,7 +30,7 @@ from dynamokv.runtime.working_set.fetches import DiskFetch
 from dynamokv.runtime.working_set.rows import DiskWorkingSet
 
 EXPIRY_SECONDS: Final = 1.0
-"""Time between two expiries of the working set."""
+"""How often the working set drops fetched rows that nobody has come back for."""
 
 
 class _ForRow(e.WaitCondition):

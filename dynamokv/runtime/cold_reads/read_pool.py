@@ -60,7 +60,7 @@ class ReadPool:
         if self._threads:
             self._jobs.put((work, then))
         else:
-            # The process may start no thread. To wait is then better than never to read.
+            # The process may start no thread. Then the loop reads, and waits for the disk.
             self._loop.call_soon(self._run, work, then)
 
     def soon(self, action: _Action) -> None:

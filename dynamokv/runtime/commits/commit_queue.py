@@ -1,7 +1,9 @@
 """Group commit: it makes the writes of the protocol core durable, and then acknowledges them.
 
-One *batch* of writes is at the disk at a time. All writes that arrive meanwhile form the next
-batch, and share one fsync. A commit has four steps, which follow each other in this file:
+A write may be acknowledged only after an fsync, but one fsync for each write would limit a member
+to the disk's rate of syncs. So one *batch* of writes is at the disk at a time. All writes that
+arrive meanwhile form the next batch, and share one fsync. A commit has four steps, which follow
+each other in this file:
 
 1. ``write`` queues a write. The executor calls it for each ``Write`` effect of the core.
 2. ``commit`` turns the queue into a batch. The executor calls it after it has sent its messages.
@@ -57,7 +59,7 @@ ERROR_TEXT_MAX = 300
 """
 
 LONE_BYTES = 32 * 1024
-"""A disk syncs a row of this size about as soon as a smaller one."""
+"""The largest row that counts as a small write. A disk syncs it about as fast as a smaller one."""
 
 QUEUED_WRITE_BYTES = 1024
 """About the memory of a queued write and its answers, without the rows."""
@@ -69,10 +71,15 @@ _ACKNOWLEDGEMENTS = frozenset({Send, Written})
 class CommitQueue(StoreView):
     """The write path of one member.
 
-    From its base class, which serves the core's reads, it has the ``engine``, all ``staged`` rows,
-    the ``_next_rows`` for the next batch, the ``_stored`` rows that these replace, and perhaps a
-    ``_cache`` of rows in front of the engine. A look-up in ``_stored`` reads a row that it lacks.
-    ``_heads`` reads the first bytes of rows, and ``_gaps`` has the ranges known to have no rows.
+    The base class serves the core's reads. This class uses these of its attributes:
+
+    - ``staged`` has all rows whose write is unfinished, and ``_next_rows`` those of the next batch.
+    - ``_stored`` has the old rows that the next batch replaces. It reads a missing one on demand.
+    - ``_cache`` is the cache of rows in front of the ``engine``, or None.
+    - ``_heads`` reads records without their values, and ``_gaps`` has ranges without rows.
+
+    The attributes below connect optional parts. Each is set once, when the member starts, except
+    for ``images`` and ``last_error``.
 
     Attributes:
         release: gets the effects that a finished batch releases. It is set later, because it leads
@@ -159,7 +166,8 @@ class CommitQueue(StoreView):
         waits = synced or self.engine.congested  # for an fsync, or for room in the engine
         if waits or self.may_hang:
             self._busy = True
-            is_lone = len(rows) == self._lone_rows and len(rows[0][1] or b"") <= LONE_BYTES
+            is_one_write = len(rows) == self._lone_rows
+            is_lone = is_one_write and len(rows[0][1] or b"") <= LONE_BYTES
             job = partial(self._apply, rows, synced), partial(self._end_job, writes)
             if self.images:  # to copy a row may wait for a cold disk, however small the batch is
                 self._start(job)
@@ -282,9 +290,11 @@ class CommitQueue(StoreView):
         self.last_error = ""
         self._applied = changes
         released: list[After] = []
-        if self.watched and (keys := [k for it in writes for k, _ in it.rows if k in self.watched]):
-            # First, or a watch could confirm the old record after the acknowledgement.
-            released.append(Changed(keys=keys))
+        if self.watched:
+            keys = [key for write in writes for key, _ in write.rows if key in self.watched]
+            if keys:
+                # First, or a watch could confirm the old record after the acknowledgement.
+                released.append(Changed(keys=keys))
         for write in writes:
             if write.then is not None:
                 released.append(write.then)
@@ -300,13 +310,16 @@ class CommitQueue(StoreView):
         is_full = lacks_space(error)
         if is_full:
             self._refusals += 1
-        if error != self.last_error and not (is_full and self._refusals.bit_count() > 1):
+        is_muted = is_full and self._refusals.bit_count() > 1  # not a power of two
+        if error != self.last_error and not is_muted:
             log.error("a write to the local store failed: %s", error)
         self.last_error = error
+        released = [write.otherwise for write in writes if write.otherwise is not None]
         return [
-            it._replace(reason=str(error), no_room=is_full) if type(it) is WriteFailed else it
-            for write in writes
-            if (it := write.otherwise) is not None
+            after._replace(reason=str(error), no_room=is_full)
+            if type(after) is WriteFailed
+            else after
+            for after in released
         ]
 
     def _tell_listener(self) -> None:
@@ -377,8 +390,7 @@ class CommitQueue(StoreView):
         (work, finish), changes = self._tasks.pop(0)
         if changes:
             for images in self.images:
-                # A task copies no rows for a snapshot, so this ends one that has rows in its
-                # ranges.
+                # A task copies no old rows, so a snapshot with rows in these ranges has to end.
                 images.before_bypass(changes)
             work = self._after_sync(work, changes)
             if self._cache is not None:  # its rows in these ranges will be outdated
@@ -387,8 +399,8 @@ class CommitQueue(StoreView):
         self._start((work, finish))
 
     def _after_sync(self, work: Callable[[], str], changes: Sequence[Range]) -> Callable[[], str]:
-        """Let work on these ranges begin only when all earlier batches are durable, and the rows
-        that the extender has for it. Otherwise a crash could keep the work and lose those."""
+        """Wrap ``work`` on these ranges, so that it first syncs all earlier batches, and the rows
+        that the extender adds. Otherwise a crash could keep the work and lose those rows."""
         # A *bypass* is a change of rows outside any batch, which the Merkle trees do not see.
         rows = [] if self.extender is None else self.extender.rows_before_bypass(changes)
         if not rows and not self._has_unsynced:
@@ -425,7 +437,8 @@ class CommitQueue(StoreView):
         return sum(images.size_bytes for images in self.images)
 
     def disk_waits(self) -> list[Hashable]:
-        """A token for each job that the disk has yet to finish. One that stays shows a hang."""
+        """A token for each job that the disk has yet to finish. A token that is still there at a
+        later call shows that the disk hangs."""
         reads = [] if self._cache is None else self._cache.disk_waits()
         return reads + ([(self.commits, self._probes)] if self._busy else [])
 

@@ -47,7 +47,7 @@ STUCK_SECONDS: Final = 0.05
 """Time between two looks of the watchdog. A stuck disk stops the loop for twice that at most."""
 
 _WATCH: Final[Callable[[], str]] = str
-"""In place of work: wakes the commit thread, to be the watchdog."""
+"""A sentinel in the queue of jobs, which wakes the commit thread to act as the watchdog."""
 
 
 class Committer(CommitQueue):
@@ -100,7 +100,7 @@ class Committer(CommitQueue):
         shared = self._shared
         loop = self._own_loop
         # The member answers nothing during an inline sync. So recent syncs must have been quick,
-        # and the disk must have rested for as long, which it does not under load.
+        # and the disk must have been idle for as long as a sync takes. Under load it never is.
         is_quick = not waits or (
             is_lone
             and shared.sync_seconds < min(QUICK_SECONDS, perf_counter() - shared.ended)
@@ -153,7 +153,7 @@ class Committer(CommitQueue):
                 self.loop.call_soon_threadsafe(finish, error)
 
         try:
-            # It stays once it is there: to start a thread blocks the loop until that has run.
+            # The thread is kept, because each start blocks the loop until the new thread runs.
             if not self._has_stream_thread:
                 start_thread(OwnThread("dynamokv-stream", _run_each, self._stream_jobs))
         except ResourceExhausted as error:
@@ -181,11 +181,11 @@ class Committer(CommitQueue):
         self._shared.jobs.put(None)
         self._thread.join()
         try:
-            self.loop.call_soon_threadsafe(self._let_go)
+            self.loop.call_soon_threadsafe(self._close_pipe)
         except RuntimeError:  # the loop ended first, and all callers with it
             self._shared.close_pipe()
 
-    def _let_go(self) -> None:
+    def _close_pipe(self) -> None:
         """Close the pipe, on the loop, after the thread has ended."""
         if not self._shared.pipe:
             return
@@ -258,8 +258,8 @@ class _CommitThreadState:
                 if inline_job is not None:
                     loop.stand_in(inline_job)  # runs the loop, if its thread is still in that job
                 elif ended == self.ended:
-                    # Nothing was written, so stop looking. In this order, a new inline job either
-                    # wakes this thread, or is seen here.
+                    # Nothing was written, so stop watching. ``watched`` is cleared before ``job``
+                    # is checked. So a new inline job either wakes this thread, or is seen here.
                     self.watched = None
                     if loop.job is not None:
                         self.watched = loop

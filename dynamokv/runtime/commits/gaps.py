@@ -3,8 +3,9 @@
 A *walk* reads the rows of a range in either direction, and yields ``None`` for a deleted one.
 
 An engine keeps a marker for each deleted row until a compaction drops it, and each poll of a queue
-would pass them all. A *gap* is a range in which a walk has found no row, at some cost. Later walks
-skip it. Gaps are kept in memory, and only the event loop uses them.
+would pass them all. A *gap* is a range in which a walk has found no row, and its *cost* is the
+number of markers that the walk has passed there. Later walks skip the gap. Gaps are kept in memory,
+and only the event loop uses them.
 
 Rules:
     - A write splits its gap. Each part gets half of the cost, and cheap parts are forgotten.
@@ -35,8 +36,10 @@ class Gaps:
 
     def __init__(self) -> None:
         self.known: dict[bytes, tuple[bytes, float]] = {}  # end and cost by start, oldest first
-        self.learner: object = None  # the token of the walk that may add gaps; a write resets it
-        self.timer: Callable[[], float] | None = None  # for an engine that hides its markers
+        # The token of the one walk that may add gaps. The commit queue clears it after each batch.
+        self.learner: object = None
+        # Set for an engine that does not yield its markers. Costs are then measured by time.
+        self.timer: Callable[[], float] | None = None
         self._starts: list[bytes] = []
 
     def walk(
@@ -119,7 +122,7 @@ class Gaps:
         return self._add(start, end, cost)
 
     def _add(self, start: bytes, end: bytes, cost: float) -> bool:
-        """Keep a gap if it is worth that. Returns whether it is."""
+        """Keep a gap, unless it is empty or cheap to walk. Returns whether it was kept."""
         if is_useful := start < end and cost >= COST_MIN:
             self.known[start] = end, cost
             insort(self._starts, start)

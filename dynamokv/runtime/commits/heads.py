@@ -46,9 +46,10 @@ class CutRows:
 
     def get(self, key: bytes) -> bytes | None:
         row = self._heads.head(key)
-        # The row was cut, and its head says that it is longer than that.
-        is_short = row and len(row) == ROW_HEAD_BYTES < head_bytes(row)
-        return self._engine.get(key) if is_short else row
+        is_cut_inside_head = row and len(row) == ROW_HEAD_BYTES and head_bytes(row) > ROW_HEAD_BYTES
+        if is_cut_inside_head:
+            return self._engine.get(key)
+        return row
 
     def scan(self, start: bytes, end: bytes, *, snapshot: bool) -> Iterator[tuple[bytes, bytes]]:
         rows = self._heads.scan_heads(start, end)
@@ -80,4 +81,5 @@ def reads_of(engine: StorageEngine) -> StoreReads:
 def _completed(rows: Iterator[Row], whole: Callable[[bytes], bytes | None]) -> Iterator[Row]:
     """These rows, with the ``whole`` record in place of each that was cut inside its head."""
     for key, row in rows:
-        yield key, whole(key) if row and len(row) == ROW_HEAD_BYTES < head_bytes(row) else row
+        is_cut_inside_head = row and len(row) == ROW_HEAD_BYTES and head_bytes(row) > ROW_HEAD_BYTES
+        yield key, whole(key) if is_cut_inside_head else row

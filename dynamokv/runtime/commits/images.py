@@ -1,10 +1,11 @@
 """Copy-on-write for a backup: keeps the atomic rows of one member as they were at one instant
 between two batches of writes, the *cut*.
 
-Before a batch first changes an atomic row after the cut, the store gets a copy of it: its *image*,
-whose key is a prefix and the row's key. ``keep`` is called before each batch, and ``records`` and
-``heads`` read for the backup. All may wait for the disk, so they run off the event loop, and beside
-each other.
+A backup reads for a long time, while writes go on. If it read the present rows, it could save one
+half of a transaction. So before a batch first changes an atomic row after the cut, the store gets a
+copy of it: its *image*, whose key is a prefix and the row's key. ``keep`` is called before each
+batch, and ``records`` and ``heads`` read for the backup. All may wait for the disk, so they run off
+the event loop, and beside each other.
 
 Rules:
     - A missing row gets an empty image, or a key that is created after the cut would show.
@@ -141,7 +142,7 @@ class Images:
     def before_bypass(self, changes: Sequence[Range]) -> None:
         """These ranges change outside any batch, and so get no images. That ends the snapshot if it
         has rows there."""
-        if any(start < b and a < end for start, end in changes for a, b in self._ranges):
+        if any(start < high and low < end for start, end in changes for low, high in self._ranges):
             self.lose(SnapshotLoss.RANGE_CHANGED)
 
     # --- before a batch ---------------------------------------------------------------------------
@@ -238,8 +239,8 @@ class Images:
         values; and the start of the next page, which is empty after the last."""
         prefix = self.prefix
         found = dict[bytes, bytes]()
-        of_rows = PageBudget(self._clock)
-        of_images = PageBudget(self._clock)
+        row_budget = PageBudget(self._clock)
+        image_budget = PageBudget(self._clock)
         # Only the value of a row says whether a clear has deleted it.
         read = partial(rows_in, self._engine, whole=bool(self._clears))
         for partition in partitions:
@@ -248,14 +249,15 @@ class Images:
             first = max(start, atomic_start)
             if first >= end:
                 continue
-            rows, until = of_rows.take(read(first, end), end)
-            images, until = of_images.take(read(prefix + first, prefix + until), prefix + until)
+            rows, until = row_budget.take(read(first, end), end)
+            images, until = image_budget.take(read(prefix + first, prefix + until), prefix + until)
             until = until.removeprefix(prefix)
-            at_cut = dict(rows) | {key[len(prefix) :]: it for key, it in images if it is not None}
+            at_cut = dict(rows)
+            at_cut |= {key[len(prefix) :]: image for key, image in images if image is not None}
             for key, row in sorted(at_cut.items()):
                 if row and key < until:
                     found[key] = without_values(as_listed(self._clears, key, row))
-            if until < end or of_rows.is_full or of_images.is_full:
+            if until < end or row_budget.is_full or image_budget.is_full:
                 return found, until
         return found, b""
 

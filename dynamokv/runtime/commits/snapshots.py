@@ -1,8 +1,9 @@
 """A member's part of a consistent snapshot, by which a backup shows atomic keys at one instant.
 
-A backup pauses the commit queues of all members, and resumes them when all have answered. So the
-pauses share an instant, and each member's ``Images`` show its rows as a power cut at that instant
-would have left them. To the protocol core, the pause looks like a slow fsync.
+Members share no exact clock, so a backup cannot ask each for its rows at an agreed time. Instead,
+it pauses the commit queues of all members, and resumes them when all have answered. So the pauses
+share an instant, and each member's ``Images`` show its rows as a power cut at that instant would
+have left them. To the protocol core, the pause looks like a slow fsync.
 
 An *image* is a copy of a row, which is made before its first change after that instant, the *cut*.
 
@@ -21,7 +22,7 @@ Rules:
     - The member chooses the id. Otherwise a repeated ``PAUSE`` would pass for the first.
     - A copy that could not answer a Paxos Prepare does not count for a snapshot either.
     - A snapshot *pins* its partitions: the rows of one that moves away are deleted only after its
-      end. So no move waits for a backup, and none ends its snapshot. A store that is short of room
+      end. So no move waits for a backup, and no move ends a snapshot. A store that is short of room
       pins nothing, because that room may be what the move is for.
     - The images of a snapshot are deleted when it ends, and those of an earlier run at the start.
 """
@@ -95,7 +96,9 @@ class Snapshot:
         self.id = state.rng.randbytes(SNAPSHOT_ID_BYTES)
         self.ring_version = ring.version
         self.partitions = [
-            it for it in range(len(ring.owners)) if ring.node_id in ring.replicas(it)
+            partition
+            for partition in range(len(ring.owners))
+            if ring.node_id in ring.replicas(partition)
         ]
         self.images = Images(
             self.id, engine, self.partitions, ring.clears, directory, state.clock.monotonic
@@ -153,7 +156,8 @@ class Snapshots:
                 self._queue.at_rest(partial(self._read, origin, snapshot, request))
 
     def close(self) -> None:
-        """The member shuts down, so its last writes must not wait. Its next start sweeps."""
+        """The member shuts down, so its last writes must not wait. Its next start deletes the
+        images."""
         self._is_closed = True
         for snapshot in [*self._open.values()]:
             self._end(snapshot, SnapshotLoss.UNFIT)
@@ -178,7 +182,7 @@ class Snapshots:
             snapshot.images.lose(SnapshotLoss.UNFIT)
         if self._review(snapshot):
             if len(self._open) > OPEN_MAX:
-                oldest = min(self._open.values(), key=lambda it: it.asked_at)
+                oldest = min(self._open.values(), key=lambda other: other.asked_at)
                 self._end(oldest, SnapshotLoss.ABANDONED)
             # ``at_rest`` runs it as soon as no batch is at the disk.
             queue.at_rest(partial(self._cut, snapshot))
@@ -293,7 +297,9 @@ class Snapshots:
         has_room = room is None or room.lasting_bytes <= PINNING_SHARE_MAX * room.limit_bytes
         pinning = self._open.values() if has_room else ()
         # The core keeps the rows of these partitions, even if they move to other members.
-        self._state.custody.pinned = {partition for it in pinning for partition in it.partitions}
+        self._state.custody.pinned = {
+            partition for snapshot in pinning for partition in snapshot.partitions
+        }
 
     def _review(self, snapshot: Snapshot) -> bool:
         """End a snapshot that is in trouble. Returns whether it is still open."""
@@ -316,7 +322,9 @@ class Snapshots:
         self._pin()
         images = snapshot.images
         images.lose(loss)
-        self._losses = dict([*self._losses.items(), (snapshot.id, images.loss)][-LOSSES_KEPT:])
+        self._losses[snapshot.id] = images.loss
+        if len(self._losses) > LOSSES_KEPT:
+            del self._losses[next(iter(self._losses))]  # the oldest
         if images.loss is not SnapshotLoss.NOT_OPEN:
             why = images.loss.name.lower()
             log.info("the snapshot for a backup has ended early: %s", why.replace("_", " "))
@@ -327,7 +335,7 @@ class Snapshots:
 
     def _delete(self, images: Images) -> None:
         def forget() -> None:
-            self._queue.images = tuple(it for it in self._queue.images if it is not images)
+            self._queue.images = tuple(other for other in self._queue.images if other is not images)
 
         if images.size_bytes:
             self._later(

@@ -117,7 +117,11 @@ class StoreTasks:
                 queue.changing.remove(filled)
             # Staged rows wait for the next batch. They were made without the table's rows, and
             # would overwrite them. So the core learns of them: ``release`` passes it an event.
-            staged = [key for key in queue.staged if any(a <= key < b for a, b in effect.ranges)]
+            staged = [
+                key
+                for key in queue.staged
+                if any(start <= key < end for start, end in effect.ranges)
+            ]
             queue.release(
                 [e.TableInstalled(done=self._prepared is None, staged=staged, error=error)]
             )

@@ -110,14 +110,16 @@ class StoreView:
         """The head of the ``newest`` record."""
         if key in self.staged:
             return self.staged[key]
-        row = self._cache.get(key, True) if self._cache else self.visible_head(key)  # True: a head
+        row = self._cache.get(key, head=True) if self._cache else self.visible_head(key)
         self._stored[key] = head_of(row) if row and len(row) > KEPT_ROW_BYTES else row
         return row
 
     def stage(self, rows: Iterable[Row]) -> Staged:
         """Add rows to the next batch, and let all later writes build on them."""
         staged = Staged(rows)
-        self.working_set.may_retry = False  # a repeated step would stage its rows twice
+        # A repeated step would stage its rows twice. So for the rest of this step, a cold row is
+        # read with a wait, and raises no ``WouldBlock``.
+        self.working_set.may_retry = False
         self._next_rows += staged
         self.staged.update(staged)
         if self.on_stage is not None:
@@ -144,11 +146,11 @@ class StoreView:
     def scan_readable(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """``scan_visible`` without the ranges that the engine has quarantined."""
         scans = []
-        for bad, following in sorted(self.quarantined()):
-            if start < bad < end:
-                scans.append(self.scan_visible(start, bad))
-            if bad < end:
-                start = max(start, following)
+        for damaged_start, damaged_end in sorted(self.quarantined()):
+            if start < damaged_start < end:
+                scans.append(self.scan_visible(start, damaged_start))
+            if damaged_start < end:
+                start = max(start, damaged_end)
         if start < end:
             scans.append(self.scan_visible(start, end))
         return chain.from_iterable(scans)

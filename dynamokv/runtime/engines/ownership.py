@@ -38,10 +38,10 @@ SEARCH_BYTES_MAX: Final = 256 * MiB
 SEARCH_FILES_MAX: Final = 10_000
 """Bounds on the search for a member in unknown files, which keep it to about a second."""
 
-_OF_MEMBER: Final = re.compile(
+_MEMBER_FILES: Final = re.compile(
     rf"{LOCK_NAME}|{ENGINE_MARK}(\.tmp)?|lost\+found|removed(\..*)?|.*\.(lock|sock|stamp)"
 )
-_NUMBERED: Final = {
+_STORE_FILES: Final = {
     LSM: re.compile(r"(wal|table|manifest)-\d{8,}(\..*)?"),
     ROCKSDB: re.compile(r"(MANIFEST|OPTIONS)-\d{6,}|\d{6,}\.(sst|log|blob)"),
 }
@@ -63,7 +63,7 @@ bytes that follow."""
 
 def is_of_member(name: str) -> bool:
     """Whether this file of a data directory belongs to the member, and to no engine's store."""
-    return _OF_MEMBER.fullmatch(name) is not None
+    return _MEMBER_FILES.fullmatch(name) is not None
 
 
 def check_mark(directory: Path, engine_name: str | None) -> None:
@@ -92,7 +92,10 @@ class EngineClaim:
         self._is_marked = read_mark(directory) is not None
         self._files = [name for name in names_in(directory) if not is_of_member(name)]
         self._is_searched = False
-        if engine_name in _NUMBERED and not any(map(_NUMBERED[engine_name].fullmatch, self._files)):
+        # A built-in engine that has no files here will find no member, so check before it opens.
+        if engine_name in _STORE_FILES and not any(
+            map(_STORE_FILES[engine_name].fullmatch, self._files)
+        ):
             self._refuse_other_store(engine_name)
 
     def confirm(self, engine: StorageEngine, engine_name: str) -> None:
@@ -109,7 +112,7 @@ class EngineClaim:
 
     def _refuse_other_store(self, engine_name: str) -> None:
         self._is_searched = True
-        own = _NUMBERED.get(engine_name)
+        own = _STORE_FILES.get(engine_name)
         others = [name for name in self._files if not (own and own.fullmatch(name))]
         if sign := self._sign_of_store(others):
             raise StorageError(
@@ -122,7 +125,7 @@ class EngineClaim:
         """What shows that these files hold a store; empty if nothing does."""
         directory = self._directory
         if not self._is_marked:
-            for engine_name, pattern in _NUMBERED.items():
+            for engine_name, pattern in _STORE_FILES.items():
                 if any(map(pattern.fullmatch, names)):
                     return f"it has files of {engine_name!r}"
         # To close a file would release the POSIX locks that this process has on it, such as those
@@ -164,11 +167,12 @@ def names_in(directory: Path) -> list[str]:
 
 
 def _regular_files(directory: Path, names: list[str]) -> Iterator[tuple[Path, os.stat_result]]:
-    """Those of these names, and those in folders of these names. A folder with a mark is the data
-    directory of another member."""
+    """The regular files among these names, and one level below them. A folder with a mark is the
+    data directory of another member."""
     for name in names:
         inner = names_in(directory / name)
-        for path in [directory / name / it for it in inner] or [directory / name]:
+        paths = [directory / name / child for child in inner] if inner else [directory / name]
+        for path in paths:
             with suppress(OSError):
                 if ENGINE_MARK not in inner and stat.S_ISREG((found := path.stat()).st_mode):
                     yield path, found
@@ -185,11 +189,13 @@ def _open_files() -> set[tuple[int, int]]:
 
 
 def _has_identity(path: Path) -> bool:
+    """Whether the file's name or content has the key of a member's identity row."""
     with suppress(OSError), path.open("rb") as file:
         text = os.fsencode(path.name)
         while not any(spelling in text for spelling in _IDENTITY_SPELLINGS):
             if not (piece := file.read(MiB)):
                 return False
-            text = text[-2 * len(IDENTITY_ROW) :] + piece
+            overlap = text[-2 * len(IDENTITY_ROW) :]  # the key, in hex, may span two pieces
+            text = overlap + piece
         return True
     return False

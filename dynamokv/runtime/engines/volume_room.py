@@ -22,7 +22,8 @@ from dynamokv.ports import StorageEngine
 from dynamokv.storage.lsm import space
 
 CHANGE_SHARE: Final = 1 / 64
-"""Of the store's size. A smaller change of the free space counts as the store's own."""
+"""The engine is asked again when the free space has changed by this share of the store's size.
+A smaller change counts as growth or shrinking of the store."""
 
 
 class VolumeRoom:

@@ -73,7 +73,8 @@ class MemberObserver(CallObserver):
         self._waits = WaitLog(runtime)
         self._samples = {"local": self._local_reads, "reads": KeySample(), "writes": KeySample()}
         self._askers: dict[bytes, _Asker] = {}
-        # By route, and whether it is a client: when it last spoke, and what sends to it.
+        # The key is a reporter's route, and whether it is a client. The value is the time of its
+        # last report, and the function that sends it a message.
         self._reporters = OrderedDict[tuple[bytes, bool], tuple[float, Callable[[Any], None]]]()
         self._slow: deque[tuple[wire.SlowCall, Blame]] = deque(maxlen=SLOW_CALLS_MAX)
         self._logged = 0  # all slow calls so far, of which ``_slow`` has the latest
@@ -136,7 +137,7 @@ class MemberObserver(CallObserver):
             self._log(call, self._blame(call))
         if self._askers:
             now = self._runtime.loop.time()
-            self._askers = {id: it for id, it in self._askers.items() if it.until > now}
+            self._askers = {id: asker for id, asker in self._askers.items() if asker.until > now}
             if not self._askers:
                 self._taps.remove()
                 self._share_samples()
@@ -171,10 +172,10 @@ class MemberObserver(CallObserver):
         self._askers[request.subject] = _Asker(now + LOOK_SECONDS, self._logged)
         self._keep_sampling(now)
         untold = self._logged - asker.slow_calls
-        known = max(0, len(self._slow) - untold)
+        first_untold = max(0, len(self._slow) - untold)
         return {
             "counts": {kind: counts.hottest() for kind, counts in asker.counts.items()},
-            "slow_calls": [*self._slow][known:],
+            "slow_calls": [*self._slow][first_untold:],
         }
 
     def _share_samples(self) -> None:

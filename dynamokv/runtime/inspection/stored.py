@@ -100,7 +100,9 @@ def reply_to(state: NodeState, known: Topics, id: int, request: Inspect) -> m.Me
         return m.Failed.because(id, m.FailedCode.READ_FAILED, str(error)[: TEXT_BYTES_MAX // 2])
     document["level"] = state.ring.topology.level
     if request.known_epoch < state.ring.epoch:
-        document["members"] = {it.node_id: it.address for it in state.ring.topology.members}
+        document["members"] = {
+            member.node_id: member.address for member in state.ring.topology.members
+        }
     return m.StatusReply(id, codec.encode(document))
 
 
@@ -148,12 +150,12 @@ def _versions(state: NodeState, key: bytes, record: bytes) -> list[dict[str, Any
     now_ms = state.clock.wall_ms()
     if _key_kind(key) is KeyKind.COUNTER:
         return [
-            _described(it, now_ms) | {"part": _COUNTER_PARTS.get(it.value[:2], "other")}
-            for it in versions
+            _described(part, now_ms) | {"part": _COUNTER_PARTS.get(part.value[:2], "other")}
+            for part in versions
         ]
     register = latest(record) if row_keys.is_atomic_row(key) else None
     if register is None:
-        return [_described(it, now_ms) for it in versions]
+        return [_described(version, now_ms) for version in versions]
     content = register.content
     dot = versions[0].dot
     # The version is the time of the change. It stays if a coordinator writes the value again.
@@ -241,21 +243,27 @@ def _shows_its_kind(key: bytes, head: bytes) -> bool:
 def _item_rows(state: NodeState, start: bytes) -> Iterator[tuple[bytes, bytes]]:
     """A skip scan of the rest of a partition: the first row of each bucket, and then its items.
     That first row counts towards the page, so that a page of many buckets is bounded too."""
-    end = row_keys.partition_range(row_keys.partition_of(start))[1]
+    _, end = row_keys.partition_range(row_keys.partition_of(start))
     rows = _rows_of_range(state, min(start, end), end)
     while row := next(rows, None):
         yield row
-        if row[0] < (items := row_keys.bucket_prefix(row[0]) + ITEMS):
-            rows = _rows_of_range(state, items, end)
+        key, _ = row
+        items_start = row_keys.bucket_prefix(key) + ITEMS
+        if key < items_start:
+            rows = _rows_of_range(state, items_start, end)
 
 
 def _row_counts(state: NodeState, _: Inspect) -> dict[str, Any]:
     trees = state.trees.by_partition.items()
-    return {"rows": [(it, tree.rows) for it, tree in trees if state.ring.is_owner_of(it)]}
+    return {
+        "rows": [
+            (partition, tree.rows) for partition, tree in trees if state.ring.is_owner_of(partition)
+        ]
+    }
 
 
 def _live_keys(state: NodeState, request: Inspect) -> dict[str, Any]:
-    """For each partition, what ``BucketCounts.live`` says of a bucket's keys and ordered items.
+    """For each partition, the number of a bucket's live keys and ordered items.
     It is None where this copy does not count in a listing, or a majority of the present owners is
     no quorum, because the partition moves."""
     ring = state.ring
@@ -266,13 +274,15 @@ def _live_keys(state: NodeState, request: Inspect) -> dict[str, Any]:
         raise ValueError(unfit)
     items = bucket + ITEMS
     groups = {ring.shared_owners} if ring.shared_owners else set(ring.requested)
-    own = {it for it in groups if state.node_id in it and type(it) is not JointOwners}
+    # The sets of owners that this member belongs to. ``JointOwners`` are those of a moving
+    # partition.
+    own = {group for group in groups if state.node_id in group and type(group) is not JointOwners}
     # All partitions are tested at once, because usually nothing is wrong with any.
     why_not = partial(state.health.why_not, eligibility.LIST)
-    all_count = own == groups and not why_not(range(len(ring.owners)))
+    are_all_fit = own == groups and not why_not(range(len(ring.owners)))
     live: list[int | None] = [None] * len(ring.owners)
     for partition, tree in state.trees.by_partition.items():
-        if all_count or (ring.requested[partition] in own and not why_not((partition,))):
+        if are_all_fit or (ring.requested[partition] in own and not why_not((partition,))):
             live[partition] = tree.buckets().live(bucket, items)
     return {"live": live, "majority": max(map(len, groups)) // 2 + 1}
 

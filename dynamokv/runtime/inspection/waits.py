@@ -62,7 +62,8 @@ class Blame(NamedTuple):
 
 @dataclass(slots=True)
 class _WaitSpan:
-    """One wait. ``names``: the checksums of the keys that have waited; none if any may have."""
+    """One wait. ``names``: the checksums of the keys that have waited; empty for a wait that
+    concerns all keys."""
 
     blame: Blame
     since: float
@@ -75,7 +76,7 @@ class _WaitSpan:
 
 
 _Sighting: TypeAlias = tuple[Hashable, Blame, Any]
-"""What tells a wait from the next one, its cause, and its message if it has one."""
+"""A wait that a sample has seen: its identity, its cause, and its message or None."""
 
 
 class WaitLog:
@@ -144,15 +145,19 @@ class WaitLog:
         """What a request for this name waited for longest in this time, if that is known."""
         if since < self._started < until:
             return Blame("start", (self._runtime.node_id,))
-        recent = takewhile(lambda it: it.until > since, reversed(self._stalls))
-        stalls = [it for it in recent if it.since < until]
-        spans = [it for it in self._spans if it.until > since and it.since < until]
+        recent = takewhile(lambda stall: stall.until > since, reversed(self._stalls))
+        stalls = [stall for stall in recent if stall.since < until]
+        spans = [span for span in self._spans if span.until > since and span.since < until]
         checksum = crc32(name)
-        if waits := [it for it in spans if checksum in it.names]:
+        waits = [span for span in spans if checksum in span.names]
+        if waits:
             # Until the request was first seen, it may have waited for its turn.
-            queued = [it for it in spans if it.blame.cause in ("queue", "start")]
-            waits += [replace(it, until=min(it.until, waits[0].since)) for it in queued]
-        seconds = _durations(waits or [it for it in spans if not it.names], stalls, since, until)
+            first_seen = waits[0].since
+            queued = [span for span in spans if span.blame.cause in ("queue", "start")]
+            waits += [replace(span, until=min(span.until, first_seen)) for span in queued]
+        else:  # No sample has seen the request, so only the waits of the whole member count.
+            waits = [span for span in spans if not span.names]
+        seconds = _durations(waits, stalls, since, until)
         # A cause is named only if the waits explain more than this share of the call's duration.
         is_known = seconds and sum(seconds.values()) > (until - since) * SHARE_MIN
         return max(seconds, key=seconds.__getitem__) if is_known else None
@@ -161,7 +166,8 @@ class WaitLog:
 def _durations(
     waits: Iterable[_WaitSpan], stalls: list[_WaitSpan], since: float, until: float
 ) -> dict[Blame, float]:
-    """Waits that overlap, as those of two requests for one key, count once."""
+    """The seconds that each cause has taken of this time. Waits that overlap, as those of two
+    requests for one key, count once."""
     seconds = defaultdict[Blame, float](float)
     counted = dict[Blame, float]()
     for stall in stalls:
@@ -171,7 +177,7 @@ def _durations(
         end = min(wait.until, until)
         if start < end:
             counted[wait.blame] = end
-            seconds[wait.blame] += end - start - sum(it.within(start, end) for it in stalls)
+            seconds[wait.blame] += end - start - sum(stall.within(start, end) for stall in stalls)
     return seconds
 
 
@@ -180,7 +186,7 @@ def _cpu_of_others() -> float:
 
 
 def _checksums(message: Any) -> Sequence[int]:
-    """Those of the names in a message, or in its row keys."""
+    """The checksums of the names in a message, or in its row keys."""
     names = names_of(message) or (key[ROW_PREFIX_BYTES:] for key in getattr(message, "keys", ()))
     return array("L", map(crc32, islice(names, NAMES_MAX)))
 
@@ -201,7 +207,7 @@ def _waits(runtime: MemberRuntime) -> Iterator[_Sighting]:
     for ticket, call in islice(core.pending.retries.waiting.items(), REQUESTS_MAX):
         if names := names_of(call.request):
             _, its_owners = state.ring.locate(names[0])
-            absent = tuple([it for it in its_owners if it not in state.peers.up])
+            absent = tuple([owner for owner in its_owners if owner not in state.peers.up])
             yield ticket, Blame("peer", absent), call.request
     if runtime.committer.job is not None:
         yield runtime.committer.job, Blame("disk", here), None
@@ -214,7 +220,7 @@ def _waits(runtime: MemberRuntime) -> Iterator[_Sighting]:
 def _awaited(state: ExtendedState, operation: Any) -> tuple[bytes, ...]:
     """The members whose answers the caller of an operation waits for, this one included."""
     if isinstance(operation, FastOperation):  # ``yes``: those that have answered
-        return tuple([it for it in operation.asked if it not in operation.yes])
+        return tuple([peer for peer in operation.asked if peer not in operation.yes])
     if operation.replied:
         return ()
     owners = replicas_of(state.ring.locate(names_of(operation.request)[0])[1])

@@ -38,13 +38,15 @@ SUCCESSES: Final = frozenset({m.GetDone, m.PutDone, m.AtomicDone})
 REQUEST_BYTES_MAX: Final = PART_BYTES // 2
 """Larger requests go through the loop, whose flow control counts their bytes."""
 
-CATCH_UP_POLLS, CATCH_UP_POLL_SECONDS = 100, 0.01
-"""A client waits for the topology for a second. Then the one that it knows has to do."""
+CATCH_UP_POLLS: Final = 100
+CATCH_UP_POLL_SECONDS: Final = 0.01
+"""A client waits a second at most for the current topology, and then goes on with its old one."""
 
 
 @dataclass(slots=True, eq=False, repr=False, kw_only=True)
 class Sent(Unfinished):
-    """An attempt without a success so far. ``frame``: what has arrived on its line instead."""
+    """An attempt without a success so far. ``frame``: another answer that has arrived on its line,
+    or None."""
 
     attempt: Attempt
     line: Line
@@ -95,7 +97,7 @@ class ClientRuntime(DirectRuntime):
         self._head = frames.head(self._tag, frames.NO_SENDER)
 
     def _greeting_for(self, member: bytes) -> bytes:
-        """A line names this client's level, as the executor does on the link."""
+        """The first frame on a new line, which tells the member this client's feature level."""
         if not takes_greeting(self.state.features.levels.get(member, 0)):
             return b""
         return frames.encode_single(self._head, m.Features(FEATURE_LEVEL))
@@ -124,7 +126,7 @@ class ClientRuntime(DirectRuntime):
             frame = line.receive(attempt.patience)  # None if nothing comes in these seconds
             reply = self._success(attempt, line, frame)
         except Broken:
-            pass  # the loop finds that as well
+            pass  # the loop notices the broken line too, and handles it
         except BaseException:
             line.close()  # or its next borrower would get this reply
             raise

@@ -25,7 +25,7 @@ from dynamokv.config.parsing import secrets_in
 from dynamokv.config.sources import decoded
 from dynamokv.errors import ConfigError
 from dynamokv.runtime.process.user_secret import needs_user_secret, user_secret_file
-from dynamokv.runtime.threads.thread import in_thread
+from dynamokv.runtime.threads.blocking_jobs import in_thread
 from dynamokv.runtime.threads.timers import Background
 from dynamokv.security.keyring import KeyPair, Keyring, KeyRole, read_authorized, shown
 from dynamokv.security.secret import Secret

@@ -1,4 +1,4 @@
-"""Connection validation: after this process has stood still, calls wait until its links are tested.
+"""Connection validation: after a pause of this process, calls wait until its links are tested.
 
 Members close the connections of a frozen or suspended process, which learns of that only some time
 after it resumes. A put that is sent on such a connection fails, because nothing shows whether it
@@ -6,23 +6,24 @@ was applied.
 
 The runtime of a member or a client calls ``beat`` twice a second. After a pause, the check sends a
 probe on each *link* (the connection to a member) that may have broken. That member is *silent*
-until it answers. Until the check ends, it is the transport's listener, so that it sees the answers,
-and it passes everything on to the runtime.
+until it answers. Until the check ends, ``LinkCheck`` replaces the runtime as the transport's
+listener. So it sees the answers, and it passes everything on to the runtime.
 
 Rules:
     - A pause shows as a gap between two beats of a timer. A call may come before the late beat, so
-      it looks too. It reads the wall clock, because the monotonic one stops in a suspend.
+      each call checks for a gap too. It reads the wall clock, because the monotonic one stops in a
+      suspend.
     - If only the event loop has paused, libzmq has kept watch. The links that have stayed up need
       no probe, so a busy loop delays no call.
     - A probe has a new id after each freeze, because older answers may still be queued.
       No working link is closed, so a false alarm costs one round trip.
     - A member counts an answer only once it knows the topology of the answer's epoch. The ring may
       have removed it during the pause, and the owners would refuse the puts that it coordinates.
-    - A call waits only for the links that it needs: that to its coordinator, or those to a quorum
-      if this member coordinates it.
+    - A call waits only for the links that it needs: the link to its coordinator, or the links to a
+      quorum if this member coordinates it.
     - The check ends when each member has answered or cannot be reached, or when a call has waited
       for half of its timeout.
-    - If none can be reached within ``CHECK_SECONDS``, the outage counts from the start of the
+    - If no member can be reached within ``CHECK_SECONDS``, the outage counts from the start of the
       pause. So calls do not also wait for a restart of a ring that is long gone.
 """
 
@@ -83,8 +84,9 @@ class LinkCheck:
         self._calls = runtime.calls
         self._timer = DeadlineTimer(runtime.transport.loop, self._poll)
         self._beat_at = self._paused_at = self._state.clock.monotonic()
-        # When the check ends at the latest, and when a call needs it to; inf without a check.
-        self._ends = self._hurries = inf
+        # The check ends at the earlier of these: its own time limit, and half the timeout of the
+        # most urgent call that waits. Both are infinite while no check runs.
+        self._check_deadline = self._call_deadline = inf
         self._probe = m.Identify(0)
         self._silent: set[NodeId] = set()  # the members that have not answered the probe
         self._epochs: dict[NodeId, int] = {}  # for each answer, the epoch from which it counts
@@ -106,7 +108,8 @@ class LinkCheck:
     def beat(self) -> None:
         """Begin a check if the process or its loop has paused since the last beat."""
         if not self._calls.has_paused():
-            self._hurries = inf  # A call that waits no more must not end the check for later ones.
+            # A call that waits no more must not end the check for later ones.
+            self._call_deadline = inf
         before = self._beat_at
         self._beat_at = self._state.clock.monotonic()
         wall_before = self._wall_at
@@ -116,7 +119,7 @@ class LinkCheck:
         was_frozen = self.watchdog.was_frozen() or was_suspended
         if was_frozen or gap > PAUSE_SECONDS:
             self._begin(before, was_frozen=was_frozen)
-        elif self._ends == inf:
+        elif self._check_deadline == inf:
             self._calls.awake_until = self._wall_at + PAUSE_SECONDS
 
     # --- which calls wait -------------------------------------------------------------------------
@@ -126,7 +129,7 @@ class LinkCheck:
         if not self._silent or (not is_behind_write and self._has_links_for(request)):
             return False
         # A call waits for half of its timeout at most.
-        self._hurries = min(self._hurries, self._beat_at + request.budget_ms / 2000)
+        self._call_deadline = min(self._call_deadline, self._beat_at + request.budget_ms / 1000 / 2)
         return True
 
     def _has_links_for(self, request: Any) -> bool:
@@ -135,7 +138,7 @@ class LinkCheck:
         awaited = self._awaited
         if not (names := names_of(request)):  # it may go to any member
             return bool(usable) and not awaited
-        owners = state.ring.locate(names[0])[1]  # the same for all its names
+        _, owners = state.ring.locate(names[0])  # the same for all its names
         if self._silent.isdisjoint(owners):
             return True
         coordinator = self._coordinator(request, owners)
@@ -187,20 +190,22 @@ class LinkCheck:
             self._probe = m.Identify(state.new_id())
             self._epochs = {}
         self._silent = {
-            it
-            for it in peers
-            if was_frozen or it in self._silent or not runtime.transport.has_stayed_up(it)
+            peer
+            for peer in peers
+            if was_frozen or peer in self._silent or not runtime.transport.has_stayed_up(peer)
         }
         if not self._silent:
             self._end()
             return
         self._paused_at = paused_at
-        self._ends = self._beat_at + CHECK_SECONDS
+        self._check_deadline = self._beat_at + CHECK_SECONDS
         self._answered_at = inf if self._silent == peers else paused_at
         # A link that worked before the pause still seems to, or has broken since.
         changed_at = state.peers.changed_at
         self._were_up = {
-            it for it in peers if it in state.peers.up or changed_at.get(it, -inf) > paused_at
+            peer
+            for peer in peers
+            if peer in state.peers.up or changed_at.get(peer, -inf) > paused_at
         }
         # From now on, each call is passed to ``_must_wait``.
         self._calls.awake_until = -inf
@@ -251,7 +256,7 @@ class LinkCheck:
 
     def _poll(self) -> None:
         """End the check if the silent members cannot be reached, or its time is up."""
-        if self._runtime.closed or self._ends == inf:
+        if self._runtime.closed or self._check_deadline == inf:
             return
         self.beat()
         self._count_answers()
@@ -262,7 +267,7 @@ class LinkCheck:
         have_failed = all(map(self._runtime.transport.has_failed, self._silent))
         # If all links are gone, the network itself may need a moment after a suspend.
         is_settled = have_failed and (has_answer or not self._were_up)
-        if not is_settled and now < min(self._ends, self._hurries):
+        if not is_settled and now < min(self._check_deadline, self._call_deadline):
             self._timer.within(POLL_SECONDS)
             return
         if have_failed and not has_answer:
@@ -277,8 +282,8 @@ class LinkCheck:
         in_vain = bool(self._silent)
         self._silent = set()
         self._epochs = {}
-        self._ends = inf
-        self._hurries = inf
+        self._check_deadline = inf
+        self._call_deadline = inf
         self._runtime.transport.listener = self._runtime
         # Counted from the last beat, because the process may have frozen again since.
         self._calls.awake_until = self._wall_at + PAUSE_SECONDS

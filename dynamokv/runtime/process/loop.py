@@ -7,8 +7,9 @@ message". The *executor* feeds it, and carries the effects out. Events have thre
 - the transport, which reports frames, and *links* (connections to peers) that work or break;
 - a timer, which ticks at the core's next deadline.
 
-Messages and writes are only queued, so that they leave in batches. So whoever has fed the core ends
-with ``flush``. All methods run on the loop's thread, unless they say otherwise.
+Messages and writes are only queued, so that they leave in batches. So each method that has passed
+an event to the core ends with ``flush``. All methods run on the loop's thread, unless they say
+otherwise.
 
 There are three subclasses. ``MemberRuntime`` stores data. ``ClientRuntime`` stores none, and calls
 the members. ``WorkerRuntime`` calls the one member that the processes of its host share. Each gets
@@ -36,7 +37,7 @@ from dynamokv.runtime.process.link_check import LinkCheck
 from dynamokv.runtime.process.long_rounds import ServedInLongRounds
 from dynamokv.runtime.process.readiness import Starting, Startup, on_start
 from dynamokv.runtime.process.seeds import SeedLookUps
-from dynamokv.runtime.threads.thread import in_thread
+from dynamokv.runtime.threads.blocking_jobs import in_thread
 from dynamokv.runtime.threads.timers import Background, DeadlineTimer
 from dynamokv.runtime.threads.watchdog import BEAT_SECONDS
 from dynamokv.transport.zeromq import ZeroMQTransport
@@ -51,9 +52,10 @@ log = get_logger("dynamokv.runtime")
 
 HOLD_SECONDS: Final = 0.01
 LONG_HOLDS_SHARE: Final = 1 / 20
-"""Messages are held for one round of the loop at most, in which the application may run. If that
-has taken longer than ``HOLD_SECONDS``, nothing is held for a while. So such rounds delay the peers
-for less than this share of the time."""
+"""Under load, ``after_io`` holds messages back until the end of the loop's round, so that they
+share frames. The application may compute for long in that round, and the peers then wait. So after
+a hold of over ``HOLD_SECONDS``, holding is switched off for twenty times as long as that hold
+took."""
 
 
 class Hooks(NamedTuple):
@@ -133,7 +135,8 @@ class Runtime(ServedInLongRounds):
         self.flush = self.executor.flush
         self.latencies = self.executor.latencies
         self.calls = Calls(loop, self.state, self.executor, self.flush, self._flush_soon)
-        # These three are no methods, which saves a function call for each reply and frame.
+        # These three are attributes instead of methods, which saves a function call for each reply
+        # and frame.
         self.on_reply = self.calls.on_reply
         # Also during the close: the core then refuses requests, so that their senders do not wait.
         self.on_frame = self.executor.on_frame
@@ -172,13 +175,13 @@ class Runtime(ServedInLongRounds):
         return False
 
     async def catch_up(self) -> None:
-        """Fetch the topology, if this process may not have heard of a change. A member has."""
+        """Fetch the topology, if this process may have missed a change. A member misses none."""
 
     # --- starting ---------------------------------------------------------------------------------
 
     async def start(self, timeout: float, progress: Callable[[], object] | None = None) -> None:
-        """Run until the core can serve. If that fails, this runtime is closed. ``progress`` is
-        polled in place of the method of that name.
+        """Run until the core can serve. If that fails, this runtime is closed. A function given as
+        ``progress`` replaces ``self.progress``.
 
         Raises:
             JoinTimeout: there was no progress for ``timeout`` seconds.
@@ -304,8 +307,8 @@ class Runtime(ServedInLongRounds):
     def after_io(self) -> None:
         """Send what has followed from received frames, or from a finished write.
 
-        Under load, that is *held* until the callers that these have woken have made their next
-        calls. So each peer gets one frame for the whole round.
+        Under load, the messages are held back until the callers that were just answered have made
+        their next calls. So each peer gets one frame for the whole round.
         """
         if self._held_since is not None:
             return

@@ -1,7 +1,7 @@
 """The runtime of a member: a process that stores a share of the ring's data.
 
 ``startup/member.py`` opens the parts, and builds it. To the sockets and timers of every ``Runtime``
-it adds a store, and three turns in a member's life:
+it adds a store, and handles three events in a member's life:
 
 - It closes. It first finishes its requests, and marks its store as shut down cleanly.
 - It loses its place in the ring. It then asks for a *successor*: a new member in the same process.
@@ -149,7 +149,8 @@ class MemberRuntime(Runtime):
         return "" if self.committer.guard is None else self.committer.guard.loss
 
     def _own_fault(self) -> str:
-        """What the other members are told. They hear of a lack of space in other ways."""
+        """The fault to report to the other members; empty if there is none. They hear of a lack of
+        space in other ways."""
         if (error := self.lost_directory or self.committer.last_error) and not lacks_space(error):
             return "has a disk error"
         return "" if self.background.healthy else "has a background job that fails"
@@ -172,7 +173,7 @@ class MemberRuntime(Runtime):
         if reason == m.JoinReason.REPLACED and self.core.life.rejoins:
             self.ask_for_successor()
             if self.startup.done:
-                return  # no start waits for the refusal, and the successor mends it
+                return  # nobody waits for the start any more, and the successor joins anew
         super().on_join_failed(reason, text)
 
     def ask_for_successor(self) -> None:

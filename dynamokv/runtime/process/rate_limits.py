@@ -19,7 +19,8 @@ Rules:
     - Renewals and releases of locks are never limited, and take no tokens. Otherwise a job that
       uses its whole allowance would lose its lock. If their batch is refused because of its other
       calls, the sender repeats each call alone.
-    - The same goes for the commits and releases of transactions, whose keys would stay held.
+    - The commits and releases of transactions are not limited either, or their keys would stay
+      held.
     - A watch or a subscription counts as one call when it begins. Waiting takes no tokens.
     - A question of ``explain`` or ``buckets`` reads the store, and counts as a call. Those of
       ``top`` do not count, because it has to show what uses the limit up.
@@ -65,11 +66,12 @@ _ENDS: Final = CALL_ANSWERS | {m.Refused, m.Refresh}
 _LIMITED: Final = having(Trait.RATE_LIMITED)
 
 _UNIT_SECONDS: Final = 1e-6
-"""Of the times in answers, which are rounded up."""
+"""The resolution of the wait that a refusal names. The wait is rounded up."""
 
 _ROUNDING_SECONDS: Final = 1e-9
+"""A shorter wait is only an error of floating-point arithmetic."""
 
-_BUCKET_BYTES: Final = 127
+_BUCKET_LENGTH_MASK: Final = 127
 """The bits of a name's first byte that are the length of its bucket."""
 
 
@@ -182,17 +184,18 @@ class RateLimits:
         size_bytes = message_bytes(message)
         used = len(names), size_bytes
         # Each limit that applies, with the calls and bytes that it is asked for.
-        asked = [(it, used) for it in (self._member, self._client(peer, now)) if it is not None]
+        overall = self._member, self._client(peer, now)
+        asked = [(allowance, used) for allowance in overall if allowance is not None]
         for bucket, count in self._limited_buckets(names).items():
             asked.append((self._buckets[bucket], (count, size_bytes * count // len(names))))
-        wait = max((one.wait(now, *part) for one, part in asked), default=0.0)
+        wait = max((allowance.wait(now, *part) for allowance, part in asked), default=0.0)
         if wait > _ROUNDING_SECONDS:
             self.state.counters["rate_limited"] += 1
             return wait
-        for one, part in asked:
-            one.take(*part)
+        for allowance, part in asked:
+            allowance.take(*part)
         if asked:
-            self._under_way[peer, id] = [one for one, _ in asked]
+            self._under_way[peer, id] = [allowance for allowance, _ in asked]
             if len(self._under_way) > ANSWERS_MAX:
                 # Its answer will not come: the client has gone.
                 del self._under_way[next(iter(self._under_way))]
@@ -215,7 +218,8 @@ class RateLimits:
         counts: dict[bytes, int] = {}
         if self._buckets:
             for name in names:
-                bucket = name[1 : 1 + (name[0] & _BUCKET_BYTES)] if name else b""
+                length = name[0] & _BUCKET_LENGTH_MASK if name else 0
+                bucket = name[1 : 1 + length]
                 if bucket in self._buckets:
                     counts[bucket] = counts.get(bucket, 0) + 1
         return counts
@@ -231,8 +235,8 @@ class RateLimits:
                 elif type(effect) is e.Send:
                     peer, message = effect
                 if type(message) in _ENDS:
-                    for one in self._under_way.pop((peer, message.id), ()):
-                        one.take(0, message_bytes(message))
+                    for allowance in self._under_way.pop((peer, message.id), ()):
+                        allowance.take(0, message_bytes(message))
         return effects
 
 
@@ -251,7 +255,10 @@ def _limited_part(message: Any) -> Any:
         return message
     # The first byte of an encoded call is its action, so the greatest call has the highest one.
     highest = max(message.calls)
-    if highest[0] < COMMIT and not (is_retry(highest) or any(map(is_lease_name, message.names))):
+    may_have_exempt = (
+        highest[0] >= COMMIT or is_retry(highest) or any(map(is_lease_name, message.names))
+    )
+    if not may_have_exempt:
         return message
     calls = zip(message.names, message.calls, strict=True)
     limited = [call for call in calls if not _is_exempt(decode_call(*call))]

@@ -9,9 +9,10 @@ Rules:
       with more addresses counts, IPv4 if there are as many of each.
     - A name with one address is used as it is. The transport looks it up when it connects.
     - A name that has had several addresses stays shared, also while it has one. The others may be
-      starting, and a process that took itself for the only one would found a ring alone.
-    - The only seed of hosts that all have the same settings is shared from the start, and looked up
-      often. If it moves to an empty host, the members must call there before that founds a ring.
+      starting, and a process that saw only its own address would start a separate ring.
+    - If all hosts have the same settings with a single seed, that seed counts as shared from the
+      start, and is looked up often. Its name may move to a new, empty host. The members must
+      contact that host before it starts a ring of its own.
 """
 
 from __future__ import annotations
@@ -85,7 +86,7 @@ class SeedLookUps:
 def processes(seed: str, numbers: tuple[str, ...]) -> tuple[str, ...]:
     """The addresses of the processes behind a seed whose host has these IP addresses."""
     port = split_address(seed)[1]
-    ipv4 = [f"{it}:{port}" for it in numbers if ":" not in it]
-    ipv6 = [f"[{it}]:{port}" for it in numbers if ":" in it]
+    ipv4 = [f"{ip}:{port}" for ip in numbers if ":" not in ip]
+    ipv6 = [f"[{ip}]:{port}" for ip in numbers if ":" in ip]
     found = max(ipv4, ipv6, key=len)
     return tuple(sorted(map(spelled, found)))[: limits.MEMBERS_MAX]

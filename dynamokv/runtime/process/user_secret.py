@@ -35,7 +35,8 @@ async def needs_user_secret(config: NodeConfig | ClientConfig) -> bool:
     members = [*map(split_address, config.nodes)]
     if not all(is_loopback(host) for host, _ in members) or are_users_known():
         return False
-    return "NULL" not in [await mechanism_of(*it) for it in members]
+    # "NULL" is ZeroMQ's name for a connection without keys.
+    return "NULL" not in [await mechanism_of(host, port) for host, port in members]
 
 
 def user_secret_file() -> Path:
@@ -43,12 +44,12 @@ def user_secret_file() -> Path:
     try:
         file = Path(FILE).expanduser()
         if not file.exists():
-            # The link shows it whole or not at all, and of two processes, the first one wins.
+            # A hard link makes the file appear complete. Of two processes, the first one wins.
             with NamedTemporaryFile("w", dir=file.parent, encoding="ascii") as new:
                 print(Secret.new().reveal(), file=new, flush=True)
                 with suppress(FileExistsError):
                     os.link(new.name, file)
-    except (OSError, RuntimeError) as error:  # the latter: there is no home directory
+    except (OSError, RuntimeError) as error:  # ``RuntimeError``: there is no home directory
         raise ConfigError(
             f"this system needs a secret to keep its other users out, but {FILE} cannot be "
             f"created ({error}): set secret_file to a file with the output of "

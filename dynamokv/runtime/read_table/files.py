@@ -10,8 +10,8 @@ acknowledge a write meanwhile, and may never have seen that table. So each run w
 has the stamp of the table's run.
 
 Rules:
-    - The table is not in ``/dev/shm``. A container's is no larger than the table, and whoever
-      touches a new page of a full file system is killed by ``SIGBUS``.
+    - The table is not in ``/dev/shm``. In a container, that file system is no larger than the
+      table, and whoever touches a new page of a full file system is killed by ``SIGBUS``.
     - The file of the stamp is overwritten in place, and never deleted or shortened.
     - A run that cannot overwrite the stamp of an earlier one waits for a lease time. So every
       shared member writes one, also if it has no table.

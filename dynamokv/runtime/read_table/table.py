@@ -1,5 +1,9 @@
 """The read table: a hash table in shared memory, with the values that can be read without a call.
 
+A request to the member costs many times more than a look-up, above all from a worker process. A
+dictionary would serve only the member's own process, and a lock between processes would stay locked
+if its holder were killed. So this table is in shared memory, and its readers take no lock.
+
 One thread of the member writes it, and any thread or process of the host reads it. A *copy* is the
 record of a key, and a *name* is a key with its bucket. Copies are valid only while the member holds
 read leases, so the *gate* says until when the table may be read. Its layout is::
@@ -56,19 +60,19 @@ WAYS: Final = 8
 """Slots in a bucket. A ninth key replaces the oldest."""
 
 INDEX_SHARE: Final = 8
-"""The index takes one part in this many. It is full first if entries have under 224 bytes."""
+"""The index takes an eighth of the table. It is full first if entries have under 224 bytes."""
 
 USES_SHARE: Final = 32
-"""The uses have one part in this many."""
+"""The uses take 1/32 of the table."""
 
 ENTRY_SHARE: Final = 128
-"""An entry that would take more than one part in this many is left out."""
+"""An entry that would take over 1/128 of the table is left out."""
 
 COUNTERS: Final = 256
 """A process counts its hits by its id modulo this. Two that share a counter may lose a few."""
 
 STAMP_BYTES: Final = 8
-"""Of the stamp of a run."""
+"""The size of the stamp of a run."""
 
 _LINE_BYTES: Final = 64
 """Each counter has a cache line of its own."""

@@ -113,7 +113,9 @@ def _share(hits: int, misses: int) -> float | None:
 def _borrowed(borrower: Borrower | None) -> dict[str, int]:
     """The number of keys from each lender that has granted a loan, which gives it a generation."""
     loans = borrower.loans.copy() if borrower else {}
-    return {peer.hex(): len(it.names) for peer, it in loans.items() if it.generation is not None}
+    return {
+        peer.hex(): len(loan.names) for peer, loan in loans.items() if loan.generation is not None
+    }
 
 
 def read_leases(core: MemberNode) -> dict[str, Any]:
@@ -130,7 +132,9 @@ def read_leases(core: MemberNode) -> dict[str, Any]:
     copies = state.leases.copies
     # ``NEWCOMERS`` is one entry that stands for all borrowers without a loan.
     loans = [
-        it for it in state.leases.loans.running.values() if it.run != NEWCOMERS and it.until > now
+        loan
+        for loan in state.leases.loans.running.values()
+        if loan.run != NEWCOMERS and loan.until > now
     ]
     # ``pauses`` has when the pause of each borrower ends, by the id of its run.
     paused = [run for run, (end, _) in state.leases.loans.pauses.items() if end > now]
@@ -144,7 +148,9 @@ def read_leases(core: MemberNode) -> dict[str, Any]:
         "settled_share": _settled_share(state),
         "unsettled_keys": sum(key < END_OF_DATA and not is_lock_row(key) for key in unsettled),
         "granted_to": sorted(
-            peer.hex() for peer, it in grants.leases.items() if it.until > now and not it.is_assumed
+            peer.hex()
+            for peer, lease in grants.leases.items()
+            if lease.until > now and not lease.is_assumed
         ),
         "paused": {peer.hex(): end - now for peer, (end, _) in grants.pauses.items() if end > now},
         "borrowers": len(loans),
@@ -158,9 +164,9 @@ def read_leases(core: MemberNode) -> dict[str, Any]:
 
 
 def _settled_share(state: ExtendedState) -> float:
-    """Of the branches of this member's partitions: those whose keys its store may answer."""
+    """The share of this member's key space that its store may answer without asking others."""
     settled = state.leases.copies.settled
-    owned = sum(state.node_id in it for it in state.ring.owners)
+    owned = sum(state.node_id in owners for owners in state.ring.owners)
     # Each partition has a bit set of its Merkle tree's ``FAN_OUT`` branches. A branch counts if it
     # equals those of the other owners (``current``), and no Paxos round can change it
     # (``decided``).

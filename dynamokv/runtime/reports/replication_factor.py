@@ -14,12 +14,16 @@ from dynamokv.wire.status import Status
 
 def replicas_max(record: RingRecord) -> int:
     """The most copies that a partition has in one region."""
-    return max(len(it) for owners in set(record.owners) for it in record.by_region(owners).values())
+    return max(
+        len(in_region)
+        for owners in set(record.owners)
+        for in_region in record.by_region(owners).values()
+    )
 
 
 def adds_extra_copies(record: RingRecord) -> bool:
-    """Whether the ring lacks only extra copies, and all its moves add such. Any one owner may stop
-    meanwhile."""
+    """Whether the ring lacks only extra copies, and each of its moves adds extra copies. Any one
+    owner may stop meanwhile."""
     pairs = zip(record.owners, record.moves, strict=True)
     moves = {(owners, move.next_owners) for owners, move in pairs if move is not None}
     return (
@@ -41,7 +45,7 @@ def safe_n(status: Status) -> int:
 def copies_wanted(status: Status) -> int:
     """How many owners a write should reach: in each region that serves, all that it has, and at
     least ``safe_n``."""
-    serving = sum(it["stage"] == "serving" for it in status["regions"].values())
+    serving = sum(region["stage"] == "serving" for region in status["regions"].values())
     return max(safe_n(status), status["replicas"]) * max(1, serving)
 
 

@@ -16,11 +16,11 @@ from dynamokv.wire.status import StatusOfRollback
 def rollback(state: ProcessState) -> StatusOfRollback:
     """The way back to the previous release."""
     is_open = state.ring.topology is None or state.ring.topology.level == BASE_LEVEL
-    named = state.named_level, *state.features.last_levels.values()
+    levels = state.named_level, *state.features.last_levels.values()
     return {
         "to": PREVIOUS_RELEASE,
         "open": is_open,
-        "kept_open": is_open and BASE_LEVEL in named,
+        "kept_open": is_open and BASE_LEVEL in levels,
         "closed_by": "" if is_open else f"enabled the features of {VERSION}",
     }
 

@@ -29,11 +29,17 @@ def why_degraded(status: Status) -> str:
 
 def member_faults(status: Status) -> str:
     """Which members do not hold their copies as they should; empty if all do."""
-    full = "memory" if status.get("memory_full") else "data directory" if status.get("full") else ""
-    cut_off = [name for name, it in status.get("regions", {}).items() if it["cut_off"]]
-    others = [it for it in status["members"].values() if it.get("region") not in cut_off]
+    full = ""  # what is full at the member that has made this status
+    if status.get("memory_full"):
+        full = "memory"
+    elif status.get("full"):
+        full = "data directory"
+    cut_off = [name for name, region in status.get("regions", {}).items() if region["cut_off"]]
+    others = [
+        member for member in status["members"].values() if member.get("region") not in cut_off
+    ]
     faults = [(region_title(name), "is cut off") for name in cut_off]
-    faults += [(it["address"], _fault(it, full)) for it in others]
+    faults += [(member["address"], _fault(member, full)) for member in others]
     return ", ".join(f"{who} {fault}" for who, fault in faults if fault)
 
 
@@ -68,4 +74,4 @@ def health(status: Status) -> str:
 
 def region_notices(status: Status) -> list[str]:
     """What needs an operator, for each region."""
-    return [it["notice"] for it in status["regions"].values() if it["notice"]]
+    return [region["notice"] for region in status["regions"].values() if region["notice"]]

@@ -1,8 +1,12 @@
-"""Programs in general, and pre-fork servers, whose master replaces workers that end.
+"""Decides whether the application ends with this process, or goes on in other processes.
 
-No server tells a worker whether the application ends, or only this worker. The application is taken
-to end unless something shows that it goes on: a needless hand-over costs a copy, but a missing one
-may cost the data.
+A member whose application ends should *hand over*: give its data to the other members first. But a
+pre-fork server, such as gunicorn, also ends single workers and replaces them, and no server tells a
+worker which of the two is happening. ``Program`` is the answer for a plain process, and
+``PreForkServer`` looks for signs of a replacement.
+
+The application is taken to end unless something shows that it goes on: a needless hand-over costs a
+copy, but a missing one may cost the data.
 """
 
 from __future__ import annotations
@@ -58,7 +62,8 @@ class Program:
 
     def shared_process_id(self) -> int | None:
         """A process id that all workers of this server agree on; None if this is no worker."""
-        return None if self.master == os.getpid() else self.master  # It may load the application.
+        # A master may load the application too, and is then its own ``master``.
+        return None if self.master == os.getpid() else self.master
 
     def is_stopping(self) -> bool | None:
         """Whether the server ends all its workers; None if that is not known."""
@@ -75,8 +80,8 @@ class Program:
 
 
 class DrainedServer(Program):
-    """``server="manual"``: only the command ``drain`` says that it stops. Its master is that
-    of the detected program, or else the process that has forked this one."""
+    """``server="manual"``: only the command ``drain`` says that it stops. Its ``master`` is the
+    master of the detected program, or else the process that has forked this one."""
 
     def __init__(self, detected: Program) -> None:
         super().__init__("manual")

@@ -1,8 +1,13 @@
 """Programs that run commands, such as ``flask`` and ``celery``, of which only some serve.
 
+``flask run`` serves for days, while ``flask shell`` ends soon and may be suspended. Only a process
+that serves should run the member that a host shares. So ``current`` finds the program and its
+command, and ``detection.py`` looks them up in ``SERVING``.
+
 Rules:
-    - The command is the one that the program has chosen. Until it has, that is the first word that
-      is neither an option nor an option's value: ``celery -A worker beat`` starts no worker.
+    - The command is the one that the program has chosen. Before the program has parsed its
+      arguments, the command is the first word that is neither an option nor an option's value:
+      ``celery -A worker beat`` starts no worker.
     - A script of any name is Flask's or Celery's command line while click runs their commands.
 """
 

@@ -28,8 +28,10 @@ def started_at(process: int) -> float:
 
 
 def identity(process: int | str) -> str:
-    """Differs for a later process with the same id, as in a container that has restarted."""
-    return f"{_read(f'{process}/stat').partition(' ')[0]}-{_field(process, _START)}"
+    """A process's id and start time. The time tells it from a later process with the same id, as in
+    a container that has restarted."""
+    process_id, _, _ = _read(f"{process}/stat").partition(" ")
+    return f"{process_id}-{_field(process, _START)}"
 
 
 def is_running(identified: str) -> bool:
@@ -41,7 +43,8 @@ def is_running(identified: str) -> bool:
 def forked_from() -> int | None:
     """The parent, if it has the command line of this process."""
     parent = os.getppid()
-    return parent if "" != _read("self/cmdline") == _read(f"{parent}/cmdline") else None
+    command_line = _read("self/cmdline")
+    return parent if command_line and command_line == _read(f"{parent}/cmdline") else None
 
 
 def children_like_this(parent: int) -> Iterator[int]:
@@ -67,16 +70,19 @@ def listeners(port: int) -> dict[int, str]:
     # A line of ``net/tcp``: the local port in hex, the remote address, the state (0A is LISTEN),
     # five more fields, and the inode.
     pattern = rf"(?m):{port:04X} \S+ 0A(?: +\S+){{5}} +(\d+)"
-    sockets = {f"socket:[{it}]" for it in re.findall(pattern, _read("net/tcp") + _read("net/tcp6"))}
+    inodes = re.findall(pattern, _read("net/tcp") + _read("net/tcp6"))
+    sockets = {f"socket:[{inode}]" for inode in inodes}
     descriptors = (int(path.name) for path in PROCESSES.glob("self/fd/*"))
-    return {it: name for it in descriptors if (name := open_file("self", it)) in sockets}
+    files = {descriptor: open_file("self", descriptor) for descriptor in descriptors}
+    return {descriptor: name for descriptor, name in files.items() if name in sockets}
 
 
 def handles(process: int | str, *numbers: int) -> bool:
     """Whether the main thread blocks one of these signals, as it does while their handler runs."""
     blocked = re.search(r"SigBlk:\s*(\w+)", _read(f"{process}/status"))
     # The mask is in hex, and its lowest bit stands for signal 1.
-    return blocked is not None and any(int(blocked[1], 16) >> (it - 1) & 1 for it in numbers)
+    mask = int(blocked[1], 16) if blocked else 0
+    return any(mask & (1 << (number - 1)) for number in numbers)
 
 
 def _field(process: int | str, index: int) -> int:

@@ -1,9 +1,16 @@
 """The directory of a shared member: the file locks by which the processes of a host elect the one
 that runs the member, and the socket at which the others find it.
 
-Each process has one ``SharedDirectory``. They find each other by the data directory or, without
-one, by the member's address, which must then be fixed. The data is then *in memory*: in a folder of
-a file system that has no disk. An *application* is a server with its workers, or a lone process.
+A web server runs the application in several processes, but a data directory can be open in only
+one. No process can be chosen in advance, because the server starts and kills its workers as it
+likes. So all compete for a file lock. The winner runs the member, the others call it, and one of
+them takes over when the winner ends. Further locks tell a process that closes whether it is the
+last. The last one *hands over*: it gives the member's data to the other members.
+
+Each process has one ``SharedDirectory``. The processes find each other by the data directory or,
+without one, by the member's address, which must then be fixed. The data is then *in memory*: in a
+folder of a file system that has no disk. An *application* is a server with its workers, or a lone
+process.
 
 All locks are ``flock``, which the kernel releases however a process ends. Two releases share these
 files during a deploy, so neither their names nor the way they are locked may change.
@@ -57,21 +64,31 @@ from xxhash import xxh3_64_hexdigest
 
 from dynamokv.config import BOUND_WITH_DIRECTORY, NodeConfig, has_files, require_chosen_storage
 from dynamokv.config.engines import name_of
-from dynamokv.errors import ConfigError, DiskFull, StorageError
+from dynamokv.errors import ConfigError, StorageError
 from dynamokv.runtime.engines.ownership import check_mark, names_in
 from dynamokv.runtime.read_table.files import STAMP
 from dynamokv.runtime.servers import processes
 from dynamokv.runtime.servers.base import Role
 from dynamokv.runtime.servers.detection import detect
+from dynamokv.runtime.shared.file_locks import (
+    FileLock,
+    cannot_open,
+    delete_unless_locked,
+    has_shared_locks,
+    is_locked,
+    open_lock_file,
+    release_all,
+    take_lock,
+    try_exclusive,
+)
 from dynamokv.runtime.shared.settings import is_fixed
 from dynamokv.runtime.shutdown.drained import DrainMark
 from dynamokv.runtime.shutdown.leaving import may_hand_over
 from dynamokv.runtime.system.path_lock import is_path_locked
 from dynamokv.runtime.system.user_folder import IN_MEMORY, folder_of_user
-from dynamokv.storage.files import FULL, LOCK_NAME, RealFiles, open_private, owner_of, whose
+from dynamokv.storage.files import LOCK_NAME, RealFiles, owner_of, whose
 from dynamokv.types import Durability
 from dynamokv.util.classes import NamedTuple
-from dynamokv.util.flock import try_flock
 from dynamokv.util.real_time import monotonic
 from dynamokv.util.system import fcntl, require_posix
 
@@ -97,9 +114,6 @@ WATCH_SECONDS: Final = 0.03
 
 HINT_SHARE: Final = 1 / 8
 """Share of the file system in memory for hints. Another member that is down must not fill it."""
-
-descriptors: Final[set[int]] = set()
-"""The open locks of this process. A forked child closes its copies."""
 
 
 class UseState(IntEnum):
@@ -179,11 +193,11 @@ class SharedDirectory:
             )
         self.config = config
         self._folder = folder
-        self._member_lock: _Lock | None = None
-        self._left_lock: _Lock | None = None
-        self._rank_lock: _Lock | None = None
-        self._last_lock: _Lock | None = None
-        self._users_lock: _Lock | None = None
+        self._member_lock: FileLock | None = None
+        self._left_lock: FileLock | None = None
+        self._rank_lock: FileLock | None = None
+        self._last_lock: FileLock | None = None
+        self._users_lock: FileLock | None = None
         self.state = UseState.ATTACHED
         self._renews_at: float | None = None
         self.program = detect(config.server)
@@ -191,11 +205,12 @@ class SharedDirectory:
         application = self.program.application()
         self.drained = DrainMark(folder, application, config.grace_period)
         self._users_path = folder / USERS_LOCK.format(f"-{application}")
-        # Roles are numbers: 0 for a command, 1 for an unknown program, 2 for a server.
+        # Roles are numbers: 0 for a command, 1 for an unknown program, 2 for a server. A fixed
+        # address adds 3, and so outranks every role.
         self._rank = self.program.role + (len(Role) if is_fixed(config.address) else 0)
         if not self.attaches:
             self._create(folder)
-            _delete_unless_locked(folder / LEFT_LOCK)
+            delete_unless_locked(folder / LEFT_LOCK)
             self._claim_rank()
             self._begin_use()
         self.socket = self.find_socket()
@@ -235,10 +250,10 @@ class SharedDirectory:
         except FileNotFoundError:
             pass
         except OSError as error:
-            raise _cannot_open(path, error) from error
+            raise cannot_open(path, error) from error
 
     def _claim_rank(self) -> None:
-        self._rank_lock = _take_lock(self._folder / RANK_LOCK.format(self._rank), fcntl.LOCK_SH)
+        self._rank_lock = take_lock(self._folder / RANK_LOCK.format(self._rank), fcntl.LOCK_SH)
 
     # --- who runs the member ----------------------------------------------------------------------
 
@@ -262,11 +277,11 @@ class SharedDirectory:
             return False
         self._create(folder)
         if self._member_lock is not None:
-            self._member_lock = _try_exclusive(folder / MEMBER_LOCK) or self._member_lock
+            self._member_lock = try_exclusive(folder / MEMBER_LOCK) or self._member_lock
         if self._workers_lock is not None:
-            self._workers_lock = _take_lock(folder / WORKERS_LOCK, fcntl.LOCK_SH)
+            self._workers_lock = take_lock(folder / WORKERS_LOCK, fcntl.LOCK_SH)
         self._claim_rank()
-        self._users_lock = _take_lock(self._users_path, fcntl.LOCK_SH)
+        self._users_lock = take_lock(self._users_path, fcntl.LOCK_SH)
         return True
 
     async def is_vacant(self) -> bool:
@@ -281,7 +296,7 @@ class SharedDirectory:
     def take(self) -> bool:
         """Try to take ``MEMBER.lock``. Returns whether this process may run the member now."""
         if self._member_lock is None and not self.attaches:
-            self._member_lock = _try_exclusive(self._folder / MEMBER_LOCK)
+            self._member_lock = try_exclusive(self._folder / MEMBER_LOCK)
             if self.must_yield():
                 self.give_back()
         return self._member_lock is not None
@@ -292,7 +307,7 @@ class SharedDirectory:
             return False
         claims = [RANK_LOCK.format(rank) for rank in range(self._rank + 1, 2 * len(Role))]
         # Only the holder of ``MEMBER.lock`` probes these, so no probe is mistaken for a claim.
-        return any(_is_locked(self._folder / claim, fcntl.LOCK_EX) for claim in claims)
+        return any(is_locked(self._folder / claim, fcntl.LOCK_EX) for claim in claims)
 
     def give_back(self) -> None:
         """Let another process run the member."""
@@ -308,7 +323,7 @@ class SharedDirectory:
 
     def is_taken(self) -> bool:
         """Whether any process has ``MEMBER.lock``."""
-        return _is_locked(self._folder / MEMBER_LOCK, fcntl.LOCK_SH)
+        return is_locked(self._folder / MEMBER_LOCK, fcntl.LOCK_SH)
 
     def lock_if_left(self, *, knows: bool = False) -> bool:
         """Hold ``LEFT.lock`` if the member has left the ring, and return whether it has. ``knows``:
@@ -319,7 +334,7 @@ class SharedDirectory:
         while (
             self._left_lock is None and not self.attaches and (knows or owner_of(path) is not None)
         ):
-            self._left_lock = _take_lock(path, fcntl.LOCK_SH)
+            self._left_lock = take_lock(path, fcntl.LOCK_SH)
             if self._left_lock is not None and owner_of(path) is None:
                 self._left_lock.release()  # a starting process has deleted it before the lock
                 self._left_lock = None
@@ -353,8 +368,8 @@ class SharedDirectory:
         if not self._folder.is_dir():
             return True
         self._release_workers_lock()
-        alone = _try_exclusive(self._folder / WORKERS_LOCK)
-        self._workers_lock = alone or _take_lock(self._folder / WORKERS_LOCK, fcntl.LOCK_SH)
+        alone = try_exclusive(self._folder / WORKERS_LOCK)
+        self._workers_lock = alone or take_lock(self._folder / WORKERS_LOCK, fcntl.LOCK_SH)
         return alone is not None
 
     # --- the transitions of ``state`` -------------------------------------------------------------
@@ -364,17 +379,17 @@ class SharedDirectory:
         self.state = UseState.USING
         self._users_lock = None
         for path in self._folder.glob(USERS_LOCK.format("-*")):
-            _delete_unless_locked(path)
+            delete_unless_locked(path)
         # Create ``LAST.lock`` now, so that closing changes no file. If that fails, the close does.
         with suppress(OSError):
-            os.close(_open_lock(self._folder / LAST_LOCK))
+            os.close(open_lock_file(self._folder / LAST_LOCK))
         # Another process may delete the file before it is locked.
         while self._users_lock is None or self._users_lock.is_deleted():
-            self._users_lock = _take_lock(self._users_path, fcntl.LOCK_SH)
+            self._users_lock = take_lock(self._users_path, fcntl.LOCK_SH)
 
     def _suspend_use(self) -> None:
         self.state = UseState.STOPPING
-        _release(self._users_lock)
+        release_all(self._users_lock)
 
     def note_stop(self, *, is_due: bool) -> None:
         """Say whether this process has been told to stop. If so, it stops counting as a user, so
@@ -394,20 +409,20 @@ class SharedDirectory:
         """Stop being a user, and try to hold ``LAST.lock`` during the block. So this process can
         wait for the other users to close, and none of them becomes the last."""
         self._begin_close()
-        self._last_lock = _try_exclusive(self._folder / LAST_LOCK)
-        _release(self._users_lock)
+        self._last_lock = try_exclusive(self._folder / LAST_LOCK)
+        release_all(self._users_lock)
         yield
         if self.state is not UseState.LAST:
-            _release(self._last_lock)
+            release_all(self._last_lock)
             self._last_lock = None
 
     def close_and_claim_last(self) -> bool:
         """Stop being a user, and take ``LAST.lock`` if no other user is left. Returns whether this
         process is the last one. Of several that close at the same time, exactly one is."""
         self._begin_close()
-        _release(self._users_lock)
+        release_all(self._users_lock)
         if not self.attaches and not self.is_used():
-            self._last_lock = self._last_lock or _try_exclusive(self._folder / LAST_LOCK)
+            self._last_lock = self._last_lock or try_exclusive(self._folder / LAST_LOCK)
             self.state = UseState.LAST if self._last_lock else UseState.CLOSING
         return self.state is UseState.LAST
 
@@ -420,7 +435,7 @@ class SharedDirectory:
             paths = set(self._folder.glob(USERS_LOCK.format("*")))
             if by_others:
                 paths.discard(self._users_path)
-            return any(map(_has_users, paths))
+            return any(map(has_shared_locks, paths))
         return False
 
     def is_abandoned(self) -> bool:
@@ -428,23 +443,22 @@ class SharedDirectory:
         and no master lives that would replace its worker."""
         if self.is_open() or self.is_taken() or self.is_used():
             return False
-        applications = (
-            it.stem.partition("-")[2] for it in self._folder.glob(USERS_LOCK.format("-*"))
-        )
+        paths = self._folder.glob(USERS_LOCK.format("-*"))
+        applications = (path.stem.removeprefix("USERS-") for path in paths)
         return not any(map(processes.is_running, applications))
 
     def leave(self) -> None:
         """Release all locks, and delete the data in memory if no other process shares it."""
-        _release(self._rank_lock, self._users_lock, self._last_lock)
+        release_all(self._rank_lock, self._users_lock, self._last_lock)
         self.give_back()
-        _release(self._left_lock)
+        release_all(self._left_lock)
         if self._workers_lock is not None:
             self._release_workers_lock()
             if self._folder.is_dir():
                 self._wipe_if_alone()
 
     def _release_workers_lock(self) -> None:
-        _release(self._workers_lock)
+        release_all(self._workers_lock)
         self._workers_lock = None
 
     def wipe(self) -> None:
@@ -464,15 +478,15 @@ class SharedDirectory:
             text = f"{folder} cannot be created: {error.strerror}{whose(error)}"
             raise StorageError(text) from error
 
-    def _take_workers_lock(self) -> _Lock | None:
+    def _take_workers_lock(self) -> FileLock | None:
         """Show that this process is there. Without others, the data in memory is deleted."""
         if not self.in_memory or self.attaches:
             return None
         self._wipe_if_alone()
-        return _take_lock(self._folder / WORKERS_LOCK, fcntl.LOCK_SH)
+        return take_lock(self._folder / WORKERS_LOCK, fcntl.LOCK_SH)
 
     def _wipe_if_alone(self) -> None:
-        alone = _try_exclusive(self._folder / WORKERS_LOCK)
+        alone = try_exclusive(self._folder / WORKERS_LOCK)
         if alone is not None:
             self.wipe()
             alone.release()
@@ -489,114 +503,3 @@ def _in_memory(config: NodeConfig, folder: Path) -> NodeConfig:
 
 def _digest(text: str) -> str:
     return xxh3_64_hexdigest(text.encode("utf-8", "surrogateescape"))
-
-
-class _Lock:
-    """A lock on an open file. It ends with this object, so that a handle which was never closed
-    does not keep the lock."""
-
-    def __init__(self, descriptor: int) -> None:
-        self._descriptor = descriptor
-        descriptors.add(descriptor)
-
-    def label(self, text: bytes) -> None:
-        """Replace the content of the file, if there is room for it."""
-        with suppress(OSError):
-            if text or os.fstat(self._descriptor).st_size:
-                os.ftruncate(self._descriptor, os.pwrite(self._descriptor, text, 0))
-
-    def is_deleted(self) -> bool:
-        return not os.fstat(self._descriptor).st_nlink
-
-    def is_displaced(self, path: Path) -> bool:
-        """Whether it is held, and the path does not lead to its file any more."""
-        try:
-            held = self._descriptor
-            return held >= 0 and not os.path.samestat(os.fstat(held), path.stat())
-        except OSError as error:
-            return isinstance(error, FileNotFoundError)
-
-    def release(self) -> None:
-        if self._descriptor >= 0:
-            descriptors.discard(self._descriptor)
-            os.close(self._descriptor)
-            self._descriptor = -1
-
-    __del__ = release
-
-
-def _release(*locks: _Lock | None) -> None:
-    for lock in locks:
-        if lock is not None:
-            lock.release()
-
-
-def _try_exclusive(path: Path) -> _Lock | None:
-    """An exclusive lock on this file; None at once if another process has any lock."""
-    return _take_lock(path, fcntl.LOCK_EX | fcntl.LOCK_NB)
-
-
-def _has_users(path: Path) -> bool:
-    """Whether a file has shared locks. An exclusive one is only the probe of another process that
-    runs this function."""
-    if not _is_locked(path, fcntl.LOCK_EX):  # nobody has any lock
-        return False
-    is_probed = _is_locked(path, fcntl.LOCK_SH)
-    # Look again, because the first look may have met a probe that has ended since.
-    return not is_probed and _is_locked(path, fcntl.LOCK_EX)
-
-
-def _take_lock(path: Path, kind: int) -> _Lock | None:
-    """A lock on this file, which is created if necessary. With ``LOCK_NB``, None in place of a
-    wait."""
-    try:
-        return _lock_on(_open_lock(path), kind)
-    except OSError as error:
-        raise _cannot_open(path, error) from error
-
-
-def _open_lock(path: Path) -> int:
-    try:
-        return _open_existing(path, os.O_RDWR)
-    except FileNotFoundError:
-        return open_private(path, os.O_RDWR)
-
-
-def _open_existing(path: Path, access: int) -> int:
-    path.stat()  # On a frozen file system, the open blocks unless the kernel has cached the name.
-    return os.open(path, access | os.O_CLOEXEC)
-
-
-def _delete_unless_locked(path: Path) -> None:
-    """No process can lock the file between the check and the deletion."""
-    with suppress(OSError):
-        if lock := _lock_on(os.open(path, os.O_RDWR | os.O_CLOEXEC), fcntl.LOCK_EX | fcntl.LOCK_NB):
-            try:
-                path.unlink()
-            finally:
-                lock.release()
-
-
-def _is_locked(path: Path, kind: int) -> bool:
-    """Whether this kind of lock would have to wait: ``LOCK_EX`` finds any lock, and ``LOCK_SH``
-    only an exclusive one. The probe holds that lock for a moment, but creates nothing."""
-    try:
-        access = os.O_RDWR if kind == fcntl.LOCK_EX else os.O_RDONLY  # as NFS requires
-        lock = _lock_on(_open_existing(path, access), kind | fcntl.LOCK_NB)
-    except OSError:
-        return False
-    _release(lock)
-    return lock is None
-
-
-def _lock_on(descriptor: int, kind: int) -> _Lock | None:
-    lock = _Lock(descriptor)  # before the call, during which another thread may fork
-    if try_flock(descriptor, kind):
-        return lock
-    lock.release()
-    return None
-
-
-def _cannot_open(path: Path, error: OSError) -> StorageError:
-    kind = DiskFull if error.errno in FULL else StorageError
-    return kind(f"{path} cannot be opened and locked: {error.strerror}{whose(error)}")

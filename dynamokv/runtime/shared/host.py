@@ -7,8 +7,8 @@ server (``Workers``) through which all call it.
 
 When its host is about to stop, the member *hands over* its data to the other members. It is then
 *drained*, which the file ``directory.drained`` tells the next process that runs it. That mark
-expires, so a host that does not stop after all returns to the ring. A member that has left for good
-is marked by a lock file instead (``lock_if_left``).
+expires, so a host that does not stop after all returns to the ring. A member that has left
+permanently is marked by a lock file instead (``lock_if_left``).
 
 Rules:
     - Each process is a worker, also the one that runs the member. So nothing changes for its calls
@@ -64,7 +64,7 @@ class Host:
         self._timeout = timeout
         self.workers: Workers | None = None
         self.failure: DynamoKVError | None = None
-        self._progress = ""
+        self._progress = ""  # the last progress that the starting member has published
         # Hands over on signs of a shutdown. None if the settings need no hand-over.
         self._stop: SharedStop | None = None
         # When a member that has handed over starts again, if its host has not stopped by then.
@@ -73,7 +73,7 @@ class Host:
         self._task: asyncio.Task[None] | None = None
         self._ending: asyncio.Task[None] | None = None
         self._stepping_aside: asyncio.Task[bool] | None = None
-        # While the member is opened or closed.
+        # Held while the member is being opened or closed.
         self._changing = asyncio.Lock()
 
     def wake(self) -> None:

@@ -6,6 +6,9 @@ A *user* is a process that has the shared member open, and is not about to end. 
 server that runs this process. Its ``is_stopping()`` says whether it ends all its workers: True,
 False, or None if that is unknown.
 
+Only the last process of a host may ask for that. If a single worker did when it is replaced, the
+host would copy all its data away and back again.
+
 ``SharedStop`` acts in the process that runs the member, on signs of a shutdown. ``SharedExit`` acts
 in each process, when its handle closes.
 
@@ -73,7 +76,7 @@ class SharedStop(MemberStop):
 
 
 class SharedExit:
-    """Runs before the handle of a process closes that may run the shared member."""
+    """Runs before a handle closes, in each process that may run the shared member."""
 
     def __init__(self, worker: MemberLink, directory: SharedDirectory) -> None:
         self._worker = worker

@@ -50,12 +50,12 @@ def differences(config: NodeConfig, running: dict[str, str]) -> list[str]:
         # Leave out the settings that have their defaults, except for the serializer.
         unset = described(NodeConfig()).items() - {("serializer", "None")}
         ours = dict(ours.items() - unset)
+    differing = sorted(name for name, text in ours.items() if running.get(name, text) != text)
     return [
         "secret is another one"
         if name == "secret"
-        else f"{name} is {running[name]} there and {text} here"
-        for name, text in sorted(ours.items())
-        if running.get(name, text) != text
+        else f"{name} is {running[name]} there and {ours[name]} here"
+        for name in differing
     ]
 
 

@@ -34,7 +34,8 @@ log = get_logger("dynamokv.runtime")
 LAG_SECONDS_MAX: Final = 0.02
 """After a slower answer the worker asks again, so that it can use more of each lease."""
 
-PAUSE_SECONDS: Final = (0.1, 30.0)
+PAUSE_SECONDS_MIN: Final = 0.1
+PAUSE_SECONDS_MAX: Final = 30.0
 """The first and the longest pause between two attempts."""
 
 _FILES: Final = 2
@@ -50,7 +51,7 @@ class TableLink:
         self._loop = loop
         self._path = str(path)
         self._on_table = on_table
-        self._backoff = Backoff(*PAUSE_SECONDS)
+        self._backoff = Backoff(PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX)
         self._connection: socket.socket | None = None
         self._timer: asyncio.TimerHandle | None = None
 
@@ -104,7 +105,7 @@ class TableLink:
             self._on_table(TableReader(memory, stamp, theirs - asked))
             if theirs - asked > LAG_SECONDS_MAX:
                 self._try_later()
-        elif self._backoff.pause < PAUSE_SECONDS[1]:
+        elif self._backoff.pause < PAUSE_SECONDS_MAX:
             # The member may just have been writing its clock for another worker.
             self._try_later()
         else:

@@ -1,8 +1,11 @@
 """The connection of a direct call: a plain Unix socket between a worker and the shared member.
 
+In a *direct call*, a thread of a worker sends its request itself, and waits for the reply. That
+saves the switches to the event loop's thread and to ZeroMQ's, and back.
+
 The member sends ``Identified`` when it accepts a connection. From then on the worker sends one
-request, and the member its reply, in turn. The first two are their ``Features``. Each is a frame
-with one message, preceded by its length (4 bytes, big-endian).
+request, and the member its reply, in turn. In the first such exchange, both name their feature
+level (``Features``). Each message is one frame, preceded by its length (4 bytes, big-endian).
 
 Rules:
     - The socket never blocks, so its system calls keep the GIL.
@@ -50,7 +53,7 @@ _send: Final = gil.c_function("send", "ssize_t", "int", "char_p", "size_t", "int
 _recv: Final = gil.c_function("recv", "ssize_t", "int", "void_p", "size_t", "int")
 _PEEK: Final = int(socket.MSG_PEEK)
 _BYTE: Final = array("b", [0])
-_UNUSED: Final = _BYTE.buffer_info()[0]
+_PEEK_BUFFER_ADDRESS: Final = _BYTE.buffer_info()[0]
 """The address of a buffer for ``_recv`` that nobody reads."""
 
 
@@ -137,7 +140,7 @@ class UnixStream:
         """Whether more has arrived, or the connection has ended."""
         if _recv is None:
             return self.wait(0)
-        count: int = _recv(self.descriptor, _UNUSED, 1, _PEEK)
+        count: int = _recv(self.descriptor, _PEEK_BUFFER_ADDRESS, 1, _PEEK)
         return count >= 0
 
     def _receive_part(self, data: bytes) -> Any:

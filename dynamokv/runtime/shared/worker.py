@@ -46,8 +46,9 @@ from dynamokv.runtime.shutdown import hand_over
 from dynamokv.runtime.startup.client import client_state
 from dynamokv.runtime.startup.member import compare
 from dynamokv.runtime.system import forked
+from dynamokv.runtime.threads.blocking_jobs import in_thread
 from dynamokv.runtime.threads.greenlets import is_patched
-from dynamokv.runtime.threads.thread import ThreadFuture, in_thread
+from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.transport import links
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import NodeId, RateLimit
@@ -77,7 +78,7 @@ REQUEST_BYTES_MAX: Final = 64 * limits.KiB
 """A larger request might not fit into the buffer of a connection at once."""
 
 LOCAL: Final = -1
-"""The ticket of a call that the member in this process has. No call of the core has it."""
+"""The ticket of a call that has gone straight to the member in this process, past the core."""
 
 
 @dataclass(slots=True)
@@ -137,7 +138,8 @@ class WorkerRuntime(DirectRuntime):
         self._table_link = TableLink(loop, path, partial(setattr, self, "table"))
         # Interrupted calls that the core has not heard of yet.
         self._interrupted: set[ThreadFuture] = set()
-        # Calls that the member in this process has, as the arguments of ``_unanswered``.
+        # The calls that have gone straight to the member in this process: each request, and when it
+        # began by the monotonic and by the wall clock.
         self._local: dict[ThreadFuture, tuple[Any, float, int]] = {}
 
     @property
@@ -211,7 +213,7 @@ class WorkerRuntime(DirectRuntime):
         """Whether ``drain`` has something to do, as far as this process knows."""
         return hand_over.is_needed(self.host.member or self, for_good=for_good)
 
-    async def drain(self, *, for_good: bool, is_guess: hand_over.IsGuess = bool) -> bool:
+    async def drain(self, *, for_good: bool, is_guess: hand_over.IsGuess = lambda: False) -> bool:
         """Let the member give its data to the others, in whichever process it runs. Returns whether
         the ring can go on without it. ``for_good``: the member leaves, and does not only step
         aside. ``is_guess`` says whether the application may go on after all; by default, no."""
@@ -231,11 +233,12 @@ class WorkerRuntime(DirectRuntime):
 
     def change_limit(self, limit: RateLimit | None, bucket: str | None, each_client: bool) -> None:
         """Let the member change a rate limit."""
-        change = [str(limit or ""), bucket or "", "each" if each_client else ""]
+        scope = bucket or "", "each" if each_client else ""
+        change = [str(limit or ""), *scope]
         request = m.ManageRequest(
             id=0, version=0, budget_ms=ASK_MS, action=m.Management.LIMIT, members=change
         )
-        self._limits[change[1], change[2]] = request
+        self._limits[scope] = request
         self._send_limit(request)
 
     def _send_limit(self, request: m.ManageRequest) -> None:

@@ -1,12 +1,13 @@
 """The request of ``drain`` to a member that has no local socket: one that is not shared, or is
 still joining.
 
-The request is a file, which the member polls. So it needs no address and no secret, and only those
-can make it who could delete the member's data.
+The command ``drain`` asks a member to give its data to the others before its host stops. The
+request is a file in the data directory, which the member polls. So the command needs no address and
+no secret, and only a user who could delete the member's data can make the request.
 
 Rules:
-    - A request holds while the command has a lock on the file. So one that was killed drains no
-      later member.
+    - A request holds while the command has a lock on the file. So the file of a command that was
+      killed drains no later member.
     - Both sides only append. The command writes ``?``, and the member ``.`` at each poll, as a sign
       of life, and then its result and a line feed.
 """

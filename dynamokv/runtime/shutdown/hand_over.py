@@ -1,6 +1,9 @@
 """Asks for the hand-over of a member whose application ends: it gives its data and its vote to the
 others, so that the ring can go on without it.
 
+There are two kinds. A member either *leaves* the ring permanently, or *steps aside*: it keeps its
+place, and will return with its disk.
+
 The member's own process may ask, or one of its workers. The request has no timeout, because the
 member itself refuses it once the hand-over makes no progress.
 """
@@ -20,6 +23,7 @@ from dynamokv.wire.messages import Management
 log = get_logger("dynamokv.ring")
 
 IsGuess: TypeAlias = Callable[[], bool]
+"""Says whether the end of the application is only a guess."""
 
 
 def is_needed(runtime: Runtime, *, for_good: bool) -> bool:

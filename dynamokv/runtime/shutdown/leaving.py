@@ -1,7 +1,11 @@
 """The stop of a member: it hands over as soon as its host is known to stop, even while it joins.
 
-In a *hand-over*, a member gives its data and its vote to the others. It either leaves the ring *for
-good*, under the setting ``leave_on_exit``, or *steps aside*, and will return with its disk.
+A member that just disappears takes a copy of its data and its vote with it, and a small ring may
+lose its majority. The close of the handle is often too late to prevent that: a server may first
+wait for slow requests, until the platform kills it. So this file also polls for signs of a stop.
+
+In a *hand-over*, a member gives its data and its vote to the others. It either leaves the ring
+permanently, under the setting ``leave_on_exit``, or *steps aside*, and will return with its disk.
 
 Four things start that, and the first one counts:
 
@@ -14,16 +18,18 @@ For all but the first, the ``Program`` (the server that runs this process) says 
 application ends, or only this process.
 
 Rules:
-    - Signals are the application's, and no handler is set or wrapped. One that is handled need not
-      end the process. One that kills it cannot be put off for a hand-over, because the application
-      would run on meanwhile, perhaps without its locks. The member then stops as in a crash.
-      The one exception is a worker of granian that still loads (``servers/granian.py``).
-    - It serves on afterwards, as a client if it has left. If the application still waits for the
-      join, that wait is ended, because a server shuts down only after its start-up.
-    - A newcomer beside others leaves, even without ``leave_on_exit``. Together they may be a
-      majority, which a scale-out that is called off would take away. That holds also if the others
-      have finished their joins meanwhile. A single one keeps its place, and resumes its copy at the
-      next start.
+    - Signals are the application's, and no handler is set or wrapped. A signal that is handled need
+      not end the process. A signal that kills the process cannot be put off for a hand-over,
+      because the application would run on meanwhile, perhaps without its locks. The member then
+      stops as in a crash. The one exception is a worker of granian that still loads
+      (``servers/granian.py``).
+    - After the hand-over the member still serves its application, as a client if it has left. If
+      the application still waits for the join, that wait is ended, because a server shuts down only
+      after its start-up.
+    - A new member that joins together with other new ones leaves, even without ``leave_on_exit``.
+      If a ring grows from two members to five, and the three new hosts are then switched off, the
+      old two would have no majority. That holds also if the others have finished their joins
+      meanwhile. A member that joins alone keeps its place, and resumes its copy at the next start.
     - A member whose host does not stop after all returns to the ring.
 """
 
@@ -113,7 +119,7 @@ class MemberStop:
         self._hand_over_task: asyncio.Task[bool] | None = None  # runs the hand-over itself
         self._has_acted = False  # for the present shutdown of the server
         self._is_closing = False
-        self._has_company = False  # others have joined or left during its first join
+        self._joins_with_others = False  # others have joined or left during its first join
         self._polled_at = monotonic()
         self._shutdown_seen_at = -math.inf  # when the last finished ``_at_shutdown`` began
         self._called_off_file = config.data_dir and config.data_dir.resolve() / CALLED_OFF
@@ -123,7 +129,7 @@ class MemberStop:
         if self._was_called_off:
             # It has left in its last run, so it asks to stay after all, or joins as a new member.
             member.state.change_settings(leave_on_exit=True)
-        member.core.state.topology_listeners.append(self._note_company)
+        member.core.state.topology_listeners.append(self._note_other_joins)
         member.background.every("stop", POLL_SECONDS, self._poll)
         uvicorn.delayers[id(self)] = self  # uvicorn's shutdown then polls ``delays``
 
@@ -248,14 +254,14 @@ class MemberStop:
 
     def _leaves_for_good(self) -> bool:
         """Whether it leaves: under ``leave_on_exit``, or as a newcomer that joins beside others."""
-        return self._for_good or (self._has_company and not self._member.startup.over)
+        return self._for_good or (self._joins_with_others and not self._member.startup.over)
 
-    def _note_company(self, _: frozenset[int]) -> None:
+    def _note_other_joins(self, _: frozenset[int]) -> None:
         """Remember that others have joined or left during this member's first join."""
         member = self._member
         record = member.state.ring.topology
         if record is not None and self._was_new and not member.startup.over:
-            self._has_company |= is_joining_beside_others(record, member.node_id)
+            self._joins_with_others |= is_joining_beside_others(record, member.node_id)
 
     def _is_handing_over(self) -> bool:
         """Whether a hand-over is under way, at the request of this process or of another."""
@@ -287,7 +293,7 @@ class MemberStop:
                 self.returns_at = monotonic() + GRACE_PERIODS * self._config.grace_period
 
     def _call_off_join(self) -> None:
-        """Leave for good without ``leave_on_exit``, and note that for the next start."""
+        """Leave permanently without ``leave_on_exit``, and note that for the next start."""
         self._for_good = True
         self._was_called_off = False
         if self._called_off_file is not None:

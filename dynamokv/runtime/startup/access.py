@@ -19,7 +19,8 @@ log = get_logger("dynamokv.runtime")
 
 def admitted_users(config: NodeConfig) -> set[int] | None:
     """The only users who may connect; None if the user does not matter, or cannot be known.
-    In that case the member has the secret of its user (``runtime/process/user_secret.py``)."""
+    If it cannot be known, the member has the secret of its user
+    (``runtime/process/user_secret.py``)."""
     if not is_private(config) or not are_users_known():
         return None
     owner = owner_of(config.data_dir) if config.data_dir else None

@@ -46,7 +46,7 @@ def refuse_second_store(config: NodeConfig) -> None:
     if server.role is not Role.SERVER:
         return
     server.observe()
-    # All processes of mod_wsgi are children of Apache, which is no master that is observed.
+    # ``observe`` finds no master for mod_wsgi, but all its processes are children of Apache.
     master = os.getppid() if server.name == "mod_wsgi" else server.shared_process_id()
     if master is None:
         return
@@ -57,7 +57,8 @@ def refuse_second_store(config: NodeConfig) -> None:
     except (OSError, ConfigError):
         return  # the member itself needs no file
     try:
-        # The workers of one master compete for one byte. A process may lock it again.
+        # Lock the one byte whose offset is the master's process id. So only workers of the same
+        # master conflict. A process that holds the lock may take it again.
         fcntl.lockf(_locks[0], fcntl.LOCK_EX | fcntl.LOCK_NB, 1, master)
     except (BlockingIOError, PermissionError):
         raise ConfigError(

@@ -4,12 +4,13 @@ A new address needs a majority of the voters, so a ring whose members all took n
 start one member at a time.
 
 Rules:
-    - A copy of the directory takes a new port. At that of a stopped original, the ring would take
-      it for the member. So a stamp names the directory in which the member last served at its
-      recorded address, by inode and by path. A directory that matches neither is a copy.
+    - A copy of the directory takes a new port. At the port of a stopped original, the ring would
+      mistake the copy for that member. So a stamp names the directory in which the member last
+      served at its recorded address, by inode and by path. A directory that matches neither is a
+      copy.
     - A directory without a stamp counts as the original, unless it holds a store that was set
       aside.
-    - An only member records a new address by itself, and takes any port.
+    - The only member of a ring records a new address by itself, and takes any port.
 """
 
 from __future__ import annotations
@@ -31,11 +32,14 @@ def address_to_try(bind: str, directory: Path | None, known: Sequence[str]) -> s
     """The address to try before ``bind``; empty if there is none. ``known``: the addresses in the
     stored record, this member's first."""
     # Not with a fixed port, for the only member of a ring, or for one that is no member any more.
-    if split_address(bind)[1] or directory is None or len(known) < 2 or not known[0]:
+    _, fixed_port = split_address(bind)
+    if fixed_port or directory is None or len(known) < 2 or not known[0]:
         return ""
     if not is_original(directory):
         return ""
-    return f"{bind.rpartition(':')[0]}:{split_address(known[0])[1]}"
+    host, _, _ = bind.rpartition(":")
+    _, former_port = split_address(known[0])
+    return f"{host}:{former_port}"
 
 
 def stamp(directory: Path) -> None:
@@ -54,7 +58,7 @@ def _identity(directory: Path) -> tuple[bytes, bytes]:
 
 
 def is_original(directory: Path) -> bool:
-    """Whether the member has last served from this directory, and not from one that it copies."""
+    """Whether the member has last served from this directory, which is then no copy."""
     # The stamp is not synced, so a power cut may leave it empty.
     with suppress(OSError):
         if text := (directory / STAMP).read_bytes():

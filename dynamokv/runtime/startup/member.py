@@ -75,7 +75,7 @@ from dynamokv.runtime.system import forked
 from dynamokv.runtime.system.clocks import SystemRng
 from dynamokv.runtime.system.directory_guard import DirectoryGuard
 from dynamokv.runtime.system.member_clock import MemberClock
-from dynamokv.runtime.threads.thread import in_thread
+from dynamokv.runtime.threads.blocking_jobs import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import Durability
@@ -99,13 +99,16 @@ async def open_node(
     make_stop: Callable[[MemberRuntime], MemberStop | None] | None = None,
     start: Callable[[MemberRuntime, float], Awaitable[None]] = MemberRuntime.start,
 ) -> MemberRuntime:
-    """A member that is ready to serve. If anything fails, nothing is left open. ``in_memory``: its
-    directory is lost with the host. ``follows_kill``: workers may still read the table of its
-    earlier run. ``make_stop``, ``start``: a shared member stops and starts in its own way.
+    """A member that is ready to serve. If anything fails, nothing is left open.
 
     Under ``remove_after`` or ``leave_on_exit``, a member that finds that it has lost its place sets
     its data aside, and joins as a new one. So does one that meets another copy of its directory or
-    of its ring, and has to give way to that.
+    of its ring, and has to give way to that copy.
+
+    Args:
+        in_memory: its directory is lost with the host.
+        follows_kill: its earlier run was killed, so workers may still read that run's read table.
+        make_stop, start: for a shared member, which stops and starts in its own way.
 
     Raises:
         JoinError: no ring, another ring, or a refusal.
@@ -253,7 +256,7 @@ async def _open_store(config: NodeConfig, *, in_memory: bool) -> StorageEngine:
     return await in_thread(
         "dynamokv-open",
         lambda: open_engine(config, in_memory=in_memory),
-        lambda it: it.close(),
+        lambda engine: engine.close(),
         cleanup_seconds=limits.CLOSE_SECONDS_MAX / 2,
     )
 

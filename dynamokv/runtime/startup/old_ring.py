@@ -1,9 +1,10 @@
 """Refusal of a start beside a running ring that is too old for this release.
 
-A stored ring record below ``BASE_LEVEL`` is lifted when it is read. That is safe only if the whole
-ring was stopped: members that still run with the old record would misread what this one stores. So
-a member with such a record first asks the others, as a client, which refuses a ring that is too
-old. It starts if none answers, or if one has a record of ``BASE_LEVEL`` or above.
+Each ring record has a feature level, and this release needs at least ``BASE_LEVEL``. A stored
+record with a lower level is *lifted* when it is read: it is converted to that level. That is safe
+only if the whole ring was stopped: members that still run with the old record would misread what
+this one stores. So a member with such a record first asks the others, as a client, which refuses a
+ring that is too old. It starts if none answers, or if one has a record of ``BASE_LEVEL`` or above.
 
 The operator must be able to run the old release on the directory again. So the default engine's
 store is only peeked at, before it is opened. Any other engine has to be opened to read it, but gets
@@ -27,7 +28,7 @@ from dynamokv.ring.record import addresses_of
 from dynamokv.ring.record_codec import needs_lift
 from dynamokv.runtime.startup.boot import Remembered
 from dynamokv.runtime.startup.client import open_client
-from dynamokv.runtime.threads.thread import in_thread
+from dynamokv.runtime.threads.blocking_jobs import in_thread
 from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm.peek import ClosedStore
 from dynamokv.wire import codec

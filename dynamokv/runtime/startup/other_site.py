@@ -1,7 +1,8 @@
-"""Refusal of a second site: a process whose own address is served from another data directory.
+"""Refuses a second deployment (*site*) of an application that has the settings of the first.
 
 A staging site with a copy of production's URL would otherwise use production's keys, and replace
-the member of its host as soon as that stops.
+the member of its host as soon as that member stops. Such a process is recognised by its own
+address: a member already serves there, from another data directory.
 
 Rules:
     - The evidence is a member at that address with the same secret and cluster name. Any other
@@ -11,8 +12,8 @@ Rules:
     - The refusal is noted in the directory, and holds for that cluster and address. Once the
       member has stopped, nothing else tells this process from its replacement.
     - A directory that has had a place in the ring is not refused: the other one may be the
-      intruder. Nor is a process with ``replace``.
-    - A command is refused too, before it becomes a client of the seeds. ``status`` is not.
+      intruder. A process with the setting ``replace`` is not refused either.
+    - A command is refused too, before it becomes a client of the seeds. Only ``status`` is allowed.
 """
 
 from __future__ import annotations
@@ -80,8 +81,9 @@ async def check_member(
 
 
 async def check_command(config: NodeConfig, is_taken: Callable[[], bool], timeout: float) -> str:
-    """The same for a process that does not run the member. ``is_taken``: whether another does.
-    Returns the address of this host's member, if that is known."""
+    """Raise ``AddressInUse`` if a process that does not run the member belongs to a second site.
+    ``is_taken``: whether another process runs this directory's member. Returns the address of this
+    host's member, if that is known."""
     if (directory := config.data_dir) is None or config.replace:
         return ""
     names = host_names.HostNames(asyncio.get_running_loop(), host_names.look_up)
@@ -125,11 +127,13 @@ async def _is_served(config: NodeConfig, own: OwnAddress) -> bool:
     # The ring's rule for two processes at one address decides whether this one has to ``STOP``.
     # This process has no id yet, so the path of a directory stands for its member.
     me = newcomer(config.cluster, config.partitions, config.n, repr(mine).encode(), address, run=0)
-    return meet(me, me._replace(member=repr(theirs).encode(), run=1)) is STOP
+    other = me._replace(member=repr(theirs).encode(), run=1)
+    return meet(me, other) is STOP
 
 
 async def _status_at(client: Runtime, address: str) -> Status:
-    """A client asks the members in turn. If the ring has none at this address, any will do."""
+    """The status of the member at this address, or of any if the ring has none there. A client asks
+    the members in turn, so the request is repeated until that member answers."""
     is_listed = address in addresses_of(client.state.ring.topology).values()
     async with asyncio.timeout(STATUS_SECONDS):
         while True:

@@ -110,12 +110,13 @@ def choose(
     ports = {port} if port else {split_address(seed)[1] for seed in resolved}
     # It is no seed. If some seed does not resolve, it takes the address that it had, unless that
     # has another port: it then ran without these seeds, where they cannot reach it.
-    numbers = [it for it in known if it and literal(split_address(it)[0])]  # no host names
-    had = [it for it in numbers if it == known[0] and split_address(it)[1] in ports]
-    if had and not all(resolved.values()) and _is_own(had[0]):
-        return OwnAddress(had[0])
+    numeric = [address for address in known if address and literal(split_address(address)[0])]
+    former = known[0] if known else ""
+    is_former_usable = former in numeric and split_address(former)[1] in ports
+    if is_former_usable and not all(resolved.values()) and _is_own(former):
+        return OwnAddress(former)
     # Otherwise, the address from which it reaches the seeds, or else the members that it knows.
-    remote = remote or [address for address in numbers if not _is_loopback(address)]
+    remote = remote or [address for address in numeric if not _is_loopback(address)]
     port = ports.pop() if len(ports) == 1 else DEFAULT_PORT
     return _only(_sources(remote, port), "lead to the seeds")
 

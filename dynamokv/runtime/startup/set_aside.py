@@ -1,9 +1,12 @@
 """Setting data aside: a member that has lost its place empties its data directory, so that it can
 join again as a new member. The old store is kept in the folder ``removed``, for an operator.
 
+The old rows must not return to the ring: keys that were deleted meanwhile would come back. But to
+delete the store could lose data, so it is only moved.
+
 Rules:
-    - A store may have the only copies of acknowledged writes. So it gets the file ``KEEP``, and a
-      later store does not replace it: it moves on to ``removed.1``.
+    - A store may have the only copies of acknowledged writes. So it gets the file ``KEEP``, and is
+      never deleted. When a later store is set aside, the earlier one moves on to ``removed.1``.
     - The exception is a member that has handed all its partitions over (``HANDED_OVER``). Only the
       latest such store stays, so that a host which leaves at every shutdown does not fill its disk.
     - The files move to ``removed.tmp`` first. While that folder exists, the store is not opened:
@@ -159,7 +162,8 @@ def _finish(files: RealFiles, directory: Path, config: NodeConfig) -> None:
 
 def _vacate(files: RealFiles, path: Path) -> None:
     """Free this path: delete a store that was handed over, and rename anything else."""
-    # An old folder may lack ``KEEP`` although it has only copies, so its absence proves nothing.
+    # An old folder may lack ``KEEP`` although it holds the only copies of some writes. So only
+    # ``HANDED_OVER`` allows the deletion.
     is_spare = (path / HANDED_OVER).exists() and not path.is_symlink()
     if is_spare and all(map(_is_known, files.list_dir(path))):
         import shutil  # few members need it

@@ -47,8 +47,8 @@ class _BlockedTimer:
             usage = resource.getrusage(thread)
             switches = usage.ru_nvcsw + usage.ru_nivcsw
             preemptions = usage.ru_nivcsw
-        preempted = (preemptions - self._preemptions) / max(1, switches - self._switches)
-        self._seconds += (off_cpu - self._off_cpu) * (1 - min(1, max(0, preempted)))
+        preempted_share = (preemptions - self._preemptions) / max(1, switches - self._switches)
+        self._seconds += (off_cpu - self._off_cpu) * (1 - min(1, max(0, preempted_share)))
         self._off_cpu = off_cpu
         self._switches = switches
         self._preemptions = preemptions

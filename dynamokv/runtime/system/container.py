@@ -37,6 +37,7 @@ def memory_limit() -> int | None:
     """The limit in bytes; None if there is none."""
     found: list[int] = []
     for line in _text(PROC / "cgroup").splitlines():
+        # A line is "id:controllers:group". In version 2, it names no controllers.
         controllers, _, group = line.partition(":")[2].partition(":")
         if not controllers:
             found += _limits(group, "cgroup2", "memory.max")
@@ -44,7 +45,7 @@ def memory_limit() -> int | None:
             found += _limits(group, "cgroup", "memory.limit_in_bytes")
             # This also has the limits of the groups above, which a container cannot see.
             found += _limits(group, "cgroup", "memory.stat", "hierarchical_memory_limit ")
-    return min((it for it in found if 0 < it < UNLIMITED_BYTES), default=None)
+    return min((limit for limit in found if 0 < limit < UNLIMITED_BYTES), default=None)
 
 
 def is_in_memory(directory: Path) -> bool:
@@ -70,11 +71,14 @@ def _limits(group: str, kind: str, file: str, label: str = "") -> Iterator[int]:
 
 def _mounts() -> Iterator[_Mount]:
     for line in _text(PROC / "mountinfo").splitlines():
-        before, after = (part.split(" ") for part in line.partition(" - ")[::2])
-        if len(before) > 4 and len(after) > 2:
-            yield _Mount(
-                _unescaped(before[3]), _unescaped(before[4]), after[0], after[2].split(",")
-            )
+        # id, parent, device, root, mount point, ... - kind, source, options
+        of_mount, _, of_file_system = line.partition(" - ")
+        try:
+            _, _, _, root, point, *_ = of_mount.split(" ")
+            kind, _, options, *_ = of_file_system.split(" ")
+        except ValueError:  # too few fields
+            continue
+        yield _Mount(_unescaped(root), _unescaped(point), kind, options.split(","))
 
 
 def _unescaped(path: str) -> str:

@@ -87,8 +87,8 @@ def _stores() -> set[str]:
 
 def _locks() -> set[int]:
     """The locks of shared members."""
-    directory = sys.modules.get("dynamokv.runtime.shared.directory")  # as above
-    return getattr(directory, "descriptors", None) or set()
+    locks = sys.modules.get("dynamokv.runtime.shared.file_locks")  # as above
+    return getattr(locks, "descriptors", None) or set()
 
 
 def _is_of_a_transport(

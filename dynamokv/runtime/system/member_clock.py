@@ -6,8 +6,8 @@ versions, clock ceilings, collection horizons and ballots. The core never sees s
 
 Rules:
     - A time is impossible if a timestamp cannot hold it.
-    - So is a jump of over a year ahead, if the ring has members in other processes. They would
-      refuse this member's writes until that date. Members of one process jump together.
+    - A jump of over a year ahead is impossible too, if the ring has members in other processes.
+      They would refuse this member's writes until that date. Members of one process jump together.
     - During a holdover, writes of applications are refused, because their expiry times would not
       match the caller's clock.
 """
@@ -56,7 +56,7 @@ class MemberClock(SystemClock):
         weak = ref(state)  # so that the core can be collected
         hybrid = state.hybrid
         self._of_process[state.node_id] = self
-        self._members = lambda: it.ring.member_ids if (it := weak()) else ()
+        self._members = lambda: alive.ring.member_ids if (alive := weak()) else ()
         ceiling_ms = wall_ms_of(hybrid.ceiling)  # no time of an earlier run is later
         if ceiling_ms > self._highest_ms + hybrid.drift_max_ms:
             self._resumed_ms = ceiling_ms
@@ -81,10 +81,11 @@ class MemberClock(SystemClock):
     def _accept(self, now_ms: int) -> str:
         """Accept a reading if it is possible, and return an empty text. Otherwise return why
         not."""
-        has_jumped = UNSET_BEFORE_MS < self._highest_ms < now_ms - YEAR_MS
+        was_set = self._highest_ms > UNSET_BEFORE_MS
+        has_jumped = was_set and now_ms - self._highest_ms > YEAR_MS
         if not 0 <= now_ms <= WALL_MS_MAX:
             why = "timestamps reach from 1970 to 2500: set the clock"
-        elif has_jumped and not all(it in self._of_process for it in self._members()):
+        elif has_jumped and not all(member in self._of_process for member in self._members()):
             why = "has jumped there: set the clock back, or restart the member if it is right"
         else:
             # The last accepted reading, and its monotonic time. A holdover continues from them.
@@ -99,4 +100,4 @@ class MemberClock(SystemClock):
         """The latest time that this process has shown to a member of the ring, or that the
         member's store has from an earlier run."""
         clocks = self, *filter(None, map(self._of_process.get, self._members()))
-        return max(max(it._highest_ms, it._resumed_ms) for it in clocks)
+        return max(max(clock._highest_ms, clock._resumed_ms) for clock in clocks)

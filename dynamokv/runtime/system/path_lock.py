@@ -4,7 +4,7 @@ goes, so a second member could start at the same path while the first still serv
 Rules:
     - A path is one byte of a file in the user's private folder, so locks leave no files behind. The
       kernel releases it however the process ends (an open file description lock of Linux).
-    - The same path in another mount namespace is another one: containers may share ``/dev/shm``.
+    - The same path in another mount namespace gets another lock: containers may share ``/dev/shm``.
     - Where this lock cannot be had, the member starts with the lock of its directory alone.
 """
 
@@ -66,7 +66,8 @@ def is_path_locked(directory: Path) -> bool:
     """Whether a member is known to run that has opened this real path."""
     with suppress(OSError, ConfigError), os.fdopen(_open(directory), "rb", 0) as file:
         found = fcntl.fcntl(file, _F_OFD_GETLK, _byte_of(directory))
-        return bool(_FLOCK.unpack(found)[0] != fcntl.F_UNLCK)
+        lock_type, *_ = _FLOCK.unpack(found)
+        return bool(lock_type != fcntl.F_UNLCK)
     return False
 
 

@@ -247,7 +247,7 @@ if sys.platform == "linux" and KEEPS_GIL:
                 if self.job is not None:
                     turn.release()  # from here on, another thread may stand in
                     then = self.job()
-                    if not turn.acquire(False):  # one does
+                    if not turn.acquire(blocking=False):  # another thread stands in
                         self._take_turn_back()
                     self.job = None
                     then._run()

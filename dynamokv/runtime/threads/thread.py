@@ -1,4 +1,8 @@
-"""Threads: the event loop of the blocking API, calls from other threads into it, and blocking jobs.
+"""The thread that runs the event loop of the blocking API, and calls from other threads into it.
+
+A member has to answer its peers while the application computes or sleeps, so its loop runs on a
+``LoopThread``. A thread of the application posts a callback there, and waits for a
+``ThreadFuture``.
 
 Rules:
     - A calling thread takes no shared lock. A signal handler, a ``__del__`` method or a resolver
@@ -12,9 +16,6 @@ Rules:
       it is not taken for a failure of the guarded code.
     - The loop is made on its own thread, where no signal handler runs. Ctrl-C in asyncio's
       constructor leaves half a loop behind, which cannot be closed.
-    - A blocking job gets a daemon thread of its own, never one of asyncio's pool. The pool refuses
-      work once the interpreter shuts down, which is when a member that was left open closes. And
-      ``asyncio.run`` of the application would wait for the pool as long as a disk is stuck.
 """
 
 from __future__ import annotations
@@ -300,73 +301,3 @@ def _call(
         future.set_exception(error)
     else:
         future.set_result(result)
-
-
-async def in_thread(
-    name: str,
-    job: Callable[[], T],
-    abandoned: Callable[[T], None] = lambda _: None,
-    *,
-    cleanup_seconds: float = 0.0,
-) -> T:
-    """Run a blocking job in a thread of its own, and wait for its result.
-
-    If this call is cancelled, the job continues, and ``abandoned`` gets its result. The
-    cancellation waits for that, for up to ``cleanup_seconds`` seconds.
-    """
-    loop = asyncio.get_running_loop()
-    done: asyncio.Future[T] = loop.create_future()
-    abandoned_done = asyncio.Event()
-
-    def clean_up(result: T) -> None:
-        try:
-            abandoned(result)
-        finally:
-            with contextlib.suppress(RuntimeError):  # the loop is closed by now
-                loop.call_soon_threadsafe(abandoned_done.set)
-
-    def settle(result: T | None, error: BaseException | None) -> None:
-        if done.done():
-            if error is None:
-                _start("dynamokv-abandoned", lambda: clean_up(result))  # type: ignore[arg-type]
-            else:
-                abandoned_done.set()
-        elif error is not None:
-            done.set_exception(error)
-        else:
-            done.set_result(result)  # type: ignore[arg-type]
-
-    def work() -> None:
-        result: T | None = None
-        error: BaseException | None = None
-        try:
-            result = job()
-        except BaseException as raised:  # the waiting caller gets it
-            error = raised
-        try:
-            loop.call_soon_threadsafe(settle, result, error)
-        except RuntimeError:  # the loop is closed, and the waiting caller with it
-            if error is None:
-                abandoned(result)  # type: ignore[arg-type]
-
-    _start(name, work)
-    try:
-        return await done
-    except asyncio.CancelledError:
-        if done.done() and not done.cancelled() and done.exception() is None:
-            # The result arrived at the moment of the cancellation.
-            _start("dynamokv-abandoned", lambda: clean_up(done.result()))
-        if cleanup_seconds:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(cleanup_seconds):
-                    await abandoned_done.wait()
-        raise
-
-
-def _start(name: str, job: Callable[[], None]) -> None:
-    try:
-        OwnThread(name, job).start()
-    except RuntimeError:
-        # From Python 3.12 on, an interpreter that shuts down starts no more threads.
-        with contextlib.suppress(Exception):
-            job()

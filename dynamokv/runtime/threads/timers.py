@@ -66,7 +66,7 @@ log = get_logger("dynamokv.runtime")
 LAG_PROBE_SECONDS = 0.5
 
 LAG_PROBES_KEPT = 120
-"""Those of a minute. A scrape that saw only the last probe would miss most short blocks."""
+"""The probes of one minute. A scrape that saw only the last probe would miss most short blocks."""
 
 
 class Background:
@@ -86,7 +86,7 @@ class Background:
         self._failing: set[str] = set()
         self._exact: set[str] = set()
         self._timers: dict[str, asyncio.TimerHandle] = {}
-        self._due = 0.0  # of the job that runs
+        self._due = 0.0  # when the job that is running was due
 
     def every(
         self, name: str, seconds: float, job: Callable[[], None], *, exact: bool = False

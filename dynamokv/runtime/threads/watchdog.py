@@ -47,7 +47,7 @@ class Watchdog:
         self._idle_seconds = now  # last, so that the other thread sees the gap or the flag
 
     def was_frozen(self) -> bool:
-        """Whether that has happened since the last call."""
+        """Whether the process has been frozen since the last call."""
         self.beat()
         if not self._has_frozen:
             return False
@@ -62,6 +62,7 @@ class Watchdog:
 
 
 def _idle_seconds() -> float:
+    """A clock that runs only while this process uses no CPU."""
     return real_time.monotonic() - process_time()
 
 

@@ -1,8 +1,12 @@
 """The line in which a member's messages wait: for the disk, for memory, or for room in the store.
 
-Each of those is a ``WaitCondition``, which only says whether a message may go. The line owns order,
-timeouts and cancellation. To the core, a message has only spent longer in the network. This module
-does no I/O, so the simulator runs it too.
+The core handles one message at a time, and must not block. But a message cannot just be put aside
+until later either. If ``put(k, 1)`` waits for room in the store and ``put(k, 2)`` does not, the key
+ends up with 1. So all waiting messages are in one line, which keeps their order.
+
+Each reason to wait is a ``WaitCondition``, which only says whether a message may go. The line owns
+order, timeouts and cancellation. To the core, a message has only spent longer in the network. This
+module does no I/O, so the simulator runs it too.
 
 A message enters in one of three ways:
 
@@ -11,18 +15,19 @@ A message enters in one of three ways:
 - ``on_miss``: its step has met a cold row.
 - ``_on_defer``: the core has returned a ``Defer`` effect, for lack of memory or room.
 
-Whenever a wait may be over, its message becomes a *candidate*. ``_deliver_due`` gives those to the
-core whose turn it is, the oldest first.
+Whenever a wait may be over, its message becomes a *candidate*. ``_deliver_due`` passes each
+candidate whose turn it is to the core, the oldest first.
 
 Rules:
     - The puts and deletes of one key reach the core in their order of arrival. Each keeps its place
       until the core has taken it, whatever it waits for meanwhile. Atomic writes need no place,
       because their caller sends one at a time.
     - A message that waits for the disk also holds up all others for its rows, except that a read of
-      cached rows overtakes other reads. So does one that it holds up, unless that is a later put.
-    - A barrier, whose answer shows that all earlier writes are durable, stays behind these. Lease
-      grants, tombstone rounds and high-water marks stay behind those of their sender that wait for
-      the disk.
+      cached rows overtakes other reads. A message that is held up in this way holds up the others
+      for its own rows in turn, unless it is a later put.
+    - A *barrier* is a write whose answer shows that all earlier writes are durable, so it stays
+      behind all of them. Lease grants, tombstone rounds and high-water marks refer only to their
+      own sender's writes. They stay behind that sender's writes that wait for the disk.
     - Waiting counts towards a request's timeout, and is bounded in bytes. A request that is refused
       or cancelled here has had no effect.
 """
@@ -34,7 +39,7 @@ from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from heapq import heappop, heappush
-from itertools import count, takewhile
+from itertools import count
 from math import inf
 from typing import Any, Final, Protocol
 
@@ -51,9 +56,10 @@ from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.schema import Trait, code_if_applied, having, is_repeated_write
 
 FOR_DISK_BYTES_MAX: Final = 16 * MiB
+"""The memory of all messages that wait for the disk. The other messages of peers may take
+``in_flight_bytes_max``."""
 ENTRY_BYTES: Final = 512
-"""Memory of the messages that wait for the disk, and what each message and key adds to its size.
-The other messages of peers may take ``in_flight_bytes_max``."""
+"""The memory that the line needs for each message, and for each of its keys."""
 
 WAITING_SHARE: Final = 0.8
 """The share of its timeout for which a message may wait. A write that began later might time out,
@@ -83,12 +89,14 @@ class WaitingMessage:
     """A message in the line.
 
     Attributes:
-        number: of its arrival.
+        number: its position in the order of arrival.
         peer, ticket: its sender. That is ``LOCAL`` for a call of this process, which has a ticket.
         event: makes the event that repeats it; ``None`` if the rate limits have yet to see it.
-        keys: its rows. ``names``: its keys, if it is a put or a delete.
+        keys: the keys of the rows that it reads or writes.
+        names: the application's keys, if it is a put or a delete.
+        writes: later messages about its rows have to stay behind it.
         waits: all conditions for which it has waited. It still waits for the last one.
-        resources: what that one is short of, if the core has deferred the message.
+        resources: what the last condition is short of, if the core has deferred the message.
         missed: the cold rows at which its attempts have ended.
         is_cold: it waits for the disk, or behind a message that does.
     """
@@ -128,7 +136,7 @@ class ColdRows(Protocol):
 
 
 class _Queues(dict[Hashable, OrderedDict[int, None]]):
-    """For each key, the numbers of those who wait for it."""
+    """For each key, the numbers of the messages that wait for it, in their order."""
 
     def join(self, number: int, keys: Sequence[Hashable]) -> None:
         for key in keys:
@@ -138,7 +146,7 @@ class _Queues(dict[Hashable, OrderedDict[int, None]]):
         return all(next(iter(self[key])) == number for key in keys)
 
     def leave(self, number: int, keys: Sequence[Hashable]) -> list[int]:
-        """Returns those who are first now."""
+        """Returns the numbers that are first in these queues now."""
         for key in keys:
             del self[key][number]
             if not self[key]:
@@ -262,10 +270,13 @@ class WaitingLine:
 
     def _is_behind(self, peer: bytes, message: Any) -> bool:
         """Whether it is held up by a message that waits for the disk, or as a barrier."""
-        if not (writes := needs.writes(message)) and not self._cold_writes:
+        writes = needs.orders_like_write(message)
+        if not writes and not self._cold_writes:
             return False
         keys = needs.keys_of(self._state, message)
-        if not (self._cold if writes else self._cold_writes).keys().isdisjoint(keys):
+        # A write stays behind all messages for its rows, and a read only behind writes.
+        ahead = self._cold if writes else self._cold_writes
+        if not ahead.keys().isdisjoint(keys):
             return True
         is_barrier = writes and needs.is_barrier(message, keys)
         return is_barrier and self._follows_write(inf, peer, message)
@@ -274,8 +285,13 @@ class WaitingLine:
         """Whether an earlier write waits, which this barrier may not overtake."""
         # ``ABOUT_WRITES``, such as lease grants, refer only to the writes of their own sender.
         of_anyone = type(barrier) not in needs.ABOUT_WRITES
-        earlier = takewhile(lambda it: it.number < number, self.waiters.values())
-        return any(it.writes and (of_anyone or (it.is_cold and it.peer == peer)) for it in earlier)
+        for earlier in self.waiters.values():
+            if earlier.number >= number:
+                break
+            is_cold_of_sender = earlier.is_cold and earlier.peer == peer
+            if earlier.writes and (of_anyone or is_cold_of_sender):
+                return True
+        return False
 
     def _on_miss(
         self, peer: bytes, ticket: int, message: Any, event: Again | None, miss: WouldBlock
@@ -314,7 +330,7 @@ class WaitingLine:
             event,
             keys,
             names=[*dict.fromkeys(needs.names_written(message))],
-            writes=needs.writes(message),
+            writes=needs.orders_like_write(message),
             size_bytes=message_bytes(message) + (1 + len(keys)) * ENTRY_BYTES,
             since=self._state.clock.monotonic(),
             budget_ms=getattr(message, "budget_ms", 0) or inf,
@@ -397,7 +413,7 @@ class WaitingLine:
             self._remove(waiter)
             self._refuse(waiter, why)
             return
-        if defer := next((it for it in effects if type(it) is e.Defer), None):
+        if defer := next((effect for effect in effects if type(effect) is e.Defer), None):
             effects.remove(defer)
             self._begin_deferral(waiter, defer)
         else:
@@ -475,7 +491,7 @@ class WaitingLine:
     def _poll(self) -> None:
         """Ask the first deferred message of each resource whether it may go."""
         self._timers.remove(self._poll)
-        self._consider(*[next(iter(it)) for it in self._deferred.values()])
+        self._consider(*[next(iter(queue)) for queue in self._deferred.values()])
         self._deliver_due()
         if self._deferred:
             self._soon(POLL_SECONDS, self._poll)

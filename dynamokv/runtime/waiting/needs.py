@@ -43,11 +43,14 @@ ORDERED: Final = _WITH_KEYS | ABOUT_KEYS | ABOUT_WRITES
 """The messages that may have to stay behind others."""
 
 
-def writes(message: Any) -> bool:
+def orders_like_write(message: Any) -> bool:
     """Whether later messages about its keys have to stay behind this one, even reads."""
-    if (kind := type(message)) in (m.AtomicRequest, m.AtomicBatch):
+    kind = type(message)
+    if kind in (m.AtomicRequest, m.AtomicBatch):
         return is_write(message)
-    return kind is m.Fetched or (kind in ORDERED and kind not in _READS)
+    if kind is m.Fetched:  # It answers a read, but anti-entropy stores the records in it.
+        return True
+    return kind in ORDERED and kind not in _READS
 
 
 def names_written(message: Any) -> Sequence[bytes]:
@@ -68,7 +71,8 @@ def core_uses_store(state: NodeState) -> bool:
 
 
 def keys_of(state: NodeState, message: Any, *, owned: bool = False) -> Sequence[bytes]:
-    """The row keys that a message names. ``owned``: without those of names that it forwards."""
+    """The row keys that a message names. ``owned``: leave out the keys that this member does not
+    own, and so forwards."""
     kind = type(message)
     ring = state.ring
     if kind in _BY_KEYS or kind in ABOUT_KEYS:

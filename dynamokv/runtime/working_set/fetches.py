@@ -18,7 +18,8 @@ Soon: TypeAlias = Callable[[Callable[[], None]], object]
 """Runs its argument on the event loop, between two steps, after all that it was given before."""
 
 FETCHES_MAX: Final = 4096
-"""With so many under way, as on a disk that hangs, a miss starts none. Its reader asks again."""
+"""The most fetches under way, as on a disk that hangs. Beyond it a miss starts no fetch, and its
+reader asks again later."""
 
 
 class DiskFetch:

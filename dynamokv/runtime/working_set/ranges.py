@@ -1,11 +1,14 @@
 """Read-ahead for scans: where a scan misses, a thread reads the next rows of its range.
 
-A miss ends the scan with ``WouldBlock``. Its task later begins another one at the same key, which
-finds the fetched rows. These follow all writes since their fetch began, so they equal the store.
+A scan on the event loop must not wait for the disk, and to fetch each missing row alone would take
+one thread switch for each row. So a fetch reads up to ``SCAN_ROWS`` rows at once.
 
-A scan *misses* at a row that is only on the disk. It yields whole records (the kind ``values``), or
-only their versions (``heads``). A *walk* yields heads in either direction, and also deleted keys,
-with ``None`` as their row.
+A scan *misses* at a row that is only on the disk, and then ends with ``WouldBlock``. Its task later
+begins another scan at the same key, which finds the fetched rows. All writes since the start of the
+fetch are applied to these rows too, so they equal the store.
+
+A scan yields whole records (the kind ``values``), or only their versions (``heads``). A *walk*
+yields heads in either direction, and also deleted keys, with ``None`` as their row.
 """
 
 from __future__ import annotations
@@ -79,7 +82,9 @@ class _FetchedRange:
         rows = rows[bisect_left(rows, start, key=_KEY) : bisect_left(rows, end, key=_KEY)]
         if self.kind == "reverse walk":
             return rows[::-1]
-        return rows if self.kind == "walk" else [it for it in rows if it[1] is not None]
+        if self.kind == "walk":
+            return rows
+        return [(key, row) for key, row in rows if row is not None]
 
 
 class FetchedRanges:
@@ -109,7 +114,8 @@ class FetchedRanges:
                         yield row
                 except WouldBlock:
                     if row is not None:  # go on behind the last row that was yielded
-                        start, end = (start, row[0]) if is_reverse else (row[0] + b"\0", end)
+                        last_key, _ = row
+                        start, end = (start, last_key) if is_reverse else (last_key + b"\0", end)
                 else:
                     return
                 if start >= end:
@@ -127,7 +133,10 @@ class FetchedRanges:
             rows = None
 
     def _find(self, kind: ScanKind, start: bytes, end: bytes) -> _FetchedRange | None:
-        return next((it for it in self.fetched if it.kind == kind and it.serves(start, end)), None)
+        return next(
+            (known for known in self.fetched if known.kind == kind and known.serves(start, end)),
+            None,
+        )
 
     def _fetch(self, kind: ScanKind, scan: OpenScan, start: bytes, end: bytes) -> _FetchedRange:
         """Begin to read a range on a thread. If too many fetches are under way, the result has no
@@ -135,56 +144,58 @@ class FetchedRanges:
         new = _FetchedRange(kind, start, end)
         rows = list[Row]()
         count = SCAN_ROWS if kind in ("values", "heads") else WALK_ROWS
-        if sum(it.fetch is not None for it in self.fetched) < RANGES_MAX // 2:
+        if sum(known.fetch is not None for known in self.fetched) < RANGES_MAX // 2:
             finish = partial(self._on_fetched, new, rows)
             new.fetch = self._fetches.begin(lambda: _take(scan(start, end), rows, count), finish)
         if new.fetch is not None:
             self.fetched.append(new)
         return new
 
-    def _on_fetched(self, it: _FetchedRange, rows: list[Row]) -> None:
-        assert it.fetch is not None
+    def _on_fetched(self, known: _FetchedRange, rows: list[Row]) -> None:
+        assert known.fetch is not None
         # What ``_take`` has returned or raised on the thread.
-        outcome = it.fetch.outcome
-        it.fetch = None
-        it.is_old = False
+        outcome = known.fetch.outcome
+        known.fetch = None
+        known.is_old = False
         if isinstance(outcome, Exception) and not rows:
-            it.error = outcome
+            known.error = outcome
             return
         # After some rows, an error is left to the next fetch: the reader may not get that far.
         if outcome is not True:  # the fetch has not reached the end, so shrink the range
             last_key, _ = rows[-1]
-            if it.kind == "reverse walk":
-                it.start = last_key
+            if known.kind == "reverse walk":
+                known.start = last_key
             else:
-                it.end = last_key + b"\0"
+                known.end = last_key + b"\0"
         self._trim()
-        it.rows = rows[::-1] if it.kind == "reverse walk" else rows
-        it.size_bytes += sum(len(row or b"") + ROW_BYTES for _, row in rows)
+        known.rows = rows[::-1] if known.kind == "reverse walk" else rows
+        known.size_bytes += sum(len(row or b"") + ROW_BYTES for _, row in rows)
 
     def on_written(self, rows: Mapping[bytes, bytes | None]) -> None:
         """The store has applied these rows."""
         keys = sorted(rows)
-        for it in self.fetched:
-            for key in keys[bisect_left(keys, it.start) : bisect_left(keys, it.end)]:
-                it.written[key] = row = rows[key]
-                it.size_bytes += len(row or b"") + ROW_BYTES
+        for known in self.fetched:
+            for key in keys[bisect_left(keys, known.start) : bisect_left(keys, known.end)]:
+                known.written[key] = row = rows[key]
+                known.size_bytes += len(row or b"") + ROW_BYTES
         self._trim()
 
     def forget(self, changed: Sequence[Range]) -> None:
         """These ranges have changed in an unknown way."""
         for start, end in changed:
-            self.fetched = [it for it in self.fetched if it.end <= start or end <= it.start]
+            self.fetched = [
+                known for known in self.fetched if known.end <= start or end <= known.start
+            ]
 
     def expire(self) -> None:
         """Drop the ranges that had arrived by the last call."""
-        self.fetched = [it for it in self.fetched if it.fetch or not it.is_old]
-        for it in self.fetched:
-            it.is_old = True
+        self.fetched = [known for known in self.fetched if known.fetch or not known.is_old]
+        for known in self.fetched:
+            known.is_old = True
 
     def _trim(self) -> None:
         fetched = self.fetched
-        size_bytes = sum([it.size_bytes for it in fetched])
+        size_bytes = sum([known.size_bytes for known in fetched])
         while len(fetched) > RANGES_MAX or (size_bytes > RANGES_BYTES_MAX and len(fetched) > 1):
             size_bytes -= fetched.pop(0).size_bytes
 
@@ -266,6 +277,8 @@ def _take(rows: Iterator[Row], taken: list[Row], count: int, room: int = FETCH_B
     """Append the next rows to ``taken``. Returns whether they were the last."""
     for row in rows:
         taken.append(row)
-        if len(taken) >= count or (room := room - len(row[1] or b"")) <= 0:
+        _, value = row
+        room -= len(value or b"")
+        if len(taken) >= count or room <= 0:
             return False
     return True

@@ -1,5 +1,9 @@
 """The working set: the rows that the core is using, which it can read without waiting for a disk.
 
+The core reads its store synchronously, on the event loop. One read from a slow disk would stop all
+requests of the member. So such a read raises ``WouldBlock`` instead, a thread fetches the row, and
+the core's step is repeated. This cache keeps the row until then.
+
 A row enters when it is read or written. It is *pinned* while a request that names it waits or is
 under way, so the later steps of that request find it. This module does no I/O itself, and the
 simulator runs it too.
@@ -15,8 +19,9 @@ Rules:
       rows, which may have read them too early. So does a job that bypasses the batches.
     - The error of a fetch is raised by the repeated read. A miss is no error, nor a missing row.
     - The member's own few rows, such as its identity, are loaded at the start and stay.
-    - The start also notes if there are no hints. They lie between those rows, so a scan could miss
-      in a store that never had a write, which would then not give way to another ring.
+    - The start also notes if there are no hints. The hints' keys lie between those of the own rows,
+      so a scan of them could miss even in an empty store. That store would then not count as empty,
+      and its member would not give way to another ring.
 """
 
 from __future__ import annotations
@@ -44,17 +49,17 @@ ENTRY_BYTES: Final = 256
 """The memory of an entry without its value."""
 
 LOOSE_BYTES: Final = 2 * MiB
-"""Once so much was added, the entries that are not pinned are dropped."""
+"""After this many bytes were added, ``trim`` drops the entries that are not pinned."""
 
 PINNED_BYTES_MAX: Final = 32 * MiB
-SMALL_BYTES: Final = 2048
 """Beyond this, the large rows of the latest requests are dropped too, and fetched again."""
+SMALL_BYTES: Final = 2048
+"""A pinned row below this size is never dropped."""
 
 AHEAD_ROWS: Final = 256
 """The rows of one fetch, so that a large batch leaves the disk to others too."""
 
 _TREES: Final = row_keys.TREE_ROWS, row_keys.END_OF_TREES
-_HINTS: Final = row_keys.HINTS, row_keys.END_OF_HINTS
 _OWN: Final = (row_keys.BALLOTS, row_keys.TREE_ROWS), (row_keys.END_OF_HINTS, b"\xff\xff\xff")
 """The key ranges of the member's own rows, apart from its saved Merkle trees and its hints."""
 
@@ -106,7 +111,8 @@ class DiskWorkingSet:
         self._may_have_hints = True
         # The rows that background tasks have missed, which stay pinned until these ask again: those
         # of this second, and those of the last one.
-        self._wanted: tuple[dict[bytes, None], dict[bytes, None]] = {}, {}
+        self._wanted: dict[bytes, None] = {}
+        self._wanted_before: dict[bytes, None] = {}
         self._calls: dict[Hashable, DiskFetch] = {}  # those of ``off_loop``
         # The last key that ``cached`` has missed, and the file offset. Its caller makes a request
         # next, which need not miss the row again.
@@ -121,7 +127,7 @@ class DiskWorkingSet:
                 self._own.update([*self._store.scan(start, end)])
                 self._own_ranges.append((start, end))
         with suppress(StorageError):
-            self._may_have_hints = any(self._store.scan(*_HINTS))
+            self._may_have_hints = any(self._store.scan(row_keys.HINTS, row_keys.END_OF_HINTS))
 
     # --- rows -------------------------------------------------------------------------------------
 
@@ -209,7 +215,7 @@ class DiskWorkingSet:
                 if row and not heads and (room := room - len(row)) < 0:
                     return  # further rows would displace the first ones
         except WouldBlock:
-            self._wanted[0].update(dict.fromkeys(keys))
+            self._wanted.update(dict.fromkeys(keys))
             self.prefetch(keys, heads=heads)
             raise
         finally:
@@ -247,7 +253,7 @@ class DiskWorkingSet:
             elif not (key in self._rows or key in self._errors or (heads and key in self._heads)):
                 missing[key] = None
         # A task that polls must not get further ahead with each attempt.
-        if missing and not any(it.is_batch for it in under_way):
+        if missing and not any(fetch.is_batch for fetch in under_way):
             self._fetch([*islice(missing, AHEAD_ROWS)], heads)
 
     def _fetch(
@@ -291,13 +297,15 @@ class DiskWorkingSet:
     # --- ranges, and other reads ------------------------------------------------------------------
 
     def scan(self, start: bytes, end: bytes) -> Iterator[Any]:
-        if not self._may_have_hints and _HINTS[0] <= start and end <= _HINTS[1]:
+        if not self._may_have_hints and start >= row_keys.HINTS and end <= row_keys.END_OF_HINTS:
             self._store.scan(start, end)  # raises if the range is quarantined
             return iter(())
         if any(first <= start and end <= last for first, last in self._own_ranges):
             self._store.scan(start, end)  # raises if the range is quarantined
             own = self._own.items()
-            return iter(sorted(it for it in own if start <= it[0] < end and it[1] is not None))
+            return iter(
+                sorted((key, row) for key, row in own if start <= key < end and row is not None)
+            )
         return self._ranges.read("values", self._store.scan, start, end)
 
     def scan_heads(self, start: bytes, end: bytes) -> Iterator[Any]:
@@ -366,10 +374,14 @@ class DiskWorkingSet:
         current again, and include the ``staged`` rows. No batch may begin meanwhile."""
         self.trim()
         self._ranges.forget(ranges)
-        self._may_have_hints |= any(start < _HINTS[1] and _HINTS[0] < end for start, end in ranges)
+        self._may_have_hints |= any(
+            start < row_keys.END_OF_HINTS and end > row_keys.HINTS for start, end in ranges
+        )
         self._calls.clear()
         is_changed = partial(_within, ranges)
-        self._fetching = {key: it for key, it in self._fetching.items() if not is_changed(key)}
+        self._fetching = {
+            key: fetch for key, fetch in self._fetching.items() if not is_changed(key)
+        }
         keys = {*filter(is_changed, chain(self._rows, self._heads, self._errors, self._own))}
         found: dict[bytes, Any] = {}
 
@@ -389,8 +401,9 @@ class DiskWorkingSet:
 
     def expire(self) -> None:
         """Drop what nobody has come back for. Call it once a second, between two steps."""
-        self._wanted = {}, self._wanted[0]
-        self._calls = {call: it for call, it in self._calls.items() if not it.is_done}
+        self._wanted_before = self._wanted
+        self._wanted = {}
+        self._calls = {call: fetch for call, fetch in self._calls.items() if not fetch.is_done}
         self._ranges.expire()
         self.trim()
 
@@ -404,7 +417,7 @@ class DiskWorkingSet:
         self._heads = {}
         self._errors = {}
         self.added_bytes = 0
-        for key in chain(self.pinned(), *self._wanted):
+        for key in chain(self.pinned(), self._wanted, self._wanted_before):
             if key in rows:
                 row = rows.pop(key)
                 if room > 0 or len(row or b"") < SMALL_BYTES:
@@ -415,8 +428,8 @@ class DiskWorkingSet:
             if key in errors:
                 self._errors[key] = errors[key]
         # Saved trees are large, and only the start reads them.
-        if trees := [key for key in self._own if _TREES[0] <= key < _TREES[1]]:
-            self._own_ranges = [it for it in self._own_ranges if it != _TREES]
+        if trees := [key for key in self._own if row_keys.TREE_ROWS <= key < row_keys.END_OF_TREES]:
+            self._own_ranges = [own for own in self._own_ranges if own != _TREES]
             for key in trees:
                 del self._own[key]
 

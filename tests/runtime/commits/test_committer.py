@@ -425,7 +425,7 @@ async def test_a_job_that_came_behind_the_end_holds_up_nobody() -> None:
     committer._thread.join()
     committer.write(Write([(b"k", b"v")]))
     committer.commit()
-    committer._let_go()
+    committer._close_pipe()
     assert not committer._shared.pipe
 
 

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 import pytest
 
 import dynamokv
-from dynamokv.runtime.shared import directory
+from dynamokv.runtime.shared import directory, file_locks
 from dynamokv.wire.messages.channels import Published
 from tests.support.handles import runtime_of
 from tests.waiting import SECONDS, until
@@ -83,7 +83,7 @@ def test_it_follows_a_ring_whose_members_are_all_new(join):
 
 def test_a_worker_that_starts_does_not_erase_that_the_member_has_left(tmp_path, monkeypatch):
     config = dynamokv.NodeConfig(shared=True, data_dir=tmp_path)
-    first, started, open_private = directory.SharedDirectory(config), [], directory.open_private
+    first, started, open_private = directory.SharedDirectory(config), [], file_locks.open_private
 
     def open_and_start_another(path, flags):
         descriptor = open_private(path, flags)
@@ -91,7 +91,7 @@ def test_a_worker_that_starts_does_not_erase_that_the_member_has_left(tmp_path, 
         started.append(directory.SharedDirectory(config))
         return descriptor
 
-    monkeypatch.setattr(directory, "open_private", open_and_start_another)
+    monkeypatch.setattr(file_locks, "open_private", open_and_start_another)
     assert first.lock_if_left(knows=True)
     assert started[0].lock_if_left()
     for it in (first, *started):

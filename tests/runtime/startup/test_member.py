@@ -18,7 +18,7 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import decode, encode
 from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.runtime.startup.member import open_node
-from dynamokv.runtime.threads.thread import in_thread
+from dynamokv.runtime.threads.blocking_jobs import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.types import NodeId
 from dynamokv.wire import codec

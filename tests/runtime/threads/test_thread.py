@@ -11,7 +11,8 @@ from collections.abc import Iterator
 import pytest
 
 from dynamokv.errors import ClosedError
-from dynamokv.runtime.threads.thread import LoopThread, ThreadFuture, in_thread
+from dynamokv.runtime.threads.blocking_jobs import in_thread
+from dynamokv.runtime.threads.thread import LoopThread, ThreadFuture
 from dynamokv.wire.messages import Replicated
 from tests.waiting import until, until_async
 
