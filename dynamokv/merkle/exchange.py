@@ -1,8 +1,12 @@
 """Merkle tree exchange: two owners of a partition compare roots, branches, leaves and then keys,
 and learn which records to fetch and to push.
 
-The initiating side drives (``Exchange``). The answering side (``answer``, ``Listing``) keeps no
-state between questions. At the end both hold the union of their records.
+Replicas drift apart when one misses a write. To send all keys for a comparison would cost as much
+as the partition, although mostly nothing differs. So the owners compare hashes first, and list only
+the keys under the hashes that differ. At the end, both hold the union of their records.
+
+The initiating side drives (``Exchange``). The answering side (``answer``, ``Listing`` and
+``RangeListing``) keeps no state between questions.
 
 ``Exchange.next`` names the next step. The caller performs it at its own pace, or drops the exchange
 at any moment. If the trees differ, the steps are::
@@ -90,8 +94,8 @@ class Read(NamedTuple):
 
 
 class Repair(NamedTuple):
-    """Fetch and merge the first keys from the peer, then push the second ones to it. Call
-    ``on_repaired`` when both are durable. A key may be in both lists."""
+    """Fetch the keys in ``fetch`` from the peer and merge them, then send it those in ``push``.
+    Call ``on_repaired`` when both are durable. A key may be in both lists."""
 
     fetch: list[bytes]
     push: list[bytes]
@@ -116,8 +120,9 @@ class Exchange:
     """The initiating side of an exchange.
 
     Args:
-        version: that of the ring, which each question carries.
+        version: the version of the ring, which each question carries.
         new_id: returns the id for another question.
+        digest_of: returns the hash of a record.
         settles: False if this side has no rows: then no write in progress can look like a
             difference, and there is nothing to wait for.
 
@@ -144,7 +149,7 @@ class Exchange:
         self._version = version
         self._new_id = new_id
         self._digest_of = digest_of
-        self._leaves: list[int] = []  # those that differ
+        self._leaves: list[int] = []  # the leaves that differ
         self._start = self._end = EDGE  # the key range of the page
         self._page: list[Listed] = []
         # The key ranges of the page that are still to be compared, the next one last.
@@ -402,12 +407,14 @@ class RangeListing:
         if following != EDGE and is_before(following, question.end):
             self.start = following
             return None
-        sums = enumerate(self._ranges.sums)
-        return DifferingRanges(question.id, [at for at, it in sums if it != question.sums[at]])
+        ours = self._ranges.sums
+        indexes = [index for index, theirs in enumerate(question.sums) if theirs != ours[index]]
+        return DifferingRanges(question.id, indexes)
 
 
 def table_of(leaves: list[int]) -> bytearray:
-    """A table with one byte for each leaf, 1 for these: the fastest test for each row.
+    """A look-up table with one byte for each leaf of a tree, which is 1 for these leaves. Every row
+    of a partition is tested, and indexing is the fastest test.
 
     Raises:
         ValueError: a number is no leaf of any tree.

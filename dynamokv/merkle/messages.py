@@ -2,7 +2,7 @@
 
 A tree has a root, 32 branches, and 32 leaves in each branch. Each has a hash, called a *sum*. The
 *initiating side* asks, and narrows a difference down from the root to single keys. An answer
-repeats the ``id`` of its question. ``version`` is that of the ring which the asker knows.
+repeats the ``id`` of its question. ``version`` is the asker's version of the ring.
 
 A *cursor* is a key, or ``EDGE``. At the start of a range ``EDGE`` means the first key of the
 partition, and at its end the position after the last key.
@@ -158,10 +158,14 @@ class StillReading(NamedTuple):
 
 @message(178)
 class DamagedCopy(NamedTuple):
-    """Answers the ``CompareRoot`` of a damaged copy, if the answering side's is damaged too, or in
-    doubt. A side that has lost unknown writes answers every ``CompareRoot`` so. All branches
-    differ, and its listings may leave out the keys from each of ``starts`` up to its end
-    (exclusive)."""
+    """Answers ``CompareRoot`` in place of ``Branches``, to say that the answering side may have
+    lost keys: those from each of ``starts`` up to its entry in ``ends`` (exclusive). A key that its
+    listings leave out in these ranges may therefore still exist. The initiating side goes on as if
+    all branches differed.
+
+    It is sent if both copies are damaged or in doubt. A side that has lost writes, and does not
+    know their keys, sends it for every ``CompareRoot``.
+    """
 
     id: int
     starts: list[Position]
@@ -170,4 +174,4 @@ class DamagedCopy(NamedTuple):
 
 Question: TypeAlias = CompareRoot | CompareLeaves | CompareRanges | CompareKeys
 Answer: TypeAlias = Branches | Differing | DifferingRanges | Compared | DamagedCopy
-"""Of the exchange of one partition."""
+"""The questions and answers in the exchange of one partition."""

@@ -15,7 +15,7 @@ from typing import Final
 from xxhash import xxh3_64_intdigest
 
 RANGES: Final = 16
-"""Ranges of one cut. Two cuts reduce the longest list to 16 keys."""
+"""A list is divided into this many ranges. Two rounds reduce the longest list to 16 keys."""
 
 KEY_BYTES: Final = 18
 RANGE_BYTES: Final = 10
@@ -38,8 +38,12 @@ class RangeSums:
 
 
 def cut_evenly(keys: Sequence[bytes]) -> tuple[bytes, list[bytes]] | None:
-    """The common prefix of sorted keys, and the shortest cuts that divide them into ``RANGES``.
-    ``None`` unless that saves half of the bytes of their list, since it costs a round trip."""
+    """Divide sorted keys into ``RANGES`` ranges of equal length. Returns the keys' common prefix,
+    and for each boundary the shortest suffix that separates the keys on its two sides.
+
+    Asking about ranges costs a round trip. So the result is ``None`` unless that message would be
+    less than half as large as a list of the keys.
+    """
     if len(keys) < RANGES:
         return None
     shared = _shared_bytes(keys[0], keys[-1])
@@ -50,4 +54,5 @@ def cut_evenly(keys: Sequence[bytes]) -> tuple[bytes, list[bytes]] | None:
 
 
 def _shared_bytes(lower: bytes, higher: bytes) -> int:
+    """The length of the common prefix of two keys."""
     return next((at for at, byte in enumerate(lower) if byte != higher[at]), len(lower))

@@ -1,8 +1,10 @@
 """Merkle tree of one partition: 1,024 leaves with hashes of its records, updated with every write.
 
-A *leaf* is a sum modulo 2^128: of one keyed hash of (key, digest) for each record in the leaf. A
-*branch* is the sum of 32 leaves, and the *root* the sum of 32 branches. A write subtracts one hash
-and adds another at each level, without reading any other record.
+Owners compare their trees to find the records that differ. In a textbook tree, a leaf is a hash of
+all its records, so each write would have to read them again. Here a leaf is the sum, modulo 2^128,
+of one keyed hash for each record. That hash covers the key and the record's *digest*, a 64-bit hash
+of its content. A branch is the sum of 32 leaves, and the root the sum of 32 branches. So a write
+subtracts one hash and adds another at each level, without reading any other record.
 
 Rules:
     - The tree depends only on the contents, never on the order or number of writes. So equal
@@ -36,7 +38,7 @@ from typing import Final, Protocol
 from xxhash import xxh3_64_intdigest, xxh3_128_intdigest
 
 FAN_OUT: Final = 32
-"""Branches of the root, and leaves of a branch. A leaf is two steps away, with 512 bytes each."""
+"""Branches of the root, and leaves of a branch. Two messages of 512 bytes lead to a leaf."""
 
 LEAVES: Final = FAN_OUT * FAN_OUT
 """With 10^6 records in a partition, a leaf has about a thousand; a list of them takes 18 KB."""
@@ -49,8 +51,10 @@ TREE_VERSION: Final = 1
 _MODULUS: Final = 1 << 8 * SUM_BYTES
 _U64_MAX: Final = (1 << 64) - 1
 _ZEROS: Final = bytes(BRANCH_BYTES)
-_SUM: Final = Struct(">QQ")  # halves: slices of 16 bytes and their integers cost twice as much
+# A sum is read as two halves of 64 bits. To slice 16 bytes and convert them costs twice as much.
+_SUM: Final = Struct(">QQ")
 _HALVES: Final = Struct(f">{2 * FAN_OUT}Q")
+# Masks for a branch that is read as one integer: one selects the even leaves, one the odd leaves.
 _EVEN_LEAVES: Final = int.from_bytes((b"\xff" * SUM_BYTES + bytes(SUM_BYTES)) * (FAN_OUT // 2))
 _EVERY_SECOND_LEAF: Final = (_EVEN_LEAVES, _EVEN_LEAVES >> 8 * SUM_BYTES)
 _HEAD: Final = Struct(">B3xI")
@@ -211,8 +215,12 @@ def _sum_of(leaves: bytes) -> int:
 
 
 def _added(ours: bytearray, theirs: bytearray) -> bytes:
-    """The leaves of two branches, added in pairs. One addition takes every second leaf, so each
-    carry falls into a gap."""
+    """Add each leaf of one branch to the same leaf of another.
+
+    Each branch is read as one large integer. If these were simply added, the carry of a leaf would
+    spill into its neighbour. So the even and the odd leaves are added separately, and the mask cuts
+    the carries off.
+    """
     one = int.from_bytes(ours)
     other = int.from_bytes(theirs)
     total = sum(((one & mask) + (other & mask)) & mask for mask in _EVERY_SECOND_LEAF)
