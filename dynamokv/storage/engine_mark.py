@@ -1,7 +1,8 @@
 """The engine mark: the file in which a data directory names its storage engine.
 
-``docs/formats/engine-mark.md`` has the format. The name is only compared and shown. It is never
-imported, because a file must not choose what code runs.
+An engine that opened another engine's directory would see an empty store, or damage it. The mark
+lets a member notice that at its start. ``docs/formats/engine-mark.md`` has the format. The name is
+only compared and shown. It is never imported, because a file must not choose what code runs.
 """
 
 from __future__ import annotations
@@ -19,7 +20,9 @@ from dynamokv.storage.lsm.atomic_files import write_file
 ENGINE_MARK: Final = "ENGINE"
 VERSION: Final = 1
 
-_LINE: Final = re.compile(rb"(dynamokv engine (\d{1,9}) (.+)) ([0-9a-f]{8})\n")
+_LINE: Final = re.compile(
+    rb"(?P<text>dynamokv engine (?P<version>\d{1,9}) (?P<name>.+)) (?P<checksum>[0-9a-f]{8})\n"
+)
 
 
 def read_mark(directory: Path) -> str | None:
@@ -34,14 +37,15 @@ def read_mark(directory: Path) -> str | None:
         found = _LINE.fullmatch(path.read_bytes())
     except OSError:
         return None
-    if found is None or zlib.crc32(found[1]) != int(found[4], 16):
+    if found is None or zlib.crc32(found["text"]) != int(found["checksum"], 16):
         return None
-    if int(found[2]) > VERSION:
+    version = int(found["version"])
+    if version > VERSION:
         raise CorruptionError(
-            f"{path} has format version {int(found[2])}, and this release reads {VERSION}: start "
+            f"{path} has format version {version}, and this release reads {VERSION}: start "
             "the newer release of dynamokv"
         )
-    return found[3].decode(errors="replace")
+    return found["name"].decode(errors="replace")
 
 
 def write_mark(directory: Path, name: str) -> None:

@@ -37,7 +37,8 @@ from dynamokv.util.system import fcntl, pwd
 LOCK_NAME: Final = "LOCK"
 
 LABEL_BYTES: Final = 64
-"""Of the lock file: the holder's pid and boot id, for the error message of the next process."""
+"""The most that is read of the lock file. Its content, the *label*, is the holder's pid and boot
+id, for the error message of the next process."""
 
 locked_directories: set[str] = set()
 """Data directories that engines of this process use or have used. A forked child closes its copies
@@ -77,7 +78,8 @@ class RealFiles:
 
     def __init__(self) -> None:
         self._last_synced: _Directory | None = None
-        self._last_read = "", ""  # a directory, and the type of its file system
+        # The directory of the last file that was opened for reading, and its file system's type.
+        self._last_read = "", ""
 
     def make_dir(self, path: Path) -> None:
         """Create a private directory and its parents, each synced into its own parent."""
@@ -368,30 +370,31 @@ class DirectoryLock:
                 f"data directory {directory} cannot be locked: {error.strerror}; use a file "
                 "system that supports flock, such as a local disk"
             ) from error
-        held = self._holder()
-        has_own_pid = held[:1] == [str(os.getpid())]
+        pid, holder_boot_id = self._holder()
+        has_own_pid = pid == str(os.getpid())
         if has_own_pid and os.path.realpath(directory) in [*_held.values()]:
             raise DataDirLocked(
                 f"data directory {directory} is already open in this process: use the member "
                 "that has it, or close() that first (in a notebook, also by restarting the "
                 "kernel); every member needs its own data directory"
             )
-        process = f"process {held[0]}" if held else "another process"
+        process = f"process {pid}" if pid else "another process"
         # Another boot id: another machine, or container, on a shared file system.
-        elsewhere = " on another machine" if held[1:] not in ([], [boot_id()]) else ""
+        elsewhere = " on another machine" if holder_boot_id not in ("", boot_id()) else ""
         raise DataDirLocked(
             f"data directory {directory} is in use by {process}{elsewhere}; every member "
             "needs its own data directory: stop that process, or choose another data_dir"
         )
 
-    def _holder(self) -> list[str]:
-        """The pid and boot id in the label. Empty if it cannot be read, as on SMB, whose locks are
-        mandatory, or if the file belongs to another program."""
+    def _holder(self) -> tuple[str, str]:
+        """The pid and boot id in the label. Both are empty if it cannot be read, as on SMB, whose
+        locks are mandatory, or if the file belongs to another program."""
         try:
-            words = os.pread(self._descriptor, LABEL_BYTES, 0).decode("ascii", "replace").split()
+            label = os.pread(self._descriptor, LABEL_BYTES, 0).decode("ascii", "replace")
         except OSError:
-            return []
-        return words if words and words[0].isdigit() else []
+            return "", ""
+        pid, *rest = label.split() or [""]
+        return (pid, " ".join(rest)) if pid.isdigit() else ("", "")
 
     def _label(self, directory: Path) -> None:
         try:
@@ -442,7 +445,7 @@ def pass_on(socket: Path) -> None:
 
 
 def _new_owner(path: Path) -> tuple[int, int]:
-    """User and group for a new file of root; -1 changes nothing."""
+    """The user and group that get a file which root has created. -1 changes nothing."""
     directory = path.parent.stat()
     return (directory.st_uid, directory.st_gid) if directory.st_uid else (-1, -1)
 

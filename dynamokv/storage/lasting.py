@@ -3,7 +3,8 @@
 The ring gives a member a partition only if it has room for it. Cache entries make room by eviction,
 so only lasting data counts against that room.
 
-Only a change of the store's size leads to another sample, so an idle store reads nothing.
+To count that data would mean reading every row, so a sample stands for the store. Only a change of
+the store's size leads to another sample, so an idle store reads nothing.
 """
 
 from __future__ import annotations
@@ -23,15 +24,15 @@ second is less than one eviction frees, so a full cache notices when other data 
 
 
 def has_changed(sampled_bytes: float, size_bytes: float, limit_bytes: float) -> bool:
-    """Whether a store of this size needs another sample than the one of ``sampled_bytes``."""
+    """Whether another sample is due. ``sampled_bytes`` was the store's size at the last one."""
     return abs(size_bytes - sampled_bytes) > min(size_bytes * SIZE_SHARE, limit_bytes * LIMIT_SHARE)
 
 
 def lasting_share(
     rows: Iterable[Row], is_evictable: Callable[[Row], bool], row_bytes: int = 0
 ) -> float:
-    """The share of these rows' bytes that is in no cache entry. Each takes ``row_bytes`` beside its
-    key and value."""
+    """The share of these rows' bytes that cannot be evicted. ``row_bytes`` is the space that a row
+    takes beside its key and value."""
     total_bytes = evictable_bytes = 0
     for key, value in rows:
         size_bytes = len(key) + len(value or b"") + row_bytes

@@ -114,14 +114,16 @@ class MemoryEngine:
 class BoundedMemoryEngine(MemoryEngine):
     """A ``MemoryEngine`` with a bound on its memory. Implements ``ports.Bounded``.
 
-    A refused batch fails all of its writes, deletes too. So the engine only reports that it has
+    The member joins the writes of many callers into one batch. If a full engine refused that batch,
+    its deletes would fail too, and nobody could make room. So the engine only reports that it has
     reached the bound, and the member then refuses writes one by one, before they are in a batch.
     The engine itself refuses data only when the reserve is used up too.
 
     Args:
         is_essential: whether the row of this key is written however full the memory is.
         bound: how errors describe ``bytes_max``, if it does not come from the setting.
-        shrinks_again: whether a row grows only for a moment, and so counts like a tombstone.
+        shrinks_again: whether a row grows only for a moment, as while a transaction holds its key.
+            Such a row counts like a tombstone, and not as new data.
         is_evictable: whether a row is a cache entry.
     """
 
@@ -187,8 +189,9 @@ class BoundedMemoryEngine(MemoryEngine):
     def _admit(self, batch: Sequence[Row]) -> None:
         """Raise ``DiskFull`` if the reserve has no room for a batch.
 
-        A batch that begins within the reserve is taken whole: its rows are in memory already. So is
-        one that frees as much as it adds, such as deletes of keys that this member partly lacks.
+        While less than half of the reserve is used, any batch is taken, because its rows are in
+        memory already. So is a batch that frees as much as it adds, such as deletes of keys of
+        which this member lacks some.
         """
         reserve_used = (self.used_share - 1) / RESERVE
         if reserve_used < 1 / 2 or self._growth_bytes(batch) <= 0:

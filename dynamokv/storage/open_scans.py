@@ -6,7 +6,7 @@ each open scan the rows that it is about to change.
 
 One thread writes and any thread reads, without a lock. The writer saves a row before it changes
 it, and a reader looks at the saved rows after it has read the present ones. So a reader that has
-seen a change also finds what that has replaced.
+seen a new value also finds the saved value that it replaced.
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ class OpenScans:
     """The unfinished scans of one dict. A scan that nobody refers to any more is forgotten.
 
     Attributes:
-        open: weak references to them. Unless this is empty, the writer has to call ``save``.
+        open: weak references to the scans. While there are any, the writer has to call ``save``
+            before it applies a batch.
     """
 
     __slots__ = ("_rows", "open")
@@ -91,4 +92,4 @@ def _read(rows: Rows, keys: list[bytes]) -> dict[bytes, object]:
 
 
 def _present(rows: Iterable[Any]) -> list[Row]:
-    return [row for row in rows if row[1] is not _ABSENT]
+    return [(key, value) for key, value in rows if value is not _ABSENT]

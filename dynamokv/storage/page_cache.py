@@ -1,7 +1,12 @@
 """Non-blocking file reads: a thread that may not wait gets only what the page cache has.
 
-On Linux, a read with ``RWF_NOWAIT`` fails unless its bytes are in the page cache. From 5.9 to 6.11
-such a miss starts no read, so a thread has to follow a repeated miss with an ordinary read.
+A read that waits for the disk would stall the event loop, but to hand every read to a thread costs
+more than the read. So the event loop tries each read without waiting, and only a miss goes to a
+thread.
+
+On Linux, a read with ``RWF_NOWAIT`` fails unless its bytes are in the page cache. From Linux 5.9 to
+6.11, such a miss does not make the kernel fetch them. So after repeated misses, a thread has to
+make an ordinary read.
 
 macOS, and file systems such as overlay and FUSE, lack that flag. There, every read counts as a
 miss, and only the engine's own caches answer at once. A file system in memory never waits.

@@ -2,7 +2,8 @@
 
 RocksDB opens each new file by its path. If its directory were moved or mounted over, it would write
 a part of its store into whatever is there by then, and so ruin both. Linux has a path for each open
-descriptor, which has no such fault. Other systems get the directory's own path.
+descriptor, such as ``/proc/self/fd/7``, which follows the directory. Other systems get the
+directory's own path.
 
 Rules:
     - A directory has one such path in a process, because RocksDB knows its own locks by path.
@@ -22,7 +23,7 @@ _pinned: Final[dict[Path, int]] = {}
 
 
 def pin(directory: Path) -> Path:
-    """The path of a directory that exists. Raises ``OSError``."""
+    """Return a path that follows this directory, which must exist. Raises ``OSError``."""
     if not _DESCRIPTORS.exists():
         return directory
     for path in [*_pinned]:

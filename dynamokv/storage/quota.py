@@ -47,8 +47,8 @@ PROBE_SECONDS: Final = 60.0
 """After this time, a little growth makes a probe due: other programs may share the quota."""
 
 REFUSAL_SECONDS: Final = 3600.0
-"""How long a quota is believed that only a refused write has shown. It is long, because the only
-way to check that quota is to let writes fail again."""
+"""If only a refused write has shown the quota, it is believed for this long. The time is long,
+because the only way to check such a quota is to let writes fail again."""
 
 PROC = Path("/proc")
 
@@ -63,6 +63,7 @@ def are_quotas_off(directory: Path) -> bool:
         are_in_use = counter.exists() and counter.read_bytes().strip() != b"0"
     except OSError:
         return False
+    # "36 35 98:0 / /mnt rw,noatime master:1 - xfs /dev/root rw,usrquota"
     line = rf"(?m)^\d+ \d+ {os.major(device)}:{os.minor(device)} .* - (\S+) \S* (\S+)$"
     kind, options = next(iter(re.findall(line, mounts)), ("", ""))
     if kind in ("xfs", "tmpfs"):
@@ -71,7 +72,8 @@ def are_quotas_off(directory: Path) -> bool:
 
 
 def allocatable(directory: Path, wanted_bytes: int) -> int | None:
-    """How many of these bytes a file in the directory can have; None if that cannot be tried."""
+    """Probe: try to allocate ``wanted_bytes`` in the directory, and free them again. Returns how
+    many were granted, or None if the system cannot probe."""
     if not hasattr(os, "O_TMPFILE"):
         return None
     try:
@@ -113,7 +115,7 @@ class Quota:
         self._free_bytes = free_bytes
         self._due_at = -inf  # from this time on, a little growth makes a probe due
         self._due_bytes = inf  # the size of the store at which the next probe is due
-        self._refusals = 0
+        self._refusals = 0  # as of the last call of ``follow``
         if not are_quotas_off(directory):
             self._due_bytes = FIRST_PROBE_BYTES  # the store may be full when it opens
 
@@ -126,9 +128,11 @@ class Quota:
         *,
         is_full: bool = False,
     ) -> None:
-        """Probe, if that is due.
+        """Probe, if that is due, and update ``bytes``.
 
         Args:
+            size_bytes: the size of the store.
+            headroom_bytes: the most that a probe may allocate.
             refusals: the number of all writes that have failed with ``EDQUOT``.
             is_full: the store refuses new data because of the quota.
         """
@@ -145,15 +149,15 @@ class Quota:
         found = allocatable(self._directory, wanted)
         files_bytes = self._files_bytes()
         self._due_at = now + PROBE_SECONDS
-        # A probe that got less than it wanted has found the quota, unless the volume has filled up
-        # meanwhile. Otherwise a refused write shows that the files are at the quota. A known quota
-        # is forgotten if the probe has gone beyond it, or cannot be tried.
         if found is not None and found < wanted <= self._free_bytes():
+            # The probe got less than it wanted, although the volume has room: it met the quota.
             self.bytes = files_bytes + found
         elif was_refused:
+            # The probe met no quota, but a refused write shows that the files are at one.
             self.bytes = files_bytes
             self._due_at = now + REFUSAL_SECONDS
         elif found is None or files_bytes + found > self.bytes:
+            # The probe went beyond the known quota, or cannot be tried. So forget that quota.
             self.bytes = inf
         # While a quota is known, the next probe waits for ``_due_at`` or a refused write.
         growth_bytes = max(2 * wanted / STEPS, FIRST_PROBE_BYTES)

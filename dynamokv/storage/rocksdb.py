@@ -8,14 +8,17 @@ Invariants:
   a sync, then syncs the write-ahead log with the GIL free. Meanwhile reads use a snapshot from
   before the batch (``BeforeBatch``).
 - After a failed write or sync, every later write is refused, and reads do not show that batch.
-- The file ``FORGOT`` is durable before a damaged log is cut, and stays until the node has handled
-  the loss. Otherwise a start that fails would destroy the only evidence. The same holds for the
-  flag in the *synced mark* (``lsm/wal/synced_mark.py``), which tells damage from a torn tail.
+- Cutting a damaged log destroys the evidence that writes were lost. If the start then failed, the
+  next one would not know of the loss. So the empty file ``FORGOT`` is made durable first, and stays
+  until the member has handled the loss (``taken_in``).
+- The *synced mark* is a small file that says how far the log was synced. It tells a damaged log
+  from one whose last write a crash interrupted. Its flag ``damaged`` is kept as ``FORGOT`` is.
 - No RocksDB object outlives ``close``: each would keep the directory locked.
 - A scan that damage cuts short raises an error. It never passes for a complete result.
 
-Threads: as the port says. A read that misses the block cache holds the GIL while it waits for the
-disk; that is how rocksdict works. An open engine does not survive a fork: open it in the child.
+Threads: any thread reads, and one at a time writes. A read that misses the block cache holds the
+GIL while it waits for the disk; that is how rocksdict works. An open engine does not survive a
+fork: open it in the child.
 
 Workarounds for rocksdict:
 
@@ -146,13 +149,13 @@ class RocksDBEngine:
         # Why writes are refused; ``CLOSED`` after ``close``.
         self._failure: str | None = None
         # What reads see while a batch is not synced yet. It stays if that batch fails.
-        self._held: BeforeBatch | None = None
+        self._before_batch: BeforeBatch | None = None
         self._scans: weakref.WeakSet[RangeReader] = weakref.WeakSet()
         self._scans_lock = threading.Lock()
         self._syncs = 0
         self._stalls = 0
         self._corrupt_reads = 0
-        self._mark_at = 0.0
+        self._mark_at = 0.0  # the earliest time for the next write of the synced mark
         options = tuned(cache_bytes, memtable_bytes, bloom_bits, tune)
         self._db, self._options, self._mark = open_store(directory, options)
         self.damaged = self._mark.damaged
@@ -182,10 +185,10 @@ class RocksDBEngine:
         """
         try:
             while True:
-                held = self._held
+                held = self._before_batch
                 value: bytes | None = self._db.get(key) if held is None else held.get(key)
-                # If ``_held`` has changed, the value may be from a batch that is not synced.
-                if self._held is held:
+                # If a batch began or ended meanwhile, the value may be from one that is not synced.
+                if self._before_batch is held:
                     return value
         except Exception as error:
             raise self._read_error(error) from error
@@ -206,12 +209,12 @@ class RocksDBEngine:
             return iter(())
         try:
             while True:
-                held = self._held
+                held = self._before_batch
                 reader = RangeReader(
                     self._db, start, end, self._directory, reverse=reverse, is_short=is_short
                 )
                 before = held.rows(start, end) if held is not None else []
-                if self._held is held:
+                if self._before_batch is held:
                     break
             with self._scans_lock:
                 if self._failure == CLOSED:
@@ -222,13 +225,14 @@ class RocksDBEngine:
             raise self._read_error(error) from error
         if not before:
             return self._all_rows(reader)
+        # The reader may see a batch that is not synced yet. The earlier values of its keys win.
         rows = newest_rows(
             [before[::-1] if reverse else before, self._all_rows(reader)], reverse=reverse
         )
         return ((key, value) for key, value in rows if value is not None)
 
     def _all_rows(self, reader: RangeReader) -> Iterator[tuple[bytes, bytes]]:
-        """All rows of the scan, as they are now."""
+        """The rows that RocksDB has for this reader, including those of a batch being synced."""
         try:
             while piece := reader.take():
                 yield from piece
@@ -276,10 +280,10 @@ class RocksDBEngine:
             if not sync:
                 self._write(batch)
                 return
-            self._held = BeforeBatch(self._db.snapshot(), batch)
+            self._before_batch = BeforeBatch(self._db.snapshot(), batch)
             self._write(batch)
             self._sync()
-            self._held = None
+            self._before_batch = None
 
     def drop(self, start: bytes, end: bytes) -> None:
         """Delete all rows with start <= key < end, durably. Raises as ``apply`` does."""
@@ -294,7 +298,7 @@ class RocksDBEngine:
             self._sync()
 
     def taken_in(self) -> None:
-        """As for ``ports.ReportsLoss``."""
+        """The member has handled the loss that ``forgot`` reports, so stop reporting it."""
         with self._refusing_after("acknowledging a loss"):
             self._mark.set_damaged(False)
             (self._directory / FORGOT).unlink(missing_ok=True)
@@ -328,7 +332,7 @@ class RocksDBEngine:
                 reader.close()
         if failure == CLOSED:
             return
-        self._held = None
+        self._before_batch = None
         try:
             try:
                 if failure is None:
@@ -695,6 +699,7 @@ class RangeReader:
             raise StorageError(f"cannot continue a scan of {self._directory}: {CLOSED}")
         taken: list[tuple[bytes, bytes]] = []
         size_bytes = 0
+        # ``_last`` is set to ``final`` at the end of the range, so that the iterator moves no more.
         advance, final = (rows.prev, self._start) if self._reverse else (rows.next, self._end)
         while size_bytes < self._piece_bytes and self._last != final:
             if self._last is not None:

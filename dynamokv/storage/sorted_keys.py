@@ -22,7 +22,8 @@ LEAF_KEYS: Final = 256
 
 
 class SortedKeys:
-    """Leaves of keys, with a separator between each two: the least key that the second may hold."""
+    """A sorted set of keys. ``_root`` is a pair of lists: the separators, and the leaves. Each leaf
+    is a sorted list of keys, and ``separators[n]`` is the least key that leaf n + 1 may hold."""
 
     __slots__ = ("_root",)
 
@@ -58,10 +59,11 @@ class SortedKeys:
 
     def spread(self, count: int) -> list[bytes]:
         """About this many keys from all over the set, or all if it has fewer."""
-        leaves = self._root[1]
+        _, leaves = self._root
         chosen = leaves[:: max(1, len(leaves) // count)]
         step = max(1, sum(map(len, chosen)) // count)
-        # Each leaf begins at another place, so that a short one is not always in the sample.
+        # The sample begins at another place in each leaf (61 is an arbitrary prime). If it began at
+        # the first key, every leaf would contribute one, however short it is.
         return [key for at, leaf in enumerate(chosen) for key in leaf[at * 61 % step :: step]]
 
     def slices(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[list[bytes]]:

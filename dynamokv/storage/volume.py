@@ -1,18 +1,21 @@
 """How much of a disk volume a store may fill before it evicts cache entries, if no setting says so.
 
+A cache that grew without limit would fill the disk that it shares with its application. A fixed
+size would waste a large disk, and still overflow a small one. So the size follows the free space.
+
 The *capacity* is what other programs leave of the volume: its free space and the store's files. The
 *bound* is the capacity without a part that is spared for the application. For example, on a volume
 of 60 GB of which others use 20, the capacity is 40, a sixth of 60 is spared, and the bound is 30.
 
 Rules:
 
-- The bound follows from the free space and not from a fixed size, so nothing is evicted from a
-  volume that has room, also after an upgrade.
+- Nothing is evicted from a volume that has room, also after an upgrade.
 - The bound refuses no write. It rises above data that cannot be evicted, up to the store's limit.
   Otherwise such data would leave no room for any cache entry.
-- A volume is *crowded* if others use most of it, or have taken room that the data was using. The
-  second test compares with the data's peak. Otherwise another program's log that grows slowly would
-  push the cache out step by step, unnoticed.
+- The bound also says whether the volume is *crowded*: other programs use most of it, or have taken
+  room that the data was using. To see whether they have, the bound is compared with the largest
+  size that the data has had. Otherwise another program's log that grows slowly would push the cache
+  out step by step, unnoticed.
 - A volume counts with the largest size that it has had. On ZFS, other datasets that fill the pool
   make it shrink, and would otherwise not count as other programs.
 """
@@ -31,16 +34,19 @@ UNEVICTABLE_SHARE_MAX: Final = 0.8
 """The bound rises so that data which cannot be evicted takes at most this share of it."""
 
 CROWDED_SHARE: Final = 1 / 4
+"""A volume is always crowded if the capacity is below this share of it."""
+
 OWN_SHARE: Final = 9 / 10
-"""A volume is always crowded if the capacity is below the first share of it, and never if it is
-above the second."""
+"""A volume is never crowded if the capacity is above this share of it."""
 
 YIELDED_SHARE_MAX: Final = 1 / 10
-"""In between, it is crowded once the bound has fallen this far below the peak of the data."""
+"""Between those two shares, a volume is crowded once the bound has fallen this far below the peak
+of the data."""
 
 DIP_SHARE_MAX: Final = 1 / 4
 DIP_SECONDS: Final = 1.5
-"""A capacity that has fallen by at most this share is believed after that time."""
+"""A fall of the capacity by up to ``DIP_SHARE_MAX`` counts only after ``DIP_SECONDS``. A larger
+fall counts at once."""
 
 
 class Capacity:

@@ -1,4 +1,9 @@
-"""Walks (``ports.Walks``): a lazy merge for the engines, and a fallback on ``scan``."""
+"""Walks: read a few rows from either end of a wide key range, as for a page of an ordered bucket.
+
+A ``scan`` goes forward only. So an engine may also offer ``walk`` (``ports.Walks``), which is lazy
+and goes in both directions. For an engine without that method, ``walk`` below makes do with scans.
+``newest_rows`` is the lazy merge from which engines build their own walks.
+"""
 
 from __future__ import annotations
 
@@ -15,15 +20,20 @@ TAIL_KEYS: Final = 4096
 
 
 def walk(engine: StorageEngine, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
-    """Walk any engine."""
+    """The rows with start <= key < end of any engine, in key order or in reverse."""
     if has_own(engine, "walk", "scan"):
         return cast("Walks", engine).walk(start, end, reverse=reverse)
     return _scan_in_reverse(engine, start, end) if reverse else engine.scan(start, end)
 
 
 def has_own(engine: object, optional: str, required: str) -> bool:
-    """Whether an optional method may stand in for a required one. A subclass or wrapper with its
-    own ``scan`` may change the rows, for example decrypt them. What it only inherits would not."""
+    """Whether the engine's method ``optional``, such as ``walk``, may be used in place of
+    ``required``, such as ``scan``.
+
+    A subclass may override ``scan`` to change the rows, for example to decrypt them. The ``walk``
+    that it inherits would return them encrypted. So ``optional`` counts only if it is defined in
+    the same class as ``required``, or in a subclass of that class.
+    """
     for kind in type(engine).__mro__:
         if optional in vars(kind) or required in vars(kind):
             return optional in vars(kind)
@@ -31,6 +41,7 @@ def has_own(engine: object, optional: str, required: str) -> bool:
 
 
 def _scan_in_reverse(engine: StorageEngine, start: bytes, end: bytes) -> Iterator[Row]:
+    """Scan the range, and yield its last keys in reverse. Then repeat for the keys before those."""
     while start < end:
         tail = deque((key for key, _ in engine.scan(start, end)), TAIL_KEYS)
         for key in reversed(tail):

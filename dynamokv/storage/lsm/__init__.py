@@ -5,7 +5,8 @@ LevelDB gave it. A write goes to the write-ahead log and the memtable. A full me
 an SSTable of level 0, and compactions move its rows down. Read ``engine.py`` first. The rest:
 
 - State: ``store`` changes it, ``view`` is the snapshot that readers use, ``tree`` lists the
-  SSTables of each level. Also ``memtable``, ``cache``, ``open_files`` and ``file_names``.
+  SSTables of each level. Also ``memtable``, ``cache``, ``folder``, ``open_files`` and
+  ``file_names``.
 - ``wal/``: the write-ahead log. ``replay`` reads intact logs, ``recovery`` damaged ones.
 - ``manifest/``: the log of changes to the tree. ``recovery`` reads it after a crash.
 - ``sstable/``: ``builder`` writes a table, ``table`` reads it, and ``bloom_filter`` saves reads.

@@ -43,13 +43,21 @@ interrupted."""
 
 
 MISSES_PER_ENTRY: Final = 7
-"""If the data is larger than the cache, most new entries are evicted before they are read again,
-and caching one costs a quarter of a read. An entry that is read often still gets in soon. A prime,
-so that regular patterns of reads do not always skip the same entries."""
+"""A full cache admits only one entry for this many misses. If the data is larger than the cache,
+most new entries are evicted before they are read again, and caching one costs a quarter of a read.
+An entry that is read often still gets in soon. A prime, so that regular patterns of reads do not
+always skip the same entries."""
 
 
 class _Generations(Generic[Key]):
-    """The entries. All methods require the lock; look-ups do not."""
+    """The entries. All methods require the lock; look-ups do not.
+
+    Attributes:
+        young, old: the two generations. A key is in at most one of them.
+        evicted: the previous old generation. No look-up finds its entries, but they still take
+            memory, and are freed a few at a time.
+        has_evicted: the last change of generations dropped entries, so the cache counts as full.
+    """
 
     __slots__ = (
         "evicted",
@@ -127,33 +135,33 @@ class Cache(Generic[Key]):
         budget_bytes: upper bound of ``size_bytes``.
     """
 
-    __slots__ = ("_held", "budget_bytes", "hits", "misses")
+    __slots__ = ("_generations", "budget_bytes", "hits", "misses")
 
     def __init__(self, budget_bytes: int) -> None:
         self.budget_bytes = budget_bytes
         self.hits = 0
         self.misses = 0
-        self._held: _Generations[Key] = _Generations()
+        self._generations: _Generations[Key] = _Generations()
 
     @property
     def size_bytes(self) -> int:
         """Memory of all entries, with Python's overhead."""
-        generations = self._held
+        generations = self._generations
         return generations.young_bytes + generations.old_bytes + generations.evicted_bytes
 
     def __len__(self) -> int:
-        generations = self._held
+        generations = self._generations
         return len(generations.young) + len(generations.old)
 
     def __contains__(self, key: Key) -> bool:
-        generations = self._held
+        generations = self._generations
         return key in generations.young or key in generations.old
 
     # Readers.
 
     def get(self, key: Key) -> bytes | None:
         """The cached value, or ``None``."""
-        generations = self._held
+        generations = self._generations
         value = generations.young.get(key)
         if value is None:
             # Most misses end here, without the lock.
@@ -168,12 +176,12 @@ class Cache(Generic[Key]):
     def put(self, key: Key, value: bytes, if_still: Callable[[], bool] = lambda: True) -> None:
         """Cache a value if ``if_still()`` holds under the lock. Entries larger than half of the
         budget are not cached. Nothing is cached while another thread changes the cache."""
-        self._insert(self._held, key, value, if_still)
+        self._insert(self._generations, key, value, if_still)
 
     def offer(self, key: Key, value: bytes, if_still: Callable[[], bool] = lambda: True) -> None:
         """``put`` after a miss. A full cache takes only one entry in ``MISSES_PER_ENTRY``."""
-        if not self._held.has_evicted or not self.misses % MISSES_PER_ENTRY:
-            self._insert(self._held, key, value, if_still)
+        if not self._generations.has_evicted or not self.misses % MISSES_PER_ENTRY:
+            self._insert(self._generations, key, value, if_still)
 
     def _promote(self, generations: _Generations[Key], key: Key) -> bytes | None:
         value = generations.old.get(key)
@@ -195,7 +203,7 @@ class Cache(Generic[Key]):
                     generations.insert(key, value, self.budget_bytes)
             except BaseException:
                 # The change was interrupted, so the sizes may be wrong.
-                self._held = _Generations()
+                self._generations = _Generations()
                 raise
 
     # Writers.
@@ -207,7 +215,7 @@ class Cache(Generic[Key]):
     def refresh(self, newest: Mapping[Key, bytes | None]) -> None:
         """Update the entries of these keys; ``None`` removes one. Keys that are not cached stay
         so."""
-        generations = self._held
+        generations = self._generations
         keys = list(newest)
         for at in range(0, len(keys), KEYS_AT_ONCE):
             if at:
@@ -231,12 +239,12 @@ class Cache(Generic[Key]):
 
     def clear(self) -> None:
         """Remove all entries."""
-        self._held = _Generations()
+        self._generations = _Generations()
 
     def resize(self, budget_bytes: int) -> None:
         """Change the budget. On return, the entries are within it."""
         self.budget_bytes = budget_bytes
-        generations = self._held
+        generations = self._generations
         if not generations.lock.acquire(timeout=LOCK_SECONDS_MAX):
             self.clear()
             return
@@ -262,4 +270,4 @@ number of an SSTable is never reused."""
 def block_id(number: int, offset: int) -> int:
     """The cache key of the piece at this offset of a table. An integer, because a tuple takes twice
     as long to look up."""
-    return number << 44 | offset
+    return number << 44 | offset  # 44 bits hold any offset in a file of up to 16 TiB

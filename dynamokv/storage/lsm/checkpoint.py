@@ -1,7 +1,7 @@
 """Checkpoint: a consistent copy of an open store. SSTables are hard-linked, logs are copied.
 
-``CURRENT`` is written last. So an interrupted checkpoint cannot be opened as a store that silently
-lacks data: the engine refuses it.
+The file ``CURRENT``, which names the manifest, is written last. So an interrupted checkpoint cannot
+be opened as a store that silently lacks data: the engine refuses it.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _NO_LINKS: Final = NOT_SUPPORTED | {errno.EXDEV, errno.EPERM, errno.EMLINK}
 def write_checkpoint(
     store: TableStore, growing: LogPart, directory: Path, salt: Callable[[], bytes]
 ) -> None:
-    """Copy the current state to a new directory. ``growing``: the log in use, synced.
+    """Copy the current state to a new directory. ``growing`` is the log in use, synced.
     ``salt`` returns the bytes that seed the checksums of the new manifest.
 
     Raises:

@@ -37,7 +37,8 @@ from dynamokv.limits import ROW_HEAD_BYTES, MiB
 from dynamokv.ports import Bound, CacheBound, FileSystem, Row, Stat
 from dynamokv.storage.files import DirectoryLock, RealFiles, resolved
 from dynamokv.storage.lsm.checkpoint import write_checkpoint
-from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs, JobThreads
+from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs
+from dynamokv.storage.lsm.compaction.job_threads import JobThreads
 from dynamokv.storage.lsm.compaction.jobs import CompactionTask, Outcome, job_bytes
 from dynamokv.storage.lsm.compaction.run_job import random_salt, run
 from dynamokv.storage.lsm.compaction.supervisor import CompactionWorker
@@ -65,16 +66,16 @@ CHILD_BYTES_MIN: Final = 1 * MiB
 """Smaller jobs start no child process, which takes a quarter of a second. They take some ten
 milliseconds in a thread of this process."""
 
-NICENESS: Final = (0, 0, 10)
-"""Of the worker processes for flushes, compactions and streams, in this order. Writers wait for the
-first two, so those keep the application's priority. Otherwise a busy application would starve them
-until its writes fail."""
+NICENESS: Final = {"flush": 0, "merge": 0, "stream": 10}
+"""The niceness of each worker process. Writers wait for flushes and compactions, so these keep the
+application's priority. Otherwise a busy application would starve them until its writes fail."""
 
 DROP_BATCH_ROWS: Final = 1000
 """Deletion markers in one log record, when a range is dropped."""
 
 
 ANY_ROOM: Final = Room()
+"""No bound but the size of the volume."""
 
 
 class ProcessLock(Protocol):
@@ -139,7 +140,7 @@ class LSMEngine:
         self.manifest = Manifest(self._files, directory, salt, manifest_bytes)
         self.store = TableStore(self._files, directory, options, self.manifest, self.log.stop)
         self._get_cached = self.store.rows.get
-        self._closed = self._fenced = False
+        self._closed = self._fenced = False  # by ``close``, and by ``fence``
         # The key of the row that a member must write before it can serve; None once it is applied.
         self._start_key = room.start_key
         self._fitted_bytes = 0  # the space for which the options are scaled down; 0 if they are not
@@ -147,16 +148,17 @@ class LSMEngine:
         self.reads = self.disk_reads = 0
         # A simulated disk exists in this process only, so a child process could not read it.
         use_workers = background and isinstance(self._files, RealFiles)
-        self._workers = (
-            [CompactionWorker(directory, niceness=n) for n in NICENESS] if use_workers else []
-        )
-        flush, merge, stream = map(self._job_runner, self._workers or (None, None, None))
+        self._workers = {
+            kind: CompactionWorker(directory, niceness=niceness)
+            for kind, niceness in NICENESS.items()
+            if use_workers
+        }
         self.background_jobs = BackgroundJobs(
             self.store,
             clock=clock,
             salt=salt,
-            perform_flush=flush,
-            perform_merge=merge,
+            perform_flush=self._job_runner("flush"),
+            perform_merge=self._job_runner("merge"),
             stop=self.log.stop,
         )
         self._background = (
@@ -168,7 +170,7 @@ class LSMEngine:
             self.log,
             self.write_stall,
             salt=salt,
-            perform=stream,
+            perform=self._job_runner("stream"),
             scan=self.scan_heads,
             damaged=self._report_damage,
             installed=self._measure_space,
@@ -231,9 +233,10 @@ class LSMEngine:
             self.store.options = scaled(self.options, space_bytes) if space_bytes else self.options
             self.write_stall.follow_options()
 
-    def _job_runner(self, worker: CompactionWorker | None) -> Callable[[CompactionTask], Outcome]:
-        """Returns a function that runs large jobs in ``worker``, because a child process does not
-        hold the GIL of this one."""
+    def _job_runner(self, kind: str) -> Callable[[CompactionTask], Outcome]:
+        """Returns a function that runs jobs of this kind. Large ones go to a worker, if there is
+        one, because a child process does not hold the GIL of this one."""
+        worker = self._workers.get(kind)
 
         def perform(task: CompactionTask) -> Outcome:
             # A worker with a ``pid`` has started its child already, so it takes small jobs too.
@@ -416,11 +419,14 @@ class LSMEngine:
     def written_paths(self) -> list[Path]:
         """Return the paths of the log and the manifest that the store appends to."""
         numbers = {FileType.WAL: self.log.number, FileType.MANIFEST: self.manifest.writer.number}
-        return [_path_of(self.directory, kind, it) for kind, it in numbers.items() if it]
+        return [
+            _path_of(self.directory, kind, number) for kind, number in numbers.items() if number
+        ]
 
     def fence(self, reason: str) -> None:
-        """Refuse all further writes, and begin no flush or compaction. Reads go on, but those of
-        a table that has no open file fail until the directory is back."""
+        """Stop changing the directory, because it was moved or replaced. All further writes are
+        refused, and no flush or compaction begins. Reads go on, but those of a table that has no
+        open file fail until the directory is back."""
         self._fenced = True
         self.log.stop(reason)
         self.store.failure = reason
@@ -575,7 +581,7 @@ class LSMEngine:
         self.background_jobs.closing = True
         self.space.close()
         try:
-            for worker in self._workers:
+            for worker in self._workers.values():
                 worker.close()
             self.streams.close()
             if self._background is not None:
@@ -592,7 +598,8 @@ class LSMEngine:
 
 @lru_cache(maxsize=16)
 def _path_of(directory: Path, kind: FileType, number: int) -> Path:
-    """To make a path takes longer than to check its file, which writes wait for."""
+    """The path of a numbered file. Writes wait while ``written_paths`` are checked, and to build a
+    ``Path`` takes longer than that check. So it is cached."""
     return directory / file_name(kind, number)
 
 
@@ -673,12 +680,13 @@ def statistics(engine: LSMEngine) -> Mapping[str, Stat]:
 def _rows(engine: LSMEngine) -> int:
     """Rows minus deleted ones, as if every key were stored only once."""
     view = engine.store.view
+    # A deletion marker counts twice: it is no row itself, and it hides an older one.
     rows = sum(meta.rows - 2 * meta.deletions for meta in view.tree.tables())
     for memtable in view.memtables():
         # Counted exactly: in a small store all rows are here, and an estimate would look wrong.
         values = list(memtable.rows.values())
         deletions = values.count(None)
-        # A deletion marker is no row itself, and it hides one if there are older rows.
+        # If there are no older rows, a marker hides nothing.
         has_older = view.frozen or view.tree.tables()
         rows += len(values) - deletions * (2 if has_older else 1)
     return max(rows, 0)

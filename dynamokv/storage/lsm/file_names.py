@@ -7,6 +7,7 @@ pass for a newer one.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from enum import Enum
 from typing import Final
 
@@ -62,9 +63,15 @@ def parse_name(name: str) -> tuple[FileType, int] | None:
     return (FileType(match[1]), int(match[2])) if match else None
 
 
+def numbers_of(kind: FileType, names: Iterable[str]) -> list[int]:
+    """The numbers of the files of this kind among these names, in ascending order."""
+    numbered = filter(None, map(parse_name, names))
+    return sorted(number for found_kind, number in numbered if found_kind is kind)
+
+
 def is_ours(name: str) -> bool:
     """Whether the file is numbered or unfinished. Opening the store may delete such a file."""
-    begun = name.removesuffix(TEMPORARY)
-    if begun == name:
+    final_name = name.removesuffix(TEMPORARY)
+    if final_name == name:
         return parse_name(name) is not None
-    return begun in UNNUMBERED or bool(_BUILD.fullmatch(begun) or parse_name(begun))
+    return final_name in UNNUMBERED or bool(_BUILD.fullmatch(final_name) or parse_name(final_name))

@@ -1,6 +1,13 @@
 """Record framing of the write-ahead log and the manifest: headers, checksums, and resynchronisation
 after damage.
 
+A crash may cut a file within a record, and a disk may damage any byte. A reader has to recognise
+both, and still find the valid records behind the damage. So each record has a checksum, and a
+*sequence*: its number in the history of the store. Each file has a random *salt*::
+
+    header = magic 8 bytes | version u16 | kind u16 | salt 8 bytes | sequence u64 | checksum u64
+    record = checksum u64 | length u32 | type u8 | sequence u64 | payload
+
 ``docs/formats/wal.md`` describes the format in prose, with worked bytes. ``tests/golden`` pins it.
 
 Invariants:
@@ -45,8 +52,8 @@ _BODY = Struct(">IBQ")  # of a record, after its checksum: the payload's length,
 HEADER_BYTES: Final = _HEADER.size + _U64.size
 RECORD_BYTES: Final = _U64.size + _BODY.size
 
-_TYPE_OFFSET = _U64.size + 4
-_TYPES: Final = frozenset({1, 2})
+_TYPE_OFFSET = _U64.size + 4  # in a record: after the checksum and the length
+_TYPES: Final = frozenset({1, 2})  # the values of ``RecordType``
 
 
 class FileKind(IntEnum):

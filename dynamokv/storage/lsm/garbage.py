@@ -39,13 +39,15 @@ from dynamokv.storage.lsm.view import View
 from dynamokv.util.classes import NamedTuple
 
 STORE_SAMPLES: Final = 128
-"""Rows that stand for a store. They take milliseconds, and a share of 1/8 is found within 0.03."""
+"""Rows that are sampled for a whole store. They take milliseconds to read. If an eighth of the
+store is garbage, the estimate is off by about 0.03."""
 
 TRAFFIC_SAMPLES: Final = 256
-"""The same for ``shares_worth_purging``, which is asked seldom: 1/5 is found within 0.025."""
+"""Rows that are sampled by ``shares_worth_purging``, which is called seldom. If a fifth of the
+store is garbage, the estimate is off by about 0.025."""
 
 TABLE_SAMPLES: Final = 32
-"""Rows that stand for one table."""
+"""Rows that are sampled for one table."""
 
 _GOLDEN_RATIO: Final = (5**0.5 - 1) / 2
 _last_key: Final = attrgetter("last_key")
@@ -71,7 +73,8 @@ def purge_of(tree: LevelTree, table: TableMeta) -> Purge:
 
 
 def is_garbage(row: Row, newer: Runs, older: Runs, opened: Callable[[TableMeta], Table]) -> bool:
-    """Whether these tables make a row useless. Raises as ``Table.get`` does."""
+    """Whether a newer table hides a row, or the row is a deletion marker that hides nothing.
+    ``opened`` returns the open table for an entry of a run. Raises as ``Table.get`` does."""
     key, value = row
     return _holds(newer, key, opened) or (value is None and not _holds(older, key, opened))
 
@@ -138,7 +141,7 @@ def _samples(view: View, tables: Sequence[TableMeta], total: int) -> Iterator[tu
     for at, count in _spread(tables, total).items():
         number = tables[at].number
         # Multiples of the golden ratio spread evenly, however many are taken. Equal distances could
-        # fall on every second row only.
+        # fall on every second row only. The table's number gives each table other places.
         for step in range(number, number + count):
             yield view.tables[number], step * _GOLDEN_RATIO % 1
 
@@ -185,6 +188,7 @@ def _position(tree: LevelTree, table: TableMeta) -> _Position:
 
 
 def _holds(runs: Runs, key: bytes, opened: Callable[[TableMeta], Table]) -> bool:
+    """Whether a table of these runs has a row or a deletion marker for this key."""
     hash = key_hash(key)
     for run in runs:
         if (meta := _covering(run, key)) and opened(meta).get(key, hash, head=True) is not MISSING:
@@ -193,5 +197,6 @@ def _holds(runs: Runs, key: bytes, opened: Callable[[TableMeta], Table]) -> bool
 
 
 def _covering(run: Sequence[TableMeta], key: bytes) -> TableMeta | None:
+    """The table of a run whose key range contains this key, if there is one."""
     at = bisect_left(run, key, key=_last_key)
     return run[at] if at < len(run) and run[at].first_key <= key else None

@@ -149,7 +149,7 @@ def _edit_lines(edit: TreeEdit) -> Iterator[str]:
 
 
 def _meta(meta: TableMeta) -> str:
-    dropped = "".join(f", without {_shown(a)} to {_shown(b)}" for a, b in meta.dropped)
+    dropped = "".join(f", without {_shown(start)} to {_shown(end)}" for start, end in meta.dropped)
     return (
         f"table {meta.number}: {meta.size_bytes} bytes, {meta.rows} rows "
         f"({meta.deletions} deletions), {_shown(meta.first_key)} to {_shown(meta.last_key)}, "

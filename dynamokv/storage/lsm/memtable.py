@@ -5,9 +5,9 @@ reads, without a lock: to read or set one key is atomic with and without the GIL
 so the keys are also listed for scans and walks.
 
 They are listed in groups, by their first bytes, which name the partition of a row. A reader sorts
-only the groups in its range, so writes do not pay for an order that nobody needs. Only keys that
-overflow a group are sorted as they are written. Otherwise the first walk of a wide partition would
-hold up the event loop.
+only the groups in its range, so writes do not pay for an order that nobody needs. A group takes
+up to 1,024 keys. Further keys go to ``_overflow``, which is sorted as they are written. Otherwise
+the first walk of a wide partition would hold up the event loop.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class Memtable:
         )
         self.deletions = list(self.rows.values()).count(None)
         self.logs: list[LogPart] = []
-        self._groups = defaultdict[bytes, list[bytes]](list)  # by prefix: the keys as they came
+        self._groups = defaultdict[bytes, list[bytes]](list)  # by prefix, in order of arrival
         self._sorted: dict[bytes, list[bytes]] = {}  # each group as a reader has last sorted it
         self._prefixes: list[bytes] = []  # sorted, as of the last reader
         self._overflow = SortedKeys(self.rows)  # the keys that are in no group

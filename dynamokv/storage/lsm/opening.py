@@ -1,15 +1,22 @@
 """Crash recovery: opens a data directory, repairs what a crash or damage left, and starts the
 store.
 
-The manifest lists the SSTables by level (the ``tree``), and ``CURRENT`` names the manifest. The
-write-ahead logs hold the rows that are in no table yet. The keys of a damaged or missing table are
-*lost*: they are put in quarantine, until the member has copied them from other owners. Only the
-keys that newer tables hold are spared (``without_known``).
+A member may be killed at any moment, and its disk may lose or damage any file. The store still has
+to open, because other owners can repair it. But it must never hide that writes are missing. So an
+opening reads all files, reports what is lost, and then starts afresh with a new log and manifest.
 
-A *sequence* is the position of a write in the logs. The log's ``mark`` is a small file with the
-sequence up to which the logs were synced, which tells a lost end from an interrupted write. It is
-flagged as ``damaged`` from the finding of a fault until the member has handled that. The *reserve*
-is a file that keeps some disk space free for the manifest.
+The files:
+
+- The manifest lists the SSTables by level (the ``tree``), and ``CURRENT`` names the manifest.
+- The write-ahead logs hold the rows that are in no table yet. A *sequence* is the position of a
+  write in them.
+- The log's ``mark`` has the sequence up to which the logs were synced. It tells a log that has lost
+  its end from one whose last write was interrupted. Its flag ``damaged`` stays set until the member
+  has handled the damage.
+- ``RESERVE`` keeps some disk space free for the manifest.
+
+The keys of a damaged or missing table are put in quarantine: reads of them fail, until the member
+has copied them from other owners. Keys that a newer table holds are spared (``without_known``).
 
 Rules:
 
@@ -23,9 +30,9 @@ Rules:
   Failures?", USENIX ATC 2020). So data that must be durable is written again.
 - The exception is a disk without room for a new table. Then the store continues in its old log, so
   that it can at least be read. The first write that finds room records the loss and cuts the log.
-- No damage prevents an opening. A disk that is too full for a repair does, and so does a directory
-  that is locked or belongs to other software. So do a file of a newer version, and disk errors that
-  may be temporary.
+- Damage never prevents an opening. It fails only for a disk that is too full for a repair, a
+  directory that is locked or belongs to other software, a file of a newer version, or a disk error
+  that may be temporary.
 """
 
 from __future__ import annotations
@@ -54,6 +61,7 @@ from dynamokv.storage.lsm.file_names import (
     FileType,
     file_name,
     is_ours,
+    numbers_of,
     parse_name,
 )
 from dynamokv.storage.lsm.manifest.recovery import (
@@ -77,6 +85,28 @@ FAULTS_LOGGED_MAX: Final = 20
 """Faults that get a log line each. A file can hold millions, and the first ones are enough."""
 
 _logger = get_logger("dynamokv.storage")
+
+
+def _faults_of(
+    manifest: FoundManifest, logs: FoundLogs, *, has_logs: bool, has_tables: bool
+) -> list[FileFault]:
+    """The faults in manifest and logs, and those that show only when the files are compared.
+    ``has_logs`` and ``has_tables`` say whether the directory has such files."""
+    tree = manifest.tree
+    has_manifest = manifest.number != 0
+    faults = [*manifest.faults, *logs.faults]
+    if has_manifest and not has_logs:
+        faults.append(FileFault(file_name(FileType.WAL, tree.log_number), 0, "the file is missing"))
+    if has_tables and not has_manifest:
+        faults.append(FileFault(CURRENT, 0, "the data directory has SSTables but no manifest"))
+    elif logs.rows and not has_manifest:
+        # A new store has its manifest before its first row; a checkpoint gets it last.
+        reason = "the write-ahead logs contain rows, but there is no manifest"
+        faults.append(FileFault(CURRENT, 0, reason))
+    if faults == [NO_CURRENT] and not (has_tables or tree.tables() or logs.rows):
+        # No rows yet, so the first opening was interrupted before it wrote ``CURRENT``.
+        return []
+    return faults
 
 
 class Opening:
@@ -117,24 +147,14 @@ class Opening:
         self._refuse_foreign()
         manifest = recover_manifest(self._files, self._directory, self._names)
         tree = manifest.tree
-        table_numbers = self._numbers(FileType.TABLE)
-        log_numbers = [n for n in self._numbers(FileType.WAL) if n >= tree.log_number]
+        table_numbers = numbers_of(FileType.TABLE, self._names)
+        log_numbers = [n for n in numbers_of(FileType.WAL, self._names) if n >= tree.log_number]
         mark = self._wal.mark
         mark.read()
         logs = recover_logs(self._files, self._directory, log_numbers, tree.sequence, mark.sequence)
-        faults = [*manifest.faults, *logs.faults]
-        if manifest.number and not log_numbers:
-            name = file_name(FileType.WAL, tree.log_number)
-            faults.append(FileFault(name, 0, "the file is missing"))
-        if table_numbers and not manifest.number:
-            faults.append(FileFault(CURRENT, 0, "the data directory has SSTables but no manifest"))
-        elif logs.rows and not manifest.number:
-            # A new store has its manifest before its first row; a checkpoint gets it last.
-            reason = "the write-ahead logs contain rows, but there is no manifest"
-            faults.append(FileFault(CURRENT, 0, reason))
-        if faults == [NO_CURRENT] and not (table_numbers or tree.tables() or logs.rows):
-            # No rows yet, so the first opening was interrupted before it wrote ``CURRENT``.
-            faults.clear()
+        faults = _faults_of(
+            manifest, logs, has_logs=bool(log_numbers), has_tables=bool(table_numbers)
+        )
         self._folder.next_number = max(tree.next_number, 1 + max(self._all_numbers(), default=0))
         missing = [meta for meta in tree.tables() if meta.number not in table_numbers]
         if faults or missing:
@@ -195,14 +215,10 @@ class Opening:
                 "data directory of its own"
             )
 
-    def _numbers(self, kind: FileType) -> list[int]:
-        parsed = map(parse_name, self._names)
-        return sorted(found[1] for found in parsed if found and found[0] is kind)
-
     def _all_numbers(self) -> list[int]:
         """Numbers of all files, also of unfinished ones and those set aside: none is reused."""
         stems = (name.removesuffix(TEMPORARY).removesuffix(DAMAGED) for name in self._names)
-        return [found[1] for found in map(parse_name, stems) if found]
+        return [number for _, number in filter(None, map(parse_name, stems))]
 
     def _adopt_orphans(
         self, manifest: FoundManifest, table_numbers: list[int], faults: list[FileFault]
@@ -252,7 +268,9 @@ class Opening:
         damaged: list[TableDamaged],
         logs: FoundLogs,
     ) -> None:
-        lines = [f"{x.file} is damaged at offset {x.offset}: {x.reason}" for x in faults]
+        lines = [
+            f"{fault.file} is damaged at offset {fault.offset}: {fault.reason}" for fault in faults
+        ]
         lines += [
             f"SSTable {file_name(FileType.TABLE, meta.number)} is missing: this member has lost "
             f"the rows from key {meta.first_key!r} to {meta.last_key!r}"
@@ -312,9 +330,9 @@ class Opening:
         # any table.
         sequences = [meta.last_sequence + 1 for meta in tree.tables()]
         self._log.sequence = max([logs.sequence, self._wal.mark.sequence, *sequences])
-        # The new log's header claims only the batches in tables. The old logs may be in the page
-        # cache only, after a failed sync. If the header claimed their rows, a power cut before the
-        # new manifest would look like damage.
+        # A log's header says that all batches below a sequence are on the disk. Here that is sure
+        # only for those in tables: after a failed sync, the old logs may be in the page cache only.
+        # If the header claimed more, a power cut before the new manifest would look like damage.
         log_number = self._folder.take_number()
         self._with_reserve(lambda: self._wal.begin(log_number, proven=tree.sequence))
         edit = TreeEdit(
@@ -331,7 +349,7 @@ class Opening:
     ) -> None:
         """On a full disk, append to the existing log and manifest, after their last valid records.
         A torn tail is then the only evidence of a loss, because recording it elsewhere needs space.
-        So the tail stays until there is some (``WriteStall.make_room``)."""
+        So the tail stays until there is room (``WriteStall.make_room``)."""
         active = Memtable(logs.rows)
         *active.logs, last = logs.logs
         self._store.manifest.resume(

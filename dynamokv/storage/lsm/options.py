@@ -135,7 +135,7 @@ class LazyOptions(LSMOptions):
 
 def scaled(options: LSMOptions, space_bytes: int) -> LSMOptions:
     """These options, with logs, tables and levels in proportion to a space of this many bytes."""
-    # A lazy store keeps its tables in level 0, so writes must tolerate many of them there.
+    # A store with ``LazyOptions`` keeps its tables in level 0, so writes must tolerate many.
     is_lazy = isinstance(options, LazyOptions)
     memtable_bytes = space_bytes // (32 if is_lazy else 128)
     return replace(

@@ -1,8 +1,9 @@
 """Reading single rows of a store that is not open, without changing any file.
 
-Opening a store flushes its logs and writes a new manifest, in the formats of this release. So a
-process that may still have to leave the store to another release looks at it in this way first.
-Damage is not repaired, and a result may then be outdated.
+Opening a store flushes its logs and writes a new manifest, in the formats of this release. If the
+member then found that it may not run this release, the previous one might no longer open the store.
+So a starting member first looks at the ring's record in the closed store. Damage is not
+repaired, and a result may then be outdated.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from functools import cached_property
 from pathlib import Path
 
 from dynamokv.ports import FileSystem
-from dynamokv.storage.lsm.file_names import FileType, file_name, parse_name
+from dynamokv.storage.lsm.file_names import FileType, file_name, numbers_of
 from dynamokv.storage.lsm.manifest.recovery import recover_manifest
 from dynamokv.storage.lsm.sstable.bloom_filter import key_hash
 from dynamokv.storage.lsm.sstable.table import MISSING, Table
@@ -45,6 +46,6 @@ class ClosedStore:
     @cached_property
     def _logged(self) -> dict[bytes, bytes | None]:
         tree = self._tree
-        logs = sorted(it[1] for it in map(parse_name, self._names) if it and it[0] is FileType.WAL)
+        logs = numbers_of(FileType.WAL, self._names)
         unflushed = [number for number in logs if number >= tree.log_number]
         return recover_logs(self._files, self._directory, unflushed, tree.sequence).rows

@@ -33,7 +33,7 @@ _logger = get_logger("dynamokv.storage")
 
 def storage_error(doing: str, error: OSError) -> StorageError:
     """Convert an ``OSError`` to ``StorageError``, or to ``DiskFull`` if the disk is full."""
-    # A read of the own replica runs on the caller's thread, where a signal handler may have raised
+    # A local read may run on the application's thread, where a signal handler may have raised
     # this error. Then it is no fault of the disk, and is raised again as it is.
     raise_interrupt(error)
     kind = DiskFull if error.errno in FULL else StorageError
@@ -70,10 +70,11 @@ class RecordWriter:
         self.size_bytes = 0
         self.failure: str | None = None
         self.syncs = self.quota_refusals = 0
+        # The file is on the disk up to this size, and so are all records below this sequence.
         self._synced_bytes = 0
         self._synced_sequence = 1
         self._begun_at = 0  # the size of the current file when this writer took it over
-        self._written_before = 0  # to earlier files
+        self._written_before = 0  # the bytes that it has written to earlier files
         self._sync_lock = threading.Lock()
         self.syncing = self._sync_lock.locked
 

@@ -1,5 +1,10 @@
 """Space accounting of an LSM store: says when it is full, and when to reclaim its garbage.
 
+An LSM tree frees space only by writing new files. If it filled its volume, it could take neither
+deletions nor the compactions that free their space, and would stay full for ever. The size of its
+files is no good measure either, because it does not fall after a deletion. So the store estimates
+how much of its files is still needed, and counts as full while some space is left.
+
 *Garbage* is the overwritten and deleted rows that the files still hold, and *data* is the rest. A
 *purge* is the background job that rewrites SSTables without their garbage. The *room* is what a
 setting, the volume or a disk quota allows the files, whichever is least::
@@ -12,8 +17,7 @@ near which the member evicts cache entries. It may be below the limit, to leave 
 
 Rules:
 
-- The store is full when its data reaches the limit. A volume that is really full could take neither
-  deletions nor the compactions that free their space, and would stay full for ever.
+- The store is full when its data reaches the limit.
 - Garbage does not count as data, so a deletion makes room before its space has returned.
 - The headroom on a volume is no larger than the store. A large disk may be mostly used by other
   programs, and still have all the space that a small store needs.
@@ -75,14 +79,16 @@ NEAR: Final = 7 / 8
 """Below this share of the cache bound, garbage counts as data: an estimate would cost reads."""
 
 MEASURES: Final = 64
+"""The store is measured whenever it has written 1/64 of its headroom."""
+
 CALM_MEASURES: Final = 4
-"""Measurements per headroom's worth of written bytes. The lower number applies while those writes
-can neither have filled the store nor have made a purge due."""
+"""Replaces ``MEASURES`` while the writes can neither have filled the store nor have made a purge
+due (``_is_calm``)."""
 
 QUIET_SECONDS: Final = 1.0
 QUIET_BYTES: Final = 32 * KiB
-"""Writes have paused if the log grew by less than this in that time. A member never stops writing
-altogether."""
+"""Writes have paused if the log grew by less than ``QUIET_BYTES`` in ``QUIET_SECONDS``. A member
+never stops writing altogether."""
 
 QUIET_SHARE: Final = 1 / 8
 QUIET_GARBAGE_BYTES: Final = 1 * MiB
@@ -94,7 +100,7 @@ most four bytes for each one that it frees. Small rows count half if the writes 
 have replaced them, as in a queue."""
 
 TRAFFIC_SECONDS: Final = 20.0
-"""That garbage must also exceed what is written in this time."""
+"""While writes go on, the garbage must also exceed what is written in this time."""
 
 MOVE_SECONDS: Final = 30.0
 """A move of partitions counts as over if no range was dropped or received for this long."""
@@ -104,16 +110,16 @@ TRAFFIC_ESTIMATE_SECONDS: Final = 5.0
 
 ROOMY_SHARE: Final = 1 / 8
 ROOMY_SAMPLE_SECONDS: Final = 60.0
-"""While writes go on, a store below this share of its limit updates ``lasting_bytes`` only this
-often."""
+"""While writes go on, a store below ``ROOMY_SHARE`` of its limit updates ``lasting_bytes`` only
+every ``ROOMY_SAMPLE_SECONDS``."""
 
 SAMPLED_BYTES_MIN: Final = 256 * KiB
 """A smaller store fits anywhere, and needs no sample."""
 
 ESTIMATED_BYTES_PER_SECOND: Final = 256 * MiB
 ESTIMATE_SECONDS_MAX: Final = 60.0
-"""The time between two estimates grows with the files. Each takes over a hundred random
-reads, which a large store with a few deletions would otherwise make every second."""
+"""Two estimates are a second apart for each 256 MiB of files, up to a minute. Each takes over a
+hundred random reads, which a large store with a few deletions would otherwise make every second."""
 
 TABLE_SHARE: Final = 1 / 16
 """A purge rewrites the tables with this share of garbage; with less if the store has little."""
@@ -121,7 +127,7 @@ TABLE_SHARE: Final = 1 / 16
 QUICK_SHARE: Final = 1 / 4
 """Replaces ``TABLE_SHARE`` in a small space, where purges are frequent, while no write waits."""
 
-_OURS: Final = ("wal-", "table-", "manifest-", "build-")
+_OUR_FILE_PREFIXES: Final = ("wal-", "table-", "manifest-", "build-")
 
 DISK: Final = Bound(
     "disk", "the rest is kept for compactions", "delete keys, or free some disk space"
@@ -163,6 +169,13 @@ class _Limit(NamedTuple):
     limit_bytes: float
     headroom_bytes: float
     bound: Bound
+
+
+class _Volume(NamedTuple):
+    """The size of a volume, and the part of it that other programs leave to the store."""
+
+    total_bytes: float
+    capacity_bytes: float
 
 
 def volume_of(directory: Path) -> tuple[int, int]:
@@ -221,16 +234,15 @@ class Space:
         self.free_bytes = inf
         self._capacity = Capacity()
         self._crowding = Crowding()
-        # The total and the capacity of the volume, unless a bound allows less.
-        self._volume: tuple[float, float] | None = None
+        self._volume: _Volume | None = None  # None if it is unknown, or a setting allows less
         self._total_bytes = 0.0  # the largest size that the volume has had
         self._quota = Quota(
             store.directory,
             lambda: _bytes_in(store.directory),
             lambda: volume_of(store.directory)[1],
         )
-        # The jobs choose compactions that fit into the free space. While space is short, those that
-        # follow a move are not held to the background rate.
+        # The jobs choose compactions that fit into the free space. And while space is short, they
+        # do not throttle the purges and compactions that follow a move of partitions.
         jobs.free_bytes = self._free_bytes_now
         jobs.is_cramped = lambda: bool(self.is_near or self.scarce_bytes or room.is_enforced)
         # The data that is no cache entry, and the tree of tables in which that was estimated.
@@ -243,17 +255,19 @@ class Space:
         # The state of the store when ``measure`` last estimated its data, and the result.
         self._measured_state: object = None
         self._measured_bytes = 0.0
-        self._written_bytes = 0  # to the log, as of the last measurement
-        self._replaced_bytes = 0  # since then
-        # Each measured size minus ``_written_bytes``, so that it follows the log from then on.
+        self._written_bytes = 0  # the log's ``written_bytes`` at the last measurement
+        self._replaced_bytes = 0  # the size of the rows that writes have hidden since then
+        # Each measured size minus ``_written_bytes``. Adding the log's present ``written_bytes``
+        # gives an up-to-date size without another measurement.
         self._files_offset = self._used_offset = self._data_offset = 0.0
-        # As of the last check for a pause.
+        # The time of the last check for a pause in the writes, and the log's written bytes then.
         self._checked_at = -inf
         self._checked_bytes = 0
         # The active memtable of the last tick, and the largest size that a tick has seen it have.
         self._memtable: Memtable | None = None
         self._peak_bytes = 0
-        # As of the last estimate of the garbage.
+        # At the last estimate of ``_check_garbage``: the counts of deletions, the state of the
+        # store, the time, and the log's written bytes.
         self._deletions = (0, 0)  # in memtables, and in tables
         self._estimated_state: object = None
         self._estimated_at = -inf
@@ -262,11 +276,11 @@ class Space:
         # The store's count of dropped and received ranges, and when that last changed.
         self._moves = 0
         self._moved_at = -inf
-        # As of the last sample for ``lasting_bytes``.
+        # At the last sample for ``lasting_bytes``: the time, the size of the files, and the result.
         self._sampled_at = -inf
         self._sampled_bytes = SAMPLED_BYTES_MIN
-        self._data_share = 1.0  # of the files
-        self._lasting_share = 1.0  # of the data
+        self._data_share = 1.0  # the share of the files that is no garbage
+        self._lasting_share = 1.0  # the share of that data that cannot be evicted
 
     @property
     def files_bytes(self) -> float:
@@ -275,8 +289,8 @@ class Space:
 
     @property
     def used_bytes(self) -> float:
-        """What counts against the limit: the data, and the garbage that ``Room.is_enforced``
-        describes. All writes since the last measurement count as new data."""
+        """What counts against the limit: the data, and unless ``Room.is_enforced`` also garbage
+        beyond half of the headroom. All writes since the last measurement count as new data."""
         return self._used_offset + self._log.written_bytes
 
     @property
@@ -330,12 +344,13 @@ class Space:
         self.on_garbage = lambda: None
 
     def note_write(self, replaced_bytes: int = 0) -> None:
-        """Measure if enough has changed. ``replaced_bytes``: of the rows that the write hid."""
+        """Measure if enough has changed. ``replaced_bytes``: the size of the rows that the write
+        hid."""
         self._replaced_bytes += replaced_bytes
         changed_bytes = self._log.written_bytes - self._written_bytes + self._replaced_bytes
-        if changed_bytes * MEASURES >= self.headroom_bytes and (
-            changed_bytes * CALM_MEASURES >= self.headroom_bytes or not self._is_calm()
-        ):
+        if changed_bytes * MEASURES < self.headroom_bytes:
+            return
+        if changed_bytes * CALM_MEASURES >= self.headroom_bytes or not self._is_calm():
             self.measure()
 
     def _is_calm(self) -> bool:
@@ -380,6 +395,7 @@ class Space:
             files = self._storage_bytes()
             cache_bytes = self._cache_bytes(files)
             if files + needed_bytes < cache_bytes * NEAR and not always_estimates:
+                # There is much room, so the garbage may count as data.
                 data = float(files)
                 self._measured_state = None
             elif self._measured_state == state and not needed_bytes:
@@ -440,10 +456,10 @@ class Space:
     def _check_garbage(self, now: float, *, is_quiet: bool) -> None:
         """Estimate the garbage if that is due and the store has changed, and ask for a purge if
         there is enough. ``is_quiet``: writes have paused."""
-        files = self._storage_bytes()
+        files_bytes = self._storage_bytes()
         seconds = now - self._estimated_at
-        interval = min(files // ESTIMATED_BYTES_PER_SECOND, ESTIMATE_SECONDS_MAX)
-        if self._moves != self._store.moves:
+        interval = min(files_bytes // ESTIMATED_BYTES_PER_SECOND, ESTIMATE_SECONDS_MAX)
+        if self._moves != self._store.moves:  # a partition has moved in or out
             self._moves = self._store.moves
             self._moved_at = now
         if not is_quiet:
@@ -458,20 +474,27 @@ class Space:
             sum(table.deletions + len(table.dropped) for table in view.tree.tables()),
         )
         state: object = (view.tree, len(view.rows), view.active.size_bytes // QUIET_BYTES)
-        least = min(QUIET_GARBAGE_BYTES, self._room.headroom_bytes / 8)  # that is worth a purge
+        # The least garbage that is worth a purge.
+        least_bytes = min(QUIET_GARBAGE_BYTES, self._room.headroom_bytes / 8)
         if is_quiet and any(deletions) and deletions != self._deletions:
             # A pause after deletions: all garbage counts.
             self._deletions = deletions
-            least = max(least, files * QUIET_SHARE)
-            found = files - self._estimate_data_bytes() if files >= least else 0
+            least_bytes = max(least_bytes, files_bytes * QUIET_SHARE)
+            garbage_bytes = (
+                files_bytes - self._estimate_data_bytes() if files_bytes >= least_bytes else 0
+            )
         elif state != self._estimated_state:
             # Any other change: only the garbage counts that compactions will not soon remove.
             rate = 0 if is_quiet else (written - self._estimated_bytes) / seconds
-            least = max(least, files * TRAFFIC_SHARE)
-            traffic = rate * TRAFFIC_SECONDS
-            found = self._bytes_worth_purging(view) if files >= max(least, traffic) else 0
-            if traffic > least:
-                least = traffic
+            least_bytes = max(least_bytes, files_bytes * TRAFFIC_SHARE)
+            traffic_bytes = rate * TRAFFIC_SECONDS
+            garbage_bytes = (
+                self._bytes_worth_purging(view)
+                if files_bytes >= max(least_bytes, traffic_bytes)
+                else 0
+            )
+            if traffic_bytes > least_bytes:
+                least_bytes = traffic_bytes
                 state = None  # so that it is judged again when the write rate falls
         else:
             return
@@ -480,9 +503,13 @@ class Space:
         self._estimated_bytes = written
         if not any(deletions):
             self._deletions = deletions
-        if found >= least:
+        if garbage_bytes >= least_bytes:
             self._purged_bytes = written
-            self._want_purge(files - found, files, is_quick=self._room.is_enforced and not is_quiet)
+            self._want_purge(
+                files_bytes - garbage_bytes,
+                files_bytes,
+                is_quick=self._room.is_enforced and not is_quiet,
+            )
 
     def _sample_lasting(self, now: float, *, is_quiet: bool) -> None:
         """Estimate the shares for ``lasting_bytes``, if the store has changed enough."""
@@ -512,12 +539,15 @@ class Space:
     def _bytes_worth_purging(self, view: View) -> float:
         """The garbage that counts while writes go on: old large values, deleted small rows, and in
         the log the bytes by which its memtable has shrunk."""
-        large = small = 0.0
+        large_share = small_share = 0.0
         with suppress(StorageError, OSError):  # reads and scrubs report the damage
-            large, small = (it * _table_bytes(view) for it in garbage.shares_worth_purging(view))
-        is_replaced = self._log.written_bytes - self._purged_bytes >= small
+            large_share, small_share = garbage.shares_worth_purging(view)
+        large_bytes = large_share * _table_bytes(view)
+        small_bytes = small_share * _table_bytes(view)
+        if self._log.written_bytes - self._purged_bytes >= small_bytes:
+            small_bytes /= 2  # as much was written since the last purge, as in a queue
         in_log = self._peak_bytes - view.active.size_bytes if view.active is self._memtable else 0
-        return large + (small / 2 if is_replaced else small) + in_log
+        return large_bytes + small_bytes + in_log
 
     def _want_purge(self, data_bytes: float, files_bytes: int, *, is_quick: bool = False) -> None:
         """Make a purge due, unless one runs. A quick one rewrites only the tables with the most
@@ -532,15 +562,24 @@ class Space:
         share = 0.0
         with suppress(StorageError, OSError):  # reads and scrubs report the damage
             share = garbage.share_of_store(view)
-        rows = sum(it.size_bytes - len(it.rows) * ROW_OVERHEAD_BYTES for it in view.memtables())
-        return _table_bytes(view) * (1 - share) + rows + self._store.manifest.writer.size_bytes
+        unflushed_bytes = sum(
+            memtable.size_bytes - len(memtable.rows) * ROW_OVERHEAD_BYTES
+            for memtable in view.memtables()
+        )
+        return (
+            _table_bytes(view) * (1 - share)
+            + unflushed_bytes
+            + self._store.manifest.writer.size_bytes
+        )
 
     def _volume_now(self) -> tuple[int, int]:
+        """The total and the free bytes of the volume; zeros for a simulated disk."""
         store = self._store
         return volume_of(store.directory) if isinstance(store.files, RealFiles) else (0, 0)
 
     def _free_bytes_now(self) -> float:
-        """Unlike ``free_bytes``, this is not lowered by a compaction that has just ended."""
+        """The free space within the quota, read afresh. The attribute ``free_bytes`` is from the
+        last tick, when a compaction that has since ended may have taken space."""
         total, free = self._volume_now()
         return min(free if total else inf, max(self._quota.bytes - self._storage_bytes(), 0))
 
@@ -553,8 +592,9 @@ class Space:
         volume = None
         if total:
             headroom = min(room.headroom_bytes, VOLUME_HEADROOM_BYTES_MAX)
-            # The output of a running compaction takes free space for a moment only.
-            ours = _bytes_in(directory) if free < 2 * headroom else 0
+            # The output of a running compaction takes free space for a moment only, so it belongs
+            # to the capacity. Only the directory shows it, which is listed if space is short.
+            in_directory_bytes = _bytes_in(directory) if free < 2 * headroom else 0
             size = self._storage_bytes()
             refusals = self._log.quota_refusals + self._jobs.quota_refusals
             # On tmpfs a probe takes memory, so it stays within the bound too.
@@ -563,15 +603,17 @@ class Space:
             # A quota is found by a *probe*, which tries to allocate space. ``follow`` makes one if
             # the store has grown or a write was refused, and updates ``_quota.bytes``.
             self._quota.follow(size, probe_bytes_max, refusals, self._clock(), is_full=is_full)
-            capacity = int(max(min(free + max(ours, size), total, self._quota.bytes), 1))
+            capacity = int(
+                max(min(free + max(in_directory_bytes, size), total, self._quota.bytes), 1)
+            )
             capacity = self._capacity.smoothed(capacity, self._clock())
             headroom = min(headroom, capacity / 2)
             bound = QUOTA if capacity == self._quota.bytes else room.volume
             of_volume = _Limit(capacity - headroom, headroom, bound)
             self._total_bytes = max(self._total_bytes, total)
-            if of_volume < limit:
+            if of_volume < limit:  # compares ``limit_bytes`` first
                 limit = of_volume
-                volume = (self._total_bytes, capacity)
+                volume = _Volume(self._total_bytes, capacity)
         with self._lock:
             self.limit_bytes, self.headroom_bytes, self.bound = limit
             self._volume = volume
@@ -587,7 +629,7 @@ def _bytes_in(directory: Path) -> int:
     size_bytes = 0
     with suppress(OSError), os.scandir(directory) as entries:
         for entry in entries:
-            if entry.name.startswith(_OURS) and not entry.name.endswith(DAMAGED):
+            if entry.name.startswith(_OUR_FILE_PREFIXES) and not entry.name.endswith(DAMAGED):
                 with suppress(FileNotFoundError):
                     size_bytes += entry.stat().st_size
     return size_bytes

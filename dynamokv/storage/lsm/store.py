@@ -19,26 +19,24 @@ A background job leaves its new tables (``built``) under temporary names, which 
 An ``install_...`` method then makes them part of the store. A *dropped* key range is hidden in the
 tables that hold it, until a job rewrites them. A *lost* range was in a damaged file, and is in
 quarantine until it is *healed*.
-
-``Folder`` numbers, names and deletes the store's files, and renames damaged ones.
 """
 
 from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
-from weakref import WeakValueDictionary
 
 from dynamokv.errors import CorruptionError, DiskFull, StorageError
 from dynamokv.ports import FileSystem
 from dynamokv.storage.lsm.cache import BlockCache, Cache, RowCache
 from dynamokv.storage.lsm.compaction.jobs import LogPart, Merge
 from dynamokv.storage.lsm.faults import UNREADABLE
-from dynamokv.storage.lsm.file_names import DAMAGED, TEMPORARY, FileType, build_name, file_name
+from dynamokv.storage.lsm.file_names import FileType, file_name
+from dynamokv.storage.lsm.folder import Folder
 from dynamokv.storage.lsm.framing import HEADER_BYTES, FileKind, decode_header, salt_seed
 from dynamokv.storage.lsm.manifest.manifest import Manifest
 from dynamokv.storage.lsm.memtable import Memtable
@@ -46,7 +44,6 @@ from dynamokv.storage.lsm.open_files import OpenFiles
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.quarantine import without_known
 from dynamokv.storage.lsm.record_writer import storage_error
-from dynamokv.storage.lsm.sstable.file import TableFile
 from dynamokv.storage.lsm.sstable.table import Table
 from dynamokv.storage.lsm.tree import (
     LevelTree,
@@ -63,7 +60,7 @@ from dynamokv.util.logs import get_logger
 from dynamokv.util.resources import table_descriptors
 
 BLOCK_SHARE_MIN: Final = 1 / 16
-"""Of ``cache_bytes``: what indexes and filters leave to the block cache at least."""
+"""The block cache gets at least this share of ``cache_bytes``, however large the indexes are."""
 
 _logger = get_logger("dynamokv.storage")
 
@@ -101,6 +98,7 @@ class TableStore:
         self.moves = 0
         self.failure: str | None = None
         self._on_failure = on_failure
+        # The ranges dropped since ``begin_merge``. The running job still copies their rows.
         self._drops_since_pick: list[Range] = []
         self.view = View(Memtable(), (), LevelTree(), {})
 
@@ -115,7 +113,7 @@ class TableStore:
         """Open an SSTable. Raises ``TableDamaged``."""
         path = self.folder.path(FileType.TABLE, meta.number)
         table = Table(self.open_files, path, meta, blocks=self.blocks, parts=self.parts)
-        # Until ``_divide_memory`` finds room for them.
+        # Index and filter stay out of memory, until ``_divide_memory`` finds room for them.
         table.pin(index=False, filter=False)
         self.folder.in_use[meta.number] = table.file
         return table
@@ -182,9 +180,9 @@ class TableStore:
                 self._install(TreeEdit(added=tuple((0, meta) for meta in added)))
 
     def begin_merge(self) -> View:
-        """The view from which to pick a compaction or a purge. Ranges that are dropped from now on
-        also apply to its output, until the next call. So it must not take a later table, whose rows
-        may be newer than such a drop."""
+        """The view from which to pick a compaction or a purge. Ranges that are dropped from now on,
+        until the next call, are also dropped from the job's output. So the job may take only tables
+        of this view: a later table may have rows that were written after such a drop."""
         with self.lock:
             self._drops_since_pick.clear()
             return self.view
@@ -244,11 +242,11 @@ class TableStore:
             if there:
                 self._install(edit)
 
-    def heal(self, back: Sequence[LostRange]) -> None:
+    def heal(self, repaired: Sequence[LostRange]) -> None:
         """Lift the quarantine of these ranges, which come from an earlier view. Ranges that were
         lost since stay in quarantine. Raises as ``install_flush`` does."""
         with self.lock:
-            edit = heal(self.view.tree, back)
+            edit = heal(self.view.tree, repaired)
             if edit.healed:
                 self._install(edit)
 
@@ -262,6 +260,8 @@ class TableStore:
     def drop(self, ranges: Sequence[Range]) -> None:
         """Hide the keys of these ranges in all tables. Raises as ``install_flush`` does."""
         with self.lock:
+            # A table that lies wholly in a range is deleted. Any other that overlaps one is removed
+            # from the tree, and added again with a longer list of dropped ranges.
             removed: list[int] = []
             added: list[tuple[int, TableMeta]] = []
             deleted: list[int] = []
@@ -280,10 +280,10 @@ class TableStore:
                     if _is_within((meta.first_key, meta.last_key + b"\0"), new):
                         deleted.append(meta.number)
                     else:
-                        others = [it for it in meta.dropped if not _is_within(it, new)]
+                        others = [old for old in meta.dropped if not _is_within(old, new)]
                         added.append((level, replace(meta, dropped=(*others, *new))))
-            lost = [(it.start, it.end) for it in self.view.lost]
-            healed = [it for it in lost if _is_within(it, ranges)]
+            quarantined = [(lost.start, lost.end) for lost in self.view.lost]
+            healed = [keys for keys in quarantined if _is_within(keys, ranges)]
             self._drops_since_pick += ranges
             self.moves += 1
             if removed or healed:
@@ -412,7 +412,8 @@ class TableStore:
 
 
 def _is_within(keys: Range, ranges: Iterable[Range]) -> bool:
-    return any(start <= keys[0] and keys[1] <= end for start, end in ranges)
+    low, high = keys
+    return any(start <= low and high <= end for start, end in ranges)
 
 
 def level_of(tree: LevelTree, number: int) -> int | None:
@@ -421,118 +422,3 @@ def level_of(tree: LevelTree, number: int) -> int | None:
         if any(meta.number == number for meta in tables):
             return level
     return None
-
-
-class Folder:
-    """A store's directory.
-
-    Attributes:
-        next_number: the next unused file number.
-        removal_failures: number of files that could not be deleted or renamed.
-        in_use: the table files that a view or a reader refers to, by their numbers.
-    """
-
-    def __init__(self, files: FileSystem, directory: Path, open_files: OpenFiles) -> None:
-        self.files = files
-        self.in_use: WeakValueDictionary[int, TableFile] = WeakValueDictionary()
-        self._open_files = open_files
-        self._retired: dict[int, Path] = {}
-        self.directory = directory
-        self.next_number = 1
-        self.removal_failures = 0
-        self._lock = threading.Lock()
-
-    def path(self, kind: FileType, number: int) -> Path:
-        """Path of a numbered file."""
-        return self.directory / file_name(kind, number)
-
-    def take_number(self) -> int:
-        """Reserve an unused file number."""
-        with self._lock:
-            number = self.next_number
-            self.next_number += 1
-            return number
-
-    def adopt(self, tag: str, built: Sequence[TableMeta]) -> list[TableMeta]:
-        """Rename finished SSTables to their final names, durably, and return them with numbers.
-
-        Raises:
-            StorageError: the renaming failed. All of these tables are deleted.
-        """
-        numbered: list[TableMeta] = []
-        try:
-            for index, meta in enumerate(built):
-                numbered.append(replace(meta, number=self.take_number()))
-                temporary = self.directory / build_name(tag, index)
-                self.files.replace(temporary, self.path(FileType.TABLE, numbered[-1].number))
-            if numbered:
-                self.files.sync_dir(self.directory)
-        except OSError as error:
-            self.remove(self.path(FileType.TABLE, meta.number) for meta in numbered)
-            self.discard(tag, len(built))
-            raise storage_error(
-                f"cannot rename a new SSTable to its final name in {self.directory}", error
-            ) from error
-        return numbered
-
-    def remove(self, paths: Iterable[Path]) -> None:
-        """Delete files that nothing refers to. A failure costs only space: the next opening deletes
-        the file."""
-        for path in paths:
-            try:
-                self.files.remove(path)
-            except FileNotFoundError:
-                pass
-            except OSError as error:
-                self.removal_failures += 1
-                _logger.warning("cannot delete the obsolete file %s: %s", path, error)
-
-    def retire(self, numbers: Iterable[int]) -> None:
-        """Delete tables that have left the store, without taking them from their readers.
-
-        A file that can stay open is deleted at once. Any other waits for ``sweep`` under a
-        temporary name, because recovery takes a compaction whose inputs exist for unfinished.
-        """
-        for number in numbers:
-            path = self.path(FileType.TABLE, number)
-            # This reference keeps the last reader from releasing the file before it is held.
-            file = self.in_use.get(number)
-            # ``hold`` keeps the file open for its readers, unless it is closed or too many are
-            # held.
-            if file is None or self._open_files.hold(number):
-                self.remove([path])
-                continue
-            with suppress(OSError):  # then it waits under its own name
-                self.files.replace(path, renamed := path.with_name(path.name + TEMPORARY))
-                path = renamed
-            self._retired[number] = path
-        self.sweep()
-
-    def sweep(self) -> None:
-        """Delete the retired tables that have no reader."""
-        for number in self._retired.copy():
-            if number not in self.in_use and (path := self._retired.pop(number, None)):
-                self.remove([path])
-
-    def discard(self, tag: str, count: int) -> None:
-        """Delete finished SSTables that are no longer needed."""
-        self.remove(self.directory / build_name(tag, index) for index in range(count))
-
-    def set_aside(self, names: Iterable[str]) -> set[str]:
-        """Rename damaged files so that the store does not read them again. Returns those that could
-        not be renamed."""
-        kept: set[str] = set()
-        for name in names:
-            try:
-                self.files.replace(self.directory / name, self.directory / (name + DAMAGED))
-            except FileNotFoundError:
-                pass
-            except OSError as error:
-                kept.add(name)
-                self.removal_failures += 1
-                _logger.warning(
-                    "cannot rename the damaged file %s to *.damaged: %s",
-                    self.directory / name,
-                    error,
-                )
-        return kept

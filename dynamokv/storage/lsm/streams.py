@@ -1,7 +1,9 @@
 """Streams: bulk transfer of key ranges between stores, for partitions that move to another member.
 
-The sender reads a range in *blocks* of rows (``export``). The receiver writes them as an SSTable
-(``build``), and *ingests* that (``install``), so the rows pass neither its log nor its memtable.
+To move a partition by ordinary writes would pass each row through the receiver's event loop, its
+log and a flush. Instead, the sender reads the range in *blocks* of rows (``export``). The receiver
+writes them directly as an SSTable (``build``), and *ingests* that table: adds it to level 0
+(``install``).
 
 Invariants:
 
@@ -130,7 +132,7 @@ class Streams:
         if view.level0_tables >= store.options.slow_tables // 2 and pick(view.tree, store.options):
             return False
         if any(view.memory_runs(*keys) for keys in ranges):
-            return False
+            return False  # a memtable still has deletion markers there, and awaits its flush
         if marked := [keys for keys in ranges if _has_markers(view, *keys)]:
             store.drop(marked)
         store.install_ingested(prepared.tag, prepared.built.tables)
@@ -149,8 +151,12 @@ class Streams:
         for run in self._store.view.runs(start, end):
             for table in run:
                 last_key = table.meta.last_key
-                # The range of a block begins with the last key before it, and one byte more.
-                boundary = last_key if last_key < end else table.block_keys(end)[0][:-1]
+                if last_key < end:
+                    boundary = last_key
+                else:
+                    # A block's range begins with the last key of the block before, and a zero byte.
+                    block_start, _ = table.block_keys(end)
+                    boundary = block_start[:-1]
                 boundaries.add(max(start, boundary))
         for boundary in sorted(boundaries, reverse=True):
             for key, _ in deque(self._scan(boundary, end), maxlen=1):  # the last row, if any
@@ -199,7 +205,8 @@ def _export_of(view: View, start: bytes, end: bytes, size_bytes: int) -> Export:
 
 
 def _has_markers(view: View, start: bytes, end: bytes) -> bool:
-    """Whether a table has an entry in this range, which has no live row."""
+    """Whether a table has a deletion marker or a hidden row in this range. The caller knows that
+    the range has no live row."""
     try:
         tables = (table for run in view.runs(start, end) for table in run)
         return any(any(table.rows(start, end, LargeValues.HEADS)) for table in tables)

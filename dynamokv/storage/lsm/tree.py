@@ -180,15 +180,18 @@ def heal_written(tree: LevelTree, memtable: OrderedRows) -> TreeEdit:
 
 
 def around(whole: LostRange, known: Sequence[bytes], room: int) -> list[LostRange]:
-    """Split a lost range around known keys, which are in order. At most ``room`` keys are
-    separated. The first ones have precedence, because records sort before the node's own rows. The
-    last piece then still contains known keys, and is ``mixed``."""
+    """Split a lost range into the pieces between known keys, which are in order.
+
+    Only the first ``room`` keys are cut out. (The application's records sort before the member's
+    own rows, so they have precedence.) If there are more, the last piece still contains known keys,
+    and is marked as ``mixed``.
+    """
     keys = known[: max(0, room)]
     starts = [whole.start, *(key + b"\0" for key in keys)]
     pieces = [
-        replace(whole, start=a, end=b)
-        for a, b in zip(starts, [*keys, whole.end], strict=True)
-        if a < b
+        replace(whole, start=start, end=end)
+        for start, end in zip(starts, [*keys, whole.end], strict=True)
+        if start < end
     ]
     if len(keys) < len(known):
         pieces[-1] = replace(pieces[-1], mixed=True)
@@ -199,14 +202,15 @@ def without(lost: Iterable[LostRange], ranges: Iterable[Range]) -> list[LostRang
     """Subtract dropped ranges from lost ones, because dropped rows are not missed."""
     pieces = list(lost)
     for start, end in ranges:
+        # Of each piece, keep the part before the range, and the part after it.
         pieces = [
-            replace(piece, start=a, end=b)
+            replace(piece, start=low, end=high)
             for piece in pieces
-            for a, b in (
+            for low, high in (
                 (piece.start, min(piece.end, max(piece.start, start))),
                 (max(piece.start, min(piece.end, end)), piece.end),
             )
-            if a < b
+            if low < high
         ]
     return pieces
 
@@ -227,12 +231,18 @@ def within(lost: Iterable[LostRange], ranges: Iterable[Range]) -> list[LostRange
     ]
 
 
-def heal(tree: LevelTree, back: Sequence[LostRange]) -> TreeEdit:
-    """The edit that lifts the quarantine of these pieces. If another file has lost the same keys
-    since, they stay in quarantine for that file: a damaged file leaves the tree at once, so each
-    loss has its own file."""
+def heal(tree: LevelTree, repaired: Sequence[LostRange]) -> TreeEdit:
+    """The edit that lifts the quarantine of the ``repaired`` ranges.
+
+    Another file may have lost the same keys since their repair began. They then stay in quarantine
+    for that file. The file's name tells two losses apart, because a damaged file leaves the tree at
+    once.
+    """
+    # For each lost range, the pieces that stay in quarantine.
     left = {
-        whole: without([whole], [(x.start, x.end) for x in back if _is_of(x, whole)])
+        whole: without(
+            [whole], [(piece.start, piece.end) for piece in repaired if _is_of(piece, whole)]
+        )
         for whole in tree.lost
     }
     healed = {(whole.start, whole.end) for whole, pieces in left.items() if pieces != [whole]}

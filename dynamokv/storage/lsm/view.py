@@ -152,7 +152,8 @@ class View:
 
     def memory_runs(self, start: bytes, end: bytes) -> list[Iterator[list[Row]]]:
         """A scan of each memtable that has rows in a range, newest first."""
-        return [iter(run) for it in (self.active, *self.frozen) if (run := it.scan(start, end))]
+        memtables = (self.active, *self.frozen)
+        return [iter(run) for memtable in memtables if (run := memtable.scan(start, end))]
 
     def memtables(self) -> Iterator[Memtable]:
         """All memtables, newest first."""
@@ -176,6 +177,7 @@ def scan_view(
     large: LargeValues = LargeValues.DEFERRED,
 ) -> Iterator[tuple[bytes, bytes]]:
     """Rows with start <= key < end, as of this call. The iterator reads them as it reaches them.
+    By default, a large value is merged as a reference, and read only if its row is the newest.
 
     Raises:
         TableDamaged: from the iterator, after ``damaged`` was called with it.

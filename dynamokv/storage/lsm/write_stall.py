@@ -1,5 +1,9 @@
 """Write stalls: slow writers down when flushes or compactions are behind. Also switches memtables.
 
+Writers can fill memtables faster than background jobs work them off. Memory and level 0 would then
+grow without bound, and reads would slow down. But to stop all writes at a limit would make them
+wait for seconds. So they are slowed down first.
+
 When level 0 has many tables, or more bytes than one compaction takes, each write is delayed in
 proportion to its size. So compactions can catch up before writes have to stop. When there is no
 room at all, a write waits for a flush or a compaction, up to a time limit. Stalls are counted. A
@@ -14,7 +18,8 @@ from typing import Final
 
 from dynamokv.errors import DiskFull, StorageError
 from dynamokv.limits import MiB
-from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs, JobThreads
+from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs
+from dynamokv.storage.lsm.compaction.job_threads import JobThreads
 from dynamokv.storage.lsm.compaction.picker import backlog_steps
 from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.store import TableStore
@@ -36,8 +41,9 @@ STALL_SECONDS_MAX: Final = 30.0
 """A write that waits longer than this is refused. A flush takes far less."""
 
 SLOW_BYTES_PER_SECOND: Final = 64 * MiB
-"""Write rate at ``slow_tables``, or when level 0 takes two compactions. Each further table or
-compaction reduces it to a half, a third and so on. So they catch up before writes must stop."""
+"""The write rate once level 0 has ``slow_tables`` tables, or as many bytes as two compactions take.
+Each further table, or compaction's worth of bytes, reduces the rate to a half, a third and so on.
+So compactions catch up before writes must stop."""
 
 SLOW_PAUSE_SECONDS: Final = 0.00005
 """Shortest pause; smaller delays are added up until they reach it. The kernel needs half of this
@@ -86,10 +92,11 @@ class WriteStall:
         self._rotate_at = 0.0  # after a failure, no new log is tried before this time
         self._delayed_at: int | None = None  # the log's written bytes at the last delay
         self._overslept = 0.0  # seconds by which that delay was too long
-        # By how many compactions level 0 exceeds a single one, as of this tree.
+        # How many compactions level 0 would fill, minus one. It was computed for ``_tree``.
         self._excess_steps = 0.0
         self._tree: LevelTree | None = None
-        self._tables_max = store.options.stop_tables  # before any lack of space has lowered it
+        # ``stop_tables`` as configured. ``_stop_tables`` is lower while the disk is short of space.
+        self._tables_max = store.options.stop_tables
         self.stalls = 0
         self.stall_seconds = 0.0
 
@@ -134,8 +141,8 @@ class WriteStall:
         if self._background is not None and (tree := self._store.view.tree) is not self._tree:
             self._tree = tree
             self._excess_steps = backlog_steps(tree, self._store.options) - 1
-        over = max(self._level0() - self._slow_tables + 1, self._excess_steps)
-        if over <= 0:
+        excess = max(self._level0() - self._slow_tables + 1, self._excess_steps)
+        if excess <= 0:
             self._delayed_at = None
         elif self._level0() >= self._stop_tables:
             # A limit that was lowered for lack of space only delays writes.
@@ -146,15 +153,15 @@ class WriteStall:
                 if may_refuse:
                     raise
         elif self._background is not None:
-            self._delay_write(over)
+            self._delay_write(excess)
 
-    def _delay_write(self, over: float) -> None:
-        """Delay the writer for the bytes that were written since the last delay. ``over``: by how
+    def _delay_write(self, excess: float) -> None:
+        """Delay the writer for the bytes that were written since the last delay. ``excess``: by how
         many tables or compactions level 0 is too large."""
         written_bytes = self._writer.written_bytes
         if self._delayed_at is None:
             self._delayed_at = written_bytes
-        due = (written_bytes - self._delayed_at) * over / SLOW_BYTES_PER_SECOND - self._overslept
+        due = (written_bytes - self._delayed_at) * excess / SLOW_BYTES_PER_SECOND - self._overslept
         if due >= SLOW_PAUSE_SECONDS:
             self._delayed_at = written_bytes
             due = min(due, SLOW_PAUSE_SECONDS_MAX)
@@ -191,7 +198,7 @@ class WriteStall:
         return worked
 
     def wake(self) -> None:
-        """Have the jobs run that a change of the tables has made due."""
+        """Start the jobs that a change of the tables has made due."""
         self._wake_threads()
         self.work_off()
 

@@ -17,7 +17,7 @@ from dynamokv.protocol.base.effects import After
 from dynamokv.protocol.extensions.eviction.candidates import is_evictable
 from dynamokv.records.intents import grows_only_briefly
 from dynamokv.runtime.startup.opening import _is_bookkeeping
-from dynamokv.storage.lsm.compaction.background_jobs import SYNC_SECONDS
+from dynamokv.storage.lsm.compaction.job_threads import SYNC_SECONDS
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.small_space import SmallSpaceEngine
 from dynamokv.storage.lsm.space import Room

@@ -60,7 +60,7 @@ def test_the_bound_holds_after_every_step() -> None:
 
 def peek(cache: RowCache, key: bytes) -> bytes | None:
     """Without moving it."""
-    return cache._held.young.get(key, cache._held.old.get(key))
+    return cache._generations.young.get(key, cache._generations.old.get(key))
 
 
 def test_what_is_read_again_stays() -> None:
@@ -120,13 +120,13 @@ def test_a_reader_does_not_wait_for_a_change() -> None:
     cache: RowCache = Cache(2_000)
     cache.put(b"a", bytes(600))
     cache.put(b"b", bytes(600))
-    assert b"a" in cache._held.old
-    with cache._held.lock:
+    assert b"a" in cache._generations.old
+    with cache._generations.lock:
         assert cache.get(b"a") == bytes(600)
         cache.put(b"c", b"3")
         assert cache.get(b"c") is None
     assert cache.get(b"a") == bytes(600)
-    assert b"a" in cache._held.young
+    assert b"a" in cache._generations.young
 
 
 def test_a_change_that_is_interrupted_leaves_no_wrong_sizes(
@@ -198,7 +198,9 @@ def test_a_long_refresh_lets_other_threads_run(monkeypatch: pytest.MonkeyPatch) 
     cache: RowCache = Cache(10_000)
     cache.put(b"0", b"old")
     is_locked: list[bool] = []
-    monkeypatch.setattr(caches, "sleep", lambda _: is_locked.append(cache._held.lock.locked()))
+    monkeypatch.setattr(
+        caches, "sleep", lambda _: is_locked.append(cache._generations.lock.locked())
+    )
     cache.refresh({b"%d" % number: b"new" for number in range(3 * caches.KEYS_AT_ONCE)})
     assert is_locked == [False, False]
     assert cache.get(b"0") == b"new"
@@ -211,7 +213,7 @@ def test_a_full_cache_skips_most_new_entries_but_takes_one_that_is_read_often() 
         """Whether the block is cached afterwards."""
         if cache.get(block) is None:
             cache.offer(block, bytes(4096))
-        return block in cache._held.young
+        return block in cache._generations.young
 
     cached = [read(block) for block in range(1, 801)]
     assert all(cached[:20])

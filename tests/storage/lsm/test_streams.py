@@ -252,7 +252,7 @@ def test_real_workers_export_and_build_and_report_damage(tmp_path, monkeypatch):
         ingest(engine, 1, rows_of(1))
         engine.apply([(key(1, 0), None), (key(1, 1), value(77))], sync=False)
         assert exported(engine, 1, 300) == [*engine.scan(*ALL)]
-        assert engine._workers[-1].pid is not None
+        assert engine._workers["stream"].pid is not None
         [table] = tmp_path.glob("table-*")
         with table.open("r+b") as file:
             file.seek(300)

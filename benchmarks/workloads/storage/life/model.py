@@ -31,7 +31,7 @@ SIZES: Final = (
     "dynamokv.storage.lsm.space.ESTIMATED_BYTES_PER_SECOND",
     "dynamokv.storage.lsm.space.QUIET_GARBAGE_BYTES",
 )
-PERIODS: Final = ("dynamokv.storage.lsm.compaction.background_jobs.IDLE_SECONDS",)
+PERIODS: Final = ("dynamokv.storage.lsm.compaction.job_threads.IDLE_SECONDS",)
 WEEKLY_SCRUB: Final = tuple(
     f"dynamokv.protocol.repair.anti_entropy.tree_builder.{name}"
     for name in ("PASS_MS", "POLL_SECONDS", "LOOK_BACK_MS")

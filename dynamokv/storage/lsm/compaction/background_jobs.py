@@ -1,4 +1,4 @@
-"""Scheduler of an LSM store's background jobs: decides which job is due, and has their threads.
+"""Scheduler of an LSM store's background jobs: decides which job is due, and installs its result.
 
 =========== ========================================================================
 flush       writes a full memtable as an SSTable
@@ -6,10 +6,11 @@ compaction  merges SSTables (a ``Merge``), or moves one to the next level unchan
 purge       rewrites one SSTable without its overwritten and deleted rows
 salvage     replaces a damaged SSTable by its readable rows
 scrub       verifies an SSTable
-upgrade     rewrites an SSTable without parts, whose index is slow to read
+upgrade     rewrites an SSTable whose large index is not partitioned, and slow to read
 =========== ========================================================================
 
-Flushes have one thread. All other jobs share another, and count as the kind ``"merge"``.
+There are two kinds of job, each with a thread of its own (``job_threads``). Flushes are the kind
+``"flush"``. All other jobs count as ``"merge"``.
 
 Rules:
 
@@ -25,21 +26,19 @@ Rules:
 - If a write-ahead log cannot be read back, the flush uses the memtable itself. So a damaged log
   loses nothing while its memtable is in memory.
 
-A flush and a compaction may run at the same time, each in its own thread. Large ones run in child
-processes, so their threads mostly wait for a socket. A third thread syncs the write-ahead log ahead
-of time. No lock is held during a job, so a slow job never blocks a writer.
+A flush and a compaction may run at the same time. Large ones run in child processes, so their
+threads mostly wait for a socket. No lock is held during a job, so a slow job never blocks a writer.
 """
 
 from __future__ import annotations
 
 import errno
 import os
-import threading
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
-from typing import Final, Protocol
+from typing import Final
 
 from dynamokv.errors import DiskFull, DynamoKVError, StorageError
 from dynamokv.storage.lsm import garbage
@@ -69,8 +68,6 @@ from dynamokv.storage.lsm.tree import LevelTree, LostRange, TableMeta, TreeEdit
 from dynamokv.storage.lsm.view import View
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.logs import get_logger
-from dynamokv.util.resources import start_thread
-from dynamokv.util.threads import OwnThread
 
 RETRY_SECONDS: Final = (0.1, 0.3, 1.0, 3.0)
 """Pause after the first failure in a row, the second one, and so on."""
@@ -82,7 +79,7 @@ MOVE_JOB_SECONDS: Final = 10.0
 """A job that is throttled to the background rate is still fast enough to end in this time."""
 
 PASSES: Final = 3
-"""A job reads its rows, writes them, and reads them back."""
+"""A job's I/O is this many times its input: it reads its rows, writes them, and reads them back."""
 
 COUNTERS: Final = (
     "flushes",
@@ -107,7 +104,8 @@ class _PurgePass:
     """One pass over all tables, which purges those that have at least this ``share`` of garbage.
 
     Attributes:
-        clean: the numbers of the tables that have less.
+        is_done: no table is left to purge. A pass with a share of 0 is done from the start.
+        clean: the numbers of the tables that have less garbage than ``share``.
         tries: how often each table's purge was begun, by its number.
     """
 
@@ -119,7 +117,7 @@ class _PurgePass:
 
 
 class _Shortage(NamedTuple):
-    """A compaction for which the disk was too full."""
+    """A compaction for which the disk was too full: its size, and the free space that it had."""
 
     input_bytes: int
     free_bytes: float
@@ -137,13 +135,19 @@ class BackgroundJobs:
     """The background jobs of one store, one step a call. ``JobThreads`` calls the steps; without
     threads, the writer does.
 
+    Args:
+        salt: returns random bytes, for checksums and for the names of temporary files.
+        perform_flush, perform_merge: run a task of that kind, here or in a child process.
+        stop: makes the store refuse all further writes, for the given reason.
+
     Attributes:
-        closing: the store is being closed. Failures from now on are a result of that, and are not
-            counted.
+        closing: the engine sets this when it begins to close. Failures from then on are a result
+            of the closing, and are not counted.
         trouble: the last failure of ``"flush"`` and of ``"merge"``; absent after a success.
         free_bytes: returns the disk space that a job can take now; ``Space`` sets it.
         is_cramped: returns whether writers may be waiting for space; ``Space`` sets it.
-        background_rate: returns the member's background rate, in bytes per second.
+        background_rate: returns the member's limit on background work, in bytes per second. The
+            member sets it.
         quota_refusals: jobs that a disk quota has made fail.
         retry_at: the time of ``clock`` before which a failed flush or merge is not retried.
     """
@@ -272,7 +276,7 @@ class BackgroundJobs:
         """Whether a purge goes before a compaction, which then has more space and copies no
         garbage. Not while level 0 holds writers up. After failures, the two take turns."""
         options = self._store.options
-        if isinstance(options, LazyOptions):  # a small space, which relies on purges
+        if isinstance(options, LazyOptions):  # a store with little space relies on purges
             return True
         if failures := self._failures["merge"]:
             return failures % 2 == 0
@@ -304,7 +308,7 @@ class BackgroundJobs:
         if purge.is_done or view.frozen:
             return None
         oldest_first = view.tree.tables()[::-1]
-        for table in sorted(oldest_first, key=lambda it: purge.tries[it.number]):
+        for table in sorted(oldest_first, key=lambda meta: purge.tries[meta.number]):
             if table.number in purge.clean or self.closing:
                 continue
             with suppress(StorageError, OSError):  # the job reports it
@@ -358,7 +362,7 @@ class BackgroundJobs:
             return False
         if isinstance(outcome, Damaged):
             # A salvage never reports this: it works with the readable part.
-            if outcome.number in self._store.view.tables:  # or a drop has deleted the file
+            if outcome.number in self._store.view.tables:  # else a drop has deleted the file
                 self.report_damage(outcome.number, outcome.reason)
             return True
         if isinstance(job, Purge):
@@ -385,18 +389,18 @@ class BackgroundJobs:
             self._store.folder.discard(tag, len(outcome.tables))
             raise
         name = file_name(FileType.TABLE, table.number)
-        lost = [LostRange(name, x.start, x.end, x.reason) for x in outcome.lost]
+        lost = [LostRange(name, keys.start, keys.end, keys.reason) for keys in outcome.lost]
         self._store.install_salvage(table, tag, outcome.tables, lost)
         self.counters["salvages"] += 1
         self._damaged.pop(table.number, None)
-        for x in lost[:LOST_LOGGED_MAX]:
+        for keys in lost[:LOST_LOGGED_MAX]:
             _logger.error(
                 "%s: %s: this member has lost the rows from key %r to %r: %s",
                 self._store.directory,
-                x.file,
-                x.start,
-                x.end,
-                x.reason,
+                keys.file,
+                keys.start,
+                keys.end,
+                keys.reason,
             )
         if len(lost) > LOST_LOGGED_MAX:
             _logger.error(
@@ -408,10 +412,12 @@ class BackgroundJobs:
 
     def _task(self, job: Job) -> CompactionTask:
         rate = self._bytes_per_second(job)
-        format = format_for(job, self._store.options)
-        # The second field is the ``tag``, which makes the names of temporary files unique. A rate
-        # of 0 means no limit.
-        return CompactionTask(job, self._salt().hex(), format, int(rate) if rate < inf else 0)
+        return CompactionTask(
+            job,
+            tag=self._salt().hex(),
+            format=format_for(job, self._store.options),
+            bytes_per_second=int(rate) if rate < inf else 0,  # 0 means no limit
+        )
 
     def _bytes_per_second(self, job: Job) -> float:
         options = self._store.options
@@ -448,103 +454,3 @@ class BackgroundJobs:
             _logger.warning(
                 "%s: a background %s failed: %s", self._store.directory, kind, outcome.reason
             )
-
-
-SYNC_SECONDS: Final = 1.0
-"""Interval of the thread that syncs the log ahead, and notes how far it is synced."""
-
-IDLE_SECONDS: Final = 60.0
-"""Longest sleep of a thread. After it, the thread checks whether a table is due for scrubbing."""
-
-
-class Steps(Protocol):
-    """The part of ``BackgroundJobs`` that the threads use."""
-
-    retry_at: dict[str, float]
-
-    def flush_step(self) -> bool:
-        """Run one flush. False if none is due, or if it failed."""
-
-    def merge_step(self) -> bool:
-        """Run one compaction, salvage or scrub. False if none is due, or if it failed."""
-
-
-class JobThreads:
-    """Runs the steps of ``BackgroundJobs`` in threads, until ``close``."""
-
-    def __init__(self, steps: Steps, sync: Callable[[], bool], clock: Callable[[], float]) -> None:
-        self._steps = steps
-        self._clock = clock
-        self._changed = threading.Condition()
-        self._wakeups = 0
-        self._closing = False
-        self._threads = [
-            OwnThread(name, self._run, kind, step)
-            for kind, step, name in (
-                ("flush", steps.flush_step, "dynamokv-flush"),
-                ("sync", sync, "dynamokv-sync"),
-                ("merge", steps.merge_step, "dynamokv-merge"),
-            )
-        ]
-
-    def start(self) -> None:
-        """Start the threads. Raises ``ResourceExhausted`` if the system allows no more threads."""
-        for thread in self._threads:
-            start_thread(thread)
-
-    def wake(self) -> None:
-        """Wake all threads, because a job may be due."""
-        with self._changed:
-            self._wakeups += 1
-            self._changed.notify_all()
-
-    def wait(self, timeout_seconds: float) -> None:
-        """Block until a step has finished, or the timeout has passed."""
-        with self._changed:
-            if not self._closing:
-                self._changed.wait(timeout_seconds)
-
-    def close(self) -> None:
-        """Start no more steps, and wait for the running ones."""
-        with self._changed:
-            self._closing = True
-            self._changed.notify_all()
-        for thread in self._threads:
-            if thread.ident is not None and thread is not threading.current_thread():
-                thread.join()
-
-    def _run(self, kind: str, step: Callable[[], bool]) -> None:
-        seen_wakeups = -1
-        while True:
-            with self._changed:
-                pause = self._pause(kind, idle=seen_wakeups == self._wakeups)
-                if pause and not self._closing:
-                    self._changed.wait(pause)
-                if self._closing:
-                    return
-                if self._pause(kind, idle=False):
-                    # Woken early. A failed job keeps its pause, however often the thread is woken.
-                    continue
-                seen_wakeups = self._wakeups
-            # Reset for this attempt. Another failure sets it again.
-            self._steps.retry_at[kind] = 0.0
-            try:
-                worked = True
-                while worked and not self._closing:
-                    worked = step()
-                    if worked:
-                        # A writer may wait for this step, and another thread for its result.
-                        self.wake()
-            except Exception:  # a bug; the store goes on without this step until it is due again
-                _logger.exception("a background %s raised an unexpected exception", kind)
-                with self._changed:
-                    self._changed.wait_for(lambda: self._closing, IDLE_SECONDS)
-
-    def _pause(self, kind: str, *, idle: bool) -> float:
-        """Seconds to sleep unless woken: until the retry of a failed job, or ``IDLE_SECONDS``."""
-        retry_at = self._steps.retry_at.get(kind, 0.0)
-        if retry_at:
-            return min(max(retry_at - self._clock(), 0.0), IDLE_SECONDS)
-        if not idle:
-            return 0.0
-        return SYNC_SECONDS if kind == "sync" else IDLE_SECONDS

@@ -1,5 +1,8 @@
 """Messages between a store and its worker process: framing, and serialisation of jobs.
 
+Large flushes and compactions run in a child process, where they do not hold the application's GIL.
+The store sends that worker a task over a socket, and gets an outcome back.
+
 A message is ``magic length payload``. A wrong magic, or a message that starts and does not
 continue, is garbage. The receiver then drops the connection, so that it never waits for the rest.
 
@@ -27,10 +30,10 @@ from dynamokv.storage.lsm.compaction import jobs
 from dynamokv.storage.lsm.framing import VERSION as FORMAT_VERSION
 
 MESSAGE_BYTES_MAX: Final = 256 * MiB
-"""A compaction of 1,000 SSTables whose keys have the maximal length."""
+"""Enough for the task of a compaction of 1,000 SSTables whose keys have the maximal length."""
 
 MESSAGE_SECONDS: Final = 10.0
-"""The rest of a message follows its first byte at once; on a busy machine, within this."""
+"""The longest wait for the rest of a message that has begun. Only a busy machine needs any."""
 
 _MAGIC: Final = b"dkvw"
 _HEAD = Struct(">4sI")
@@ -102,7 +105,7 @@ VERSION: Final = (2, FORMAT_VERSION)
 _PLAIN: Final = (int, str, bytes, bool)
 
 _BLOBS: Final = tuple[bytes, ...]
-"""May hold thousands of rows, so the store's process does not look at each."""
+"""A field of this type may hold thousands of rows, so it is encoded without looking at each."""
 
 _Read = Callable[[Any], Any]
 
@@ -129,7 +132,8 @@ def receive_task(channel: socket.socket) -> jobs.CompactionTask:
 
 
 def _with_data(task: jobs.CompactionTask, data: Callable[[], bytes]) -> jobs.CompactionTask:
-    """The task, with the bytes of each block of an ingestion replaced by a call of ``data``."""
+    """The task, in which each block of an ``Ingest`` job gets its bytes from a call of ``data``.
+    The sender empties the blocks in this way, and the receiver fills them again."""
     if not isinstance(task.job, jobs.Ingest):
         return task
     blocks = tuple(block._replace(data=data()) for block in task.job.blocks)

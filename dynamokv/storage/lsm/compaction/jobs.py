@@ -83,11 +83,14 @@ class Export:
     runs: Runs
     keys: tuple[bytes, ...]
     values: tuple[bytes, ...]
+    """The live rows of the memtables, which a worker process cannot read itself. They are newer
+    than all runs."""
     deleted: tuple[bytes, ...]
-    """With ``keys`` and ``values``, the rows of the memtables, which are newer than all runs."""
+    """The keys that the memtables have deleted."""
     start: bytes
     end: bytes
     size_bytes: int
+    """The size at which the block ends."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,14 +112,15 @@ class Purge:
     table: TableMeta
     level: int
     newer: Runs
+    """The newer tables that overlap it. A row whose key they hold is obsolete."""
     older: Runs
-    """With ``newer``, the tables that overlap it."""
+    """The older tables that overlap it. A deletion marker stays only if they hold its key."""
 
 
 Job: TypeAlias = Flush | Merge | Scrub | Salvage | Export | Ingest | Purge
 
 INGESTED: Final = 0
-"""The sequence of an ingested table. Its rows come from no batch, and those begin at 1."""
+"""The sequence of an ingested table. Its rows come from no batch; batches count from 1."""
 
 
 def format_for(job: Job, options: LSMOptions) -> Format:

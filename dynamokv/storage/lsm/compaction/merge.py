@@ -65,9 +65,11 @@ def in_order(rows: dict[bytes, bytes | None]) -> list[Row]:
 
 
 class _BufferedRun:
-    def __init__(self, blocks: Iterator[list[Row]], quota: int) -> None:
+    """One run, of which about ``quota_bytes`` are read ahead. A block is a list of rows."""
+
+    def __init__(self, blocks: Iterator[list[Row]], quota_bytes: int) -> None:
         self._unread = blocks
-        self._quota = quota
+        self._quota = quota_bytes
         self._blocks: deque[list[Row]] = deque()
         self._size_bytes = 0
         self._has_more = True
@@ -75,7 +77,7 @@ class _BufferedRun:
     @property
     def last_key(self) -> bytes | None:
         """The last buffered key; ``None`` at the end of the run."""
-        return self._blocks[-1][-1][0] if self._blocks else None
+        return _key_of(self._blocks[-1][-1]) if self._blocks else None
 
     def fill(self) -> None:
         """Read up to the quota, and at least one block."""
@@ -91,7 +93,7 @@ class _BufferedRun:
         """Remove and return the rows up to this key, inclusive."""
         blocks = self._blocks
         rows: list[Row] = []
-        while blocks and blocks[0][-1][0] <= last:
+        while blocks and _key_of(blocks[0][-1]) <= last:
             rows += blocks.popleft()
         if blocks and (end := bisect_right(blocks[0], last, key=_key_of)):
             rows += blocks[0][:end]
@@ -101,5 +103,5 @@ class _BufferedRun:
 
 
 def memory_bytes(rows: Sequence[Row]) -> int:
-    """An estimate that leaves the keys out, because they are small."""
+    """About the memory of these rows. The keys are left out, because they are small."""
     return len(rows) * ROW_MEMORY_BYTES + sum(map(len, filter(None, map(_value_of, rows))))

@@ -1,5 +1,9 @@
 """Compaction picker: chooses the SSTables to compact next. Pure.
 
+Every flush adds a table that reads have to check, and leaves overwritten rows in older tables.
+Compactions merge tables to undo that. But they rewrite rows, and need free disk space, so the
+choice matters.
+
 Leveled compaction follows LevelDB: a level above its size moves tables to the next level. It picks
 the table with the least overlap there (RocksDB's ``kMinOverlappingRatio``). Size-tiered compaction
 follows Bigtable: it merges tables of similar size and adjacent age into one of the same age.
@@ -16,8 +20,8 @@ A *step* is one leveled compaction of the largest size (``step_bytes``). Two cas
   partition is moving here. Such tables may be many, and small.
 
 Three options count the tables of level 0: ``merge_tables`` trigger a compaction, ``slow_tables``
-throttle writes, and ``stop_tables`` stall them. The last is also the most that one merge takes from
-that level.
+throttle writes, and ``stop_tables`` stall them. One merge also takes at most ``stop_tables`` tables
+from that level.
 
 Invariants:
 
@@ -52,16 +56,19 @@ LIKE_SIZE: Final = 2
 """Tables are of similar size if the largest is at most this many times the smallest."""
 
 TARGET_RATIO: Final = 5
-"""Of the targets of adjacent levels. Ten saves a tenth of the disk, but writes a fifth more."""
+"""A level's target size is this many times that of the level above. A ratio of ten would save a
+tenth of the disk, but write a fifth more."""
 
 LAZY_TABLES: Final = 40
 LAZY_ROW_BYTES: Final = 1024
-"""With ``LazyOptions``, level 0 is compacted when it has this many tables, or smaller rows on
-average. For those, a lookup in every table would cost a purge more than compactions do."""
+"""With ``LazyOptions``, level 0 is compacted only when it has ``LAZY_TABLES`` tables, or when its
+rows are smaller than ``LAZY_ROW_BYTES`` on average. A purge looks each row up in every other table,
+which for small rows costs more than compactions do."""
 
 BACKLOG_SHARE: Final = 3 / 4
-"""The part of a step that level 1 has to leave to a backlog in level 0. With less, level 1 is
-rewritten too often; with more, level 2."""
+"""When level 0 has a backlog, a compaction takes up to this share of ``step_bytes`` from there. The
+tables of level 1 under them have to fit into the rest. With a smaller share, level 1 is rewritten
+too often; with a larger one, level 2."""
 
 Tables: TypeAlias = tuple[TableMeta, ...]
 
@@ -74,7 +81,8 @@ def step_bytes(options: LSMOptions) -> int:
 
 
 def backlog_steps(tree: LevelTree, options: LSMOptions) -> float:
-    """The size of level 0 in steps; 0 if its tables are meant to stay there."""
+    """How many compactions of ``step_bytes`` level 0 would fill; 0 if its tables are meant to stay
+    there."""
     if options.compaction is Compaction.SIZE_TIERED or isinstance(options, LazyOptions):
         return 0.0
     tables = tree.levels[0]
@@ -89,8 +97,9 @@ def pick(
 ) -> Merge | TreeEdit | None:
     """The next compaction, or a trivial move that rewrites nothing; ``None`` if none is due.
 
-    ``busy``: numbers of the tables that must not be read. ``free_bytes``: of the disk. Steps shrink
-    to fit it beside a log and a flush, down to two tables.
+    ``busy``: numbers of the tables that must not be read. ``free_bytes``: the free space of the
+    disk. A compaction is made small enough to fit there beside a log and a flush, down to two
+    tables.
     """
     if options.compaction is Compaction.SIZE_TIERED:
         return _pick_tiered(tree, options, busy)
@@ -121,7 +130,7 @@ def level_scores(sizes: Sequence[int], options: LSMOptions) -> list[float]:
     scores = []
     for level, size in enumerate(sizes[:-1], 1):  # the last level has no limit
         score = size / _limit_bytes(level, options)
-        # In a small space, purges remove the old values.
+        # A store with ``LazyOptions`` needs no targets, because purges remove its old values.
         if size and level < deepest and not isinstance(options, LazyOptions):
             target_bytes = max(max(sizes) / ratio ** (deepest - level), options.table_bytes)
             score = max(score, 2 - target_bytes / size)
@@ -151,13 +160,14 @@ def _level_0_score(tables: Tables, options: LSMOptions) -> float:
 
 
 def _flushes_worth(tables: Tables, options: LSMOptions) -> float:
-    """The number of these tables. Those of streams count by their size, as long as level 0 is far
-    from slowing writes down. Otherwise every few megabytes of a move would rewrite level 1."""
+    """How many flushed tables these count as. An ingested table counts by its size, as long as
+    level 0 is far from slowing writes down. Otherwise every few megabytes of a move would rewrite
+    level 1."""
     if len(tables) >= options.slow_tables // 2:
         return len(tables)
     return sum(
-        min(1, it.size_bytes / options.table_bytes) if it.last_sequence == INGESTED else 1
-        for it in tables
+        min(1, table.size_bytes / options.table_bytes) if table.last_sequence == INGESTED else 1
+        for table in tables
     )
 
 
@@ -173,15 +183,7 @@ def _leave_level_0(
     """Move the tables that overlap nothing to level 1, or else merge as many of the oldest ones
     into it as fit ``room_bytes``. If too few fit, level 1 makes room first."""
     leaving = _may_leave_level_0(tree, options, busy)
-    alone = [
-        table
-        for table in leaving
-        if len(overlapping(tree.levels[0], table.first_key, table.last_key)) == 1
-        and _moves_freely(tree, 0, table)
-        # A stream may bring thousands of small tables, and each open one takes a descriptor.
-        and (table.last_sequence != INGESTED or table.size_bytes >= options.table_bytes // 4)
-    ]
-    if alone:
+    if alone := [table for table in leaving if _leaves_level_0_alone(tree, table, options)]:
         return _move(1, alone)
     if isinstance(options, LazyOptions):
         leaving = _first_that_fit(leaving, options.level_bytes)
@@ -189,11 +191,13 @@ def _leave_level_0(
     def under(tables: Tables) -> Tables:
         return _overlapping_sorted(tree.levels[1], *key_range(tables))
 
+    # A merge should take at least these tables. If it cannot, shrink level 1 under them first.
     least = _first_that_fit(leaving, room_bytes * BACKLOG_SHARE)
     if under(least) and _size(least + under(least)) > room_bytes:
         deeper = range(2, LEVELS - 1)
-        if any(_size(tree.levels[it], busy) >= _limit_bytes(it, options) for it in deeper):
-            return None  # those first, or level 2 would grow for as long as the backlog lasts
+        if any(_size(tree.levels[level], busy) >= _limit_bytes(level, options) for level in deeper):
+            # A full deeper level goes first, or level 2 would grow as long as the backlog lasts.
+            return None
         return _leave_level(tree, 1, under(least), options, busy, room_bytes)
     while len(leaving) > 1 and _size(leaving + under(leaving)) > room_bytes:
         leaving = leaving[:-1]
@@ -202,6 +206,16 @@ def _leave_level_0(
         return None
     runs = [(table,) for table in reversed(leaving)]
     return _merge(tree, [*runs, below], 1, options.table_bytes)
+
+
+def _leaves_level_0_alone(tree: LevelTree, table: TableMeta, options: LSMOptions) -> bool:
+    """Whether a table of level 0 should move to level 1 as it is, without a merge."""
+    if len(overlapping(tree.levels[0], table.first_key, table.last_key)) != 1:
+        return False
+    # A stream may bring thousands of small tables, and each open one takes a descriptor.
+    if table.last_sequence == INGESTED and table.size_bytes < options.table_bytes // 4:
+        return False
+    return _moves_freely(tree, 0, table)
 
 
 def _leave_level(
@@ -214,17 +228,19 @@ def _leave_level(
 ) -> Merge | TreeEdit | None:
     """Move or merge the candidate that overlaps the least of the next level, for its size. If that
     merge would exceed ``room_bytes``, split the table instead."""
-    best: tuple[float, TableMeta, Tables] | None = None
+    best: tuple[TableMeta, Tables] | None = None
+    best_ratio = inf
     for table in candidates:
         below = _overlapping_sorted(tree.levels[level + 1], table.first_key, table.last_key)
         if table.number in busy or any(other.number in busy for other in below):
             continue
         ratio = _size(below) / max(table.size_bytes, 1)
-        if best is None or ratio < best[0]:
-            best = ratio, table, below
+        if ratio < best_ratio:
+            best = table, below
+            best_ratio = ratio
     if best is None:
         return None
-    _, table, below = best
+    table, below = best
     if _moves_freely(tree, level, table):
         return _move(level + 1, [table])
     if len(below) > 1 and table.size_bytes + _size(below) > room_bytes:

@@ -23,9 +23,10 @@ import os
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from itertools import chain, islice
+from operator import itemgetter
 from pathlib import Path
 from typing import Final
 
@@ -52,14 +53,14 @@ from dynamokv.storage.lsm.compaction.jobs import (
     Salvage,
     Scrub,
 )
-from dynamokv.storage.lsm.compaction.merge import SLICE_BYTES, memory_bytes, merge
+from dynamokv.storage.lsm.compaction.merge import SLICE_BYTES, merge
 from dynamokv.storage.lsm.compaction.metered_files import UNLIMITED, MeteredFiles, Stopped, Throttle
+from dynamokv.storage.lsm.compaction.output_tables import OutputTables
 from dynamokv.storage.lsm.faults import damage_of
-from dynamokv.storage.lsm.file_names import FileType, build_name, build_prefix, file_name
+from dynamokv.storage.lsm.file_names import FileType, file_name
 from dynamokv.storage.lsm.framing import SALT_BYTES
 from dynamokv.storage.lsm.garbage import is_garbage
 from dynamokv.storage.lsm.open_files import OpenFiles
-from dynamokv.storage.lsm.sstable.builder import TableBuilder
 from dynamokv.storage.lsm.sstable.table import LargeValues, Table, TableDamaged, loaded
 from dynamokv.storage.lsm.tree import LostRange, TableMeta
 from dynamokv.storage.lsm.wal.replay import replay
@@ -88,6 +89,9 @@ so room for one block of each sorted run is enough to read no block twice."""
 
 SAMPLED_ROWS: Final = 100
 """Rows whose average size stands for all rows of a memtable."""
+
+
+_key_of = itemgetter(0)
 
 
 def random_salt() -> bytes:
@@ -208,6 +212,7 @@ class _JobRun:
     def write(
         self, rows: dict[bytes, bytes | None], first_sequence: int, last_sequence: int
     ) -> None:
+        """Write the rows of a memtable, which come from the batches with these sequences."""
         if rows:
             keys = sorted(rows)
             self._task = replace(
@@ -250,28 +255,31 @@ class _JobRun:
         oldest = min(table.first_sequence for table in tables)
         newest = max(table.last_sequence for table in tables)
         new = self._begin(tables, (oldest, newest), job.table_bytes)
-        # A few large rows could make a table many times its size, and its compactions too.
+        # A slice is no larger than a table. Otherwise a few large rows could make a table many
+        # times too large, and its later compactions too.
         slice_bytes = min(SLICE_BYTES, max(job.table_bytes or SLICE_BYTES, SLICE_BYTES_MIN))
         # The keys at which a new table begins, whatever the size of the current one.
         cuts = deque(job.cuts)
         with ExitStack() as opened:
             for merged in merge([self._rows(run, opened) for run in job.runs], slice_bytes):
-                rows = merged if job.keep_deletions else [x for x in merged if x[1] is not None]
-                while cuts and rows and cuts[0] <= rows[-1][0]:
-                    at = bisect_left(rows, cuts.popleft(), key=lambda row: row[0])
+                rows = merged if job.keep_deletions else _without_deletions(merged)
+                while cuts and rows and cuts[0] <= _key_of(rows[-1]):
+                    at = bisect_left(rows, cuts.popleft(), key=_key_of)
                     self._copy(rows[:at], new)
                     new.cut()
                     rows = rows[at:]
                 self._copy(rows, new)
 
     def _purge(self, job: Purge) -> None:
-        others: dict[int, Table] = {}
+        others: dict[int, Table] = {}  # the overlapping tables that are open, by their numbers
 
         def opened(meta: TableMeta) -> Table:
             if meta.number not in others:
                 # Keys come in order, and a table of level 0 may overlap thousands of others.
-                for passed in [it for it in others.values() if it.meta.last_key < meta.first_key]:
-                    others.pop(passed.meta.number).close()
+                # So close the tables that end before this one begins.
+                for number, table in list(others.items()):
+                    if table.meta.last_key < meta.first_key:
+                        others.pop(number).close()
                 other = others[meta.number] = self._open(meta)
                 # Each row is looked up. So the index stays in memory, unless it is partitioned.
                 other.pin(index=not other.parts.layout(), filter=True)
@@ -281,7 +289,9 @@ class _JobRun:
         try:
             with ExitStack() as source:
                 for rows in self._rows([job.table], source):
-                    live = [it for it in rows if not is_garbage(it, job.newer, job.older, opened)]
+                    live = [
+                        row for row in rows if not is_garbage(row, job.newer, job.older, opened)
+                    ]
                     self._copy(live, new)
         finally:
             for other in others.values():
@@ -387,104 +397,13 @@ class _JobRun:
             self._output.abandon()
 
 
+def _without_deletions(rows: list[Row]) -> list[Row]:
+    return [row for row in rows if row[1] is not None]
+
+
 def _with_blocks_for(rows: Iterable[Row], format: Format) -> Format:
     """The format, with larger blocks if these rows are large (``LARGE_ROWS``)."""
     sample = list(islice(rows, SAMPLED_ROWS))
     row_bytes = sum(len(key) + len(value or b"") for key, value in sample) // len(sample)
     size = min(max(format.block_bytes, LARGE_ROWS * row_bytes), 2 * format.block_bytes)
     return replace(format, block_bytes=size)
-
-
-ROWS_PER_CHECK: Final = 256
-BYTES_PER_CHECK_MIN: Final = 8 * KiB
-"""Rows between two checks of the table size, where the size is limited. They are fewer if they
-exceed both an eighth of a table and these bytes. Otherwise large rows would make tables so large
-that their compactions exceed the bound on a compaction's inputs."""
-
-ROWS_PER_CALL: Final = 4096
-"""Rows per call without a size limit. Large enough for cheap calls, small enough not to copy a
-whole memtable."""
-
-
-class OutputTables:
-    """The new SSTables of one task; none if there are no rows.
-
-    Args:
-        inputs: the tables that the new ones replace.
-        sequences: the oldest and the newest batch that a row can be from.
-        table_bytes: size at which the next table begins; 0: no limit.
-
-    Raises, on every call but ``abandon``:
-        CorruptionError: a new table, read back, differs from what was written.
-        OSError: the disk failed.
-    """
-
-    def __init__(
-        self,
-        files: FileSystem,
-        directory: Path,
-        task: CompactionTask,
-        salt: Callable[[], bytes],
-        inputs: Sequence[TableMeta],
-        sequences: tuple[int, int],
-        table_bytes: int,
-    ) -> None:
-        self._files = files
-        self._directory = directory
-        self._task = task
-        self._salt = salt
-        self._inputs = tuple(table.number for table in inputs)
-        self._sequences = sequences
-        self._table_bytes = table_bytes
-        self._builder: TableBuilder | None = None
-        self._finished: list[TableMeta] = []
-
-    def add(self, rows: Sequence[Row]) -> None:
-        """Append rows, in key order over all calls."""
-        size = ROWS_PER_CALL
-        if self._table_bytes and rows:
-            bytes_per_check = max(self._table_bytes // 8, BYTES_PER_CHECK_MIN)
-            size = min(ROWS_PER_CHECK, 1 + len(rows) * bytes_per_check // memory_bytes(rows))
-        for start in range(0, len(rows), size):
-            builder = self._builder = self._builder or self._begin()
-            builder.add(rows[start : start + size])
-            if self._table_bytes and builder.size_bytes >= self._table_bytes:
-                self.cut()
-
-    def finish(self) -> tuple[TableMeta, ...]:
-        """Complete the last table. All tables are then synced and verified."""
-        self.cut()
-        return tuple(self._finished)
-
-    def abandon(self) -> None:
-        """Delete all tables of this task, finished ones too."""
-        if self._builder is not None:
-            self._builder.abandon()
-        remove_unfinished(self._files, self._directory, self._task.tag)
-
-    def _begin(self) -> TableBuilder:
-        oldest, newest = self._sequences
-        return TableBuilder(
-            self._files,
-            self._directory / build_name(self._task.tag, len(self._finished)),
-            self._task.format,
-            salt=self._salt(),
-            inputs=self._inputs,
-            first_sequence=oldest,
-            last_sequence=newest,
-        )
-
-    def cut(self) -> None:
-        """Complete the current table, so that the next row begins another."""
-        if self._builder is not None:
-            self._finished.append(self._builder.finish())
-            self._builder = None
-
-
-def remove_unfinished(files: FileSystem, directory: Path, tag: str) -> None:
-    """Delete the temporary files of the task with this tag. The next opening of the store deletes
-    those that cannot be deleted now."""
-    with suppress(OSError):
-        for name in files.list_dir(directory):
-            if name.startswith(build_prefix(tag)):
-                files.remove(directory / name)

@@ -49,12 +49,12 @@ def main(arguments: Sequence[str]) -> NoReturn:
     parent = int(arguments[1])
     niceness = int(arguments[2])
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    signal.pthread_sigmask(signal.SIG_SETMASK, ())  # the thread that started it blocks some
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())  # unblock what the parent's thread had blocked
     os.nice(niceness)
-    # Rows form no reference cycles, and the collector would search millions of them for some.
+    # Rows form no reference cycles, so the collector would search millions of objects in vain.
     gc.disable()
     gc.freeze()
-    channel = socket.socket(fileno=0)
+    channel = socket.socket(fileno=0)  # the parent passes its socket as the standard input
     files = RealFiles()
     tasks: queue.SimpleQueue[CompactionTask] = queue.SimpleQueue()
     try:

@@ -4,7 +4,8 @@ describes the format in prose.
 The keys of the maps are append-only numbers. The decoder rejects unknown keys: an edit that is
 applied in part would give a wrong tree.
 
-An edit removes and adds SSTables. Its ``lost`` ranges are quarantined from now on, and its
+The manifest is the log of changes to a store's list of SSTables. Each of its edits removes and adds
+SSTables. Its ``lost`` ranges are quarantined from now on, and its
 ``healed`` ones no longer. A lost range is ``mixed`` if some of its keys are readable. ``forgot``
 says whether opening the store has found a loss of data that the member has yet to handle.
 """

@@ -1,13 +1,17 @@
 """The manifest file: appends edits to the tree of SSTables, and switches between manifests.
 
+The manifest tells a restarted store which SSTables are its own, and in which levels. To rewrite the
+whole list after each flush would be slow, so each change is appended as an *edit*. When the file
+has grown too long, a new manifest replaces it. The small file ``CURRENT`` names the one in use.
+
 Invariants:
 
 - A manifest begins with a whole tree, and ``CURRENT`` names one that is complete and synced. So a
   crash during the switch leaves a usable manifest.
 - An edit is durable before ``append`` returns. Only then may the files that it removed be deleted.
   Otherwise a crash could leave a manifest that names deleted files.
-- ``RESERVE`` keeps disk space for edits. So a full disk does not stop the compactions that free
-  space.
+- The file ``RESERVE`` holds only zeros, and is deleted when an edit finds the disk full. So a full
+  disk does not stop the compactions that free space.
 """
 
 from __future__ import annotations
@@ -111,7 +115,7 @@ class Manifest:
             raise
         previous = self.writer.number
         size_bytes = sum(map(len, pieces))
-        self.writer.switch_to(file, number, salt, size_bytes, 1)  # the tree is record 0
+        self.writer.switch_to(file, number, salt, size_bytes, sequence=1)  # the tree is record 0
         self._rewrite_above = max(self._bytes_max, 2 * size_bytes)
         if previous:
             with suppress(OSError):  # the next opening deletes it
@@ -173,7 +177,7 @@ class Manifest:
             file.sync()  # some file systems free the blocks only then
 
     def refill_reserve(self) -> None:
-        """Take back what earlier runs were lent, as far as the disk has room. Never raises."""
+        """Undo the ``lend_reserve`` of earlier runs, as far as the disk has room. Never raises."""
         with suppress(OSError), closing(self._files.open_append(self._directory / RESERVE)) as file:
             file.append(bytes(max(RESERVE_BYTES - file.size(), 0)))
 

@@ -1,6 +1,7 @@
 """Manifest recovery: rebuilds the tree of SSTables from the manifest, after a crash or disk damage.
 
-This module changes no file.
+The manifest is a log: its first record lists all SSTables, and each later *edit* adds or removes
+some. The file ``CURRENT`` names the manifest in use. This module changes no file.
 
 - The manifest that ``CURRENT`` names is used. If that is unreadable, the newest readable one is.
 - Invalid bytes at the end of a manifest count as an edit that a crash interrupted. They may also be
@@ -27,7 +28,7 @@ from xxhash import xxh3_128_digest
 from dynamokv.errors import CorruptionError
 from dynamokv.ports import FileSystem
 from dynamokv.storage.lsm.faults import FileFault, read_or_fault
-from dynamokv.storage.lsm.file_names import CURRENT, FileType, file_name, parse_name
+from dynamokv.storage.lsm.file_names import CURRENT, FileType, file_name, numbers_of
 from dynamokv.storage.lsm.framing import (
     HEADER_BYTES,
     Damage,
@@ -78,18 +79,15 @@ def recover_manifest(files: FileSystem, directory: Path, names: list[str]) -> Fo
         CorruptionError: a manifest is of a newer format version, or written by a newer library.
         OSError: a temporary error; the file may be readable later.
     """
-    parsed_names = map(parse_name, names)
-    numbers = sorted(
-        (parsed[1] for parsed in parsed_names if parsed and parsed[0] is FileType.MANIFEST),
-        reverse=True,
-    )
+    numbers = numbers_of(FileType.MANIFEST, names)[::-1]  # the newest first
     faults: list[FileFault] = []
     if CURRENT in names:
         data, fault = read_or_fault(files, directory, CURRENT)
-        parsed = parse_name(data.decode("ascii", "replace").removesuffix("\n"))
-        if fault is None and parsed and parsed[0] is FileType.MANIFEST:
+        name = data.decode("ascii", "replace").removesuffix("\n")
+        current = numbers_of(FileType.MANIFEST, [name])  # empty unless it names a manifest
+        if fault is None and current:
             # Other manifests are older, or were never in use.
-            numbers = [parsed[1], *(number for number in numbers if number != parsed[1])]
+            numbers = current + [number for number in numbers if number not in current]
         else:
             faults.append(
                 fault or FileFault(CURRENT, 0, "the file does not contain the name of a manifest")
@@ -224,9 +222,10 @@ def adopt(
     chosen: list[Orphan] = []
     # Newest first: the inputs of a complete compaction were complete as well.
     for orphan in reversed(by_number):
+        has_all_inputs = all(number in tables_there for number in orphan.inputs)
         if orphan.meta.number in replaced:
             replaced.update(orphan.inputs)
-        elif not orphan.inputs or not tables_there >= set(orphan.inputs):
+        elif not orphan.inputs or not has_all_inputs:  # a flush, or a complete compaction
             replaced.update(orphan.inputs)
             chosen.append(orphan)
     replaced.intersection_update(meta.number for meta in tree.tables())

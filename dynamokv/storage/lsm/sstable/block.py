@@ -6,10 +6,11 @@ calls in C, whatever the number of rows::
 
     block = count deleted_count tags offsets deleted keys values
 
-``offsets`` holds a pair for each row: the start of its key and the start of its value. A last pair
-holds the end of all keys and the end of all values. So the pairs of a row and of the next one
-locate both key and value. Offsets are absolute. They have two bytes in a block of up to 65,535
-bytes, and four in a larger one, which contains a very large row.
+``tags`` has the lowest byte of each key's hash, and ``deleted`` the positions of the rows that are
+deletion markers. ``offsets`` holds a pair for each row: the start of its key and the start of its
+value. A last pair holds the end of all keys and the end of all values. So the pairs of a row and of
+the next one locate both key and value. Offsets are absolute. They have two bytes in a block of up
+to 65,535 bytes, and four in a larger one, which contains a very large row.
 """
 
 from __future__ import annotations
@@ -74,6 +75,7 @@ def encode_block(keys: Sequence[bytes], values: Sequence[bytes | None], tags: by
         columns = _wide(offset_count)
     offsets = [0] * offset_count
     start = other_bytes + columns.size
+    # Offsets of keys and of values alternate. The values begin where the last key ends.
     offsets[::2] = accumulate(key_lengths, initial=start)
     offsets[1::2] = accumulate(value_lengths, initial=offsets[-2])
     return b"".join(
@@ -95,7 +97,7 @@ def find(block: bytes, key: bytes, tag: int) -> Found:
     at = block.find(tag, _HEAD_BYTES, tags_end)
     while at >= 0:
         row = at - _HEAD_BYTES
-        # The offset pairs of this row and of the next one.
+        # The offset pairs of this row and of the next one. A pair has 4 bytes, or 8 if it is wide.
         if len(block) <= _NARROW_MAX:
             start, value_start, end, value_end = _pairs_narrow(block, tags_end + 4 * row)
         else:
@@ -130,7 +132,9 @@ def decode_blocks(blocks: Iterable[bytes]) -> list[Row]:
             value_start = value_end
         if deleted_count:
             for row in _deleted(block, count, deleted_count):
-                rows[row - count] = (rows[row - count][0], None)
+                at = row - count  # from the end, because ``rows`` also has the earlier blocks
+                key, _ = rows[at]
+                rows[at] = (key, None)
     return rows
 
 

@@ -26,8 +26,8 @@ key_hash = xxh3_64_intdigest
 
 WORD_BITS: Final = 64
 MASK_SHIFT: Final = 52
-"""The upper 12 bits of a hash choose one of 4,096 masks. The whole hash, modulo, chooses the
-word."""
+"""The upper 12 bits of a hash choose one of 4,096 masks. The whole hash, modulo the number
+of words, chooses the word."""
 
 MASK_BITS: Final = 5
 """Bits per mask. Five is best for 10 to 14 bits per key, with words of this size."""
@@ -59,7 +59,7 @@ def _mask(i: int) -> int:
     mask = 0
     while True:
         digits = xxh3_64_intdigest(i.to_bytes(2, "big"))
-        for _ in range(10):
+        for _ in range(10):  # a hash has ten whole digits of 6 bits
             mask |= 1 << (digits & 63)
             if mask.bit_count() == MASK_BITS:
                 return mask
@@ -71,7 +71,7 @@ def build(hashes: Iterable[int], count: int, bits: int) -> array[int]:
     """Build a filter for ``count`` hashes, with ``bits`` bits per key. With 0 bits: ``OPEN``."""
     if not bits or not count:
         return OPEN
-    size = -(-count * bits // WORD_BITS)
+    size = -(-count * bits // WORD_BITS)  # the number of words, rounded up
     keep = _keeps()
     words = [_EVERY] * size
     for hash in hashes:

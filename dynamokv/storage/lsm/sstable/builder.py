@@ -49,8 +49,8 @@ from dynamokv.storage.lsm.sstable.format import (
 from dynamokv.storage.lsm.tree import TableMeta
 
 TRIES: Final = 16
-"""After this many blocks in a row that did not compress, only one in this many is tried. A failed
-attempt takes two fifths of the time that such a block takes in a compaction."""
+"""After 16 blocks in a row that did not compress, compression is tried only for every 16th block. A
+failed attempt takes two fifths of the time that such a block takes in a compaction."""
 
 WRITE_BYTES: Final = 1 * MiB
 """Bytes per write, and per read when the file is verified."""
@@ -86,7 +86,7 @@ class TableBuilder:
         self._salt = salt
         self._seed = salt_seed(salt)
         self._inputs = tuple(inputs)
-        self._uncompressed = 0  # the latest blocks in a row that were stored without compression
+        self._uncompressed = 0  # how many of the latest blocks in a row were stored uncompressed
         self._first_sequence = first_sequence
         self._last_sequence = last_sequence
         # Rows that are not in a block yet, and the total size of all rows up to each of them.
@@ -95,6 +95,7 @@ class TableBuilder:
         self._ends: list[int] = []
         self._cut = 0  # that total at the end of the last block
         self._first_key = b""
+        # For each block that is written: its last key, its offset, and the hashes of its keys.
         self._last_keys: list[bytes] = []
         self._offsets: list[int] = []
         self._hashes: list[bytes] = []
@@ -105,7 +106,7 @@ class TableBuilder:
         self._digest = xxh3_128()
         self._unwritten: list[bytes] = []
         self._unwritten_bytes = 0
-        self._offset = 0
+        self._offset = 0  # the size of the file, with the bytes in ``_unwritten``
         self._closed = False
         self._file = files.open_append(path)
         try:
@@ -132,7 +133,7 @@ class TableBuilder:
         self._check_order(keys)
         sizes = [len(k) + ROW_BYTES if v is None else len(k) + len(v) + ROW_BYTES for k, v in rows]
         start = self._ends[-1] if self._ends else self._cut
-        large = []
+        large = []  # the positions in the buffer of the rows that get a block of their own
         least = min(self._format.block_bytes, heads.LARGE_BYTES)
         if max(sizes) >= least:
             large = [at for at, size in enumerate(sizes, len(self._keys)) if size >= least]

@@ -52,8 +52,8 @@ from dynamokv.storage.lsm.tree import Range, TableMeta
 
 READ_BLOCKS: Final = 8
 READ_BYTES: Final = 64 * KiB
-"""Limits of one read of a scan. A block has only a few large rows, so the work for each block would
-cost more than that for its rows."""
+"""A scan reads up to this many blocks and bytes at once. If rows are large, a block has only a few,
+and a read for each block would cost more than its rows do."""
 
 _BLOCK: Final = int(PieceKind.BLOCK)
 
@@ -80,8 +80,8 @@ class TableDamaged(CorruptionError):
 
 
 class TableFile:
-    """The file of one SSTable. If ``files`` is a table cache, it has a descriptor only while that
-    has room.
+    """The file of one SSTable. ``files`` may be an ``OpenFiles``, which bounds the descriptors of a
+    store. The file may then be closed between two reads, and is opened again when needed.
 
     Attributes:
         keys: range from the first key to just behind the last one.
@@ -163,9 +163,9 @@ class TableFile:
         offsets = index.offsets[first : min(stop, first + READ_BLOCKS) + 1]
         start = offsets[0]
         blocks = list[bytes]()
-        room = READ_BYTES
+        room = READ_BYTES  # for the decompressed blocks
         offsets = offsets[: bisect_right(offsets, start + READ_BYTES)]
-        if len(offsets) > 2:
+        if len(offsets) > 2:  # more than one block
             with suppress(CorruptionError):
                 data = self.read_at(start, offsets[-1] - start)
                 for offset, end in pairwise(offsets):

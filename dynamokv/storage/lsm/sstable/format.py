@@ -1,4 +1,4 @@
-"""SSTable format: sections ("pieces" in the code), compression, index, properties and footer.
+"""SSTable format: sections ("pieces" in the code), index, properties and footer.
 
 ::
 
@@ -19,10 +19,7 @@ Invariants:
   another offset never pass for a piece.
 - A checksum covers the kind of the piece. So an index is never read as a block.
 
-Sections are compressed with zstd where that saves space.
-
-The numbers of codecs are append-only, because each piece of an SSTable names its codec. A zstd
-context must not be shared between threads, and takes 20 us to create, so each thread keeps its own.
+A piece is compressed with zstd where that saves space, and names its codec (``compression``).
 """
 
 from __future__ import annotations
@@ -34,80 +31,24 @@ from enum import IntEnum
 from itertools import accumulate, pairwise
 from struct import Struct, unpack_from
 from struct import error as StructError
-from threading import local
 from typing import Any, Final
 
 import cbor2
 from xxhash import xxh3_64_intdigest
-from zstandard import ZstdCompressor, ZstdDecompressor, ZstdError, frame_content_size
+from zstandard import ZstdError, frame_content_size
 
 from dynamokv.errors import CorruptionError
 from dynamokv.storage.lsm.framing import SALT_BYTES, salt_seed
 from dynamokv.storage.lsm.options import Compression
+from dynamokv.storage.lsm.sstable.compression import Codec, compress, decompress
 from dynamokv.storage.lsm.tree import TableMeta
 
-LEVEL: Final = 1
-"""The fastest level. Blocks are small, so higher levels save a few hundredths for twice the
-time."""
-
-SAVING_SHIFT: Final = 3
-"""Compressed bytes are stored only if they save an eighth. A smaller saving is not worth the
-decompression."""
-
-
-class Codec(IntEnum):
-    """How a piece is stored. Append-only numbers."""
-
-    RAW = 0
-    ZSTD = 1
-
-
-class _Contexts(local):
-    """The zstd methods of one thread. Bound methods save an attribute look-up for each block."""
-
-    def __init__(self) -> None:
-        # With the content size, decompression allocates once. The piece has a checksum already.
-        self.compress = ZstdCompressor(
-            level=LEVEL, write_content_size=True, write_checksum=False
-        ).compress
-        self.decompress = ZstdDecompressor().decompress
-
-
-_contexts = _Contexts()
-
-# Plain integers: comparing with an enum member takes three times as long.
+# A plain integer: comparing with an enum member takes three times as long.
 _RAW: Final = int(Codec.RAW)
-_ZSTD: Final = int(Codec.ZSTD)
-
-
-def compress(raw: bytes, compression: Compression) -> tuple[Codec, bytes]:
-    """The codec and the bytes to store."""
-    if compression is Compression.ZSTD:
-        stored = _contexts.compress(raw)
-        if len(stored) <= len(raw) - (len(raw) >> SAVING_SHIFT):
-            return Codec.ZSTD, stored
-    return Codec.RAW, raw
-
-
-def decompress(stored: bytes, codec: int) -> bytes:
-    """The original bytes.
-
-    Raises:
-        CorruptionError: the codec is unknown, or the bytes are not valid for it.
-    """
-    if codec == _ZSTD:
-        try:
-            return _contexts.decompress(stored)
-        except ZstdError as error:
-            raise CorruptionError(f"zstd cannot decompress an SSTable section: {error}") from error
-    if codec == _RAW:
-        return stored
-    raise CorruptionError(f"unknown compression codec {codec} in SSTable")
-
 
 _HEAD = Struct(">QIBB")
 _CHECKSUM = Struct(">Q")
-_COVERED = Struct(">IBB")
+_COVERED = Struct(">IBB")  # the fields of ``_HEAD`` that the checksum covers
 _FOOTER = Struct(f">QQQ{SALT_BYTES}s")
 _U32 = Struct(">I")
 _two_offsets = Struct(">QQ").unpack_from
@@ -184,7 +125,9 @@ def payload_bytes(head: bytes) -> int:
     Not verified; 0 if they make no sense."""
     with suppress(StructError, ZstdError):
         _, length, _, codec = _HEAD.unpack_from(head)
-        return max(frame_content_size(head[PIECE_BYTES:]), 0) if codec == _ZSTD else int(length)
+        return (
+            max(frame_content_size(head[PIECE_BYTES:]), 0) if codec == Codec.ZSTD else int(length)
+        )
     return 0
 
 
@@ -247,7 +190,8 @@ def search_index(payload: bytes, key: bytes) -> tuple[int, int, int, bytes]:
     """Position, start, end and key of the first entry of an encoded index whose key is not below
     ``key``; of the last entry if there is none."""
     (count,) = _U32.unpack_from(payload)
-    key_offsets = 12 + 8 * count  # behind the count, and the ``count + 1`` offsets
+    # The count has 4 bytes, an offset 8, and a key offset 4.
+    key_offsets = 4 + 8 * (count + 1)
     low = 0
     high = count - 1
     while low < high:
@@ -267,7 +211,8 @@ def index_slice(payload: bytes, first: int, count: int, before: bytes | None = N
     that precedes the whole payload."""
     total = index_count(payload)
     count = min(count, total - first)
-    key_offsets = 12 + 8 * total + 4 * first
+    # The count has 4 bytes, an offset 8, and a key offset 4.
+    key_offsets = 4 + 8 * (total + 1) + 4 * first
     if first:
         before = payload[slice(*_two_key_offsets(payload, key_offsets - 4))]
     bounds = unpack_from(f">{count + 1}I", payload, key_offsets)

@@ -1,8 +1,9 @@
 """Heads: copies of the first bytes of an SSTable's large values, stored apart from the values.
 
-Those bytes hold a record's vector clock, which is all that a delete, an overwrite or a repair has
-to read. This is key-value separation with the purpose of Pebble's value blocks, but it is the heads
-that move. A large row has an ordinary block of its own, so the table's index has its key.
+A delete, an overwrite or a repair needs only a record's vector clock, which is in its first bytes.
+To read a block of a megabyte for those bytes would be slow, and would flood the cache. So the table
+keeps a copy of them, the *head*, in small pages. Pebble's value blocks have the same purpose. The
+large row itself has an ordinary block of its own, so the table's index has its key.
 
 The heads are the value of one property of the table, which is optional
 (``docs/formats/table.md``). It consists of *pieces*, which each have a checksum::
@@ -48,7 +49,7 @@ PAGE_HEADS: Final = 16
 
 HEADS_MAX: Final = 1 << 16
 """Further rows of a table get no head, because the builder holds all heads in memory: 13 MB. Only
-a table of over 128 MiB can have so many."""
+a table of over 128 MiB can reach this limit."""
 
 _ENTRY: Final = Struct(f">Q{ROW_HEAD_BYTES}s")
 _OFFSET: Final = Struct(">Q")
@@ -57,7 +58,8 @@ _LAYOUT_BYTES: Final = PIECE_BYTES + _LAYOUT.size
 
 
 class HeadLayout(NamedTuple):
-    """Where the index of the heads is, and two sizes that mostly tell whether a block has one."""
+    """The offsets of the heads' index (``start`` and ``end``), and two block sizes. For most
+    blocks, these sizes tell without a read whether the block has a head."""
 
     start: int
     end: int
@@ -119,8 +121,8 @@ def read_head_layout(file: TableFile) -> HeadLayout | None:
 
 
 class HeadReader:
-    """Reads heads for one look-up or scan. It keeps its latest page, which the cache may refuse.
-    A block is named by the offsets of its start and its end."""
+    """Reads heads for one look-up or scan. It keeps its latest page itself, because a full cache
+    may refuse that page. A block is named by the offsets of its start and its end."""
 
     __slots__ = ("_cache", "_file", "_index", "_layout", "_page", "_page_at")
 
@@ -137,7 +139,7 @@ class HeadReader:
         return end - offset > self._layout.plain_bytes_max or self.head(offset, end) is not None
 
     def head(self, offset: int, end: int) -> bytes | None:
-        """The head of a block; ``None`` if it has none, or that is damaged."""
+        """The head of a block; ``None`` if it has none, or the head is damaged."""
         layout = self._layout
         if offset not in self._page and end - offset >= layout.headed_bytes_min:
             try:

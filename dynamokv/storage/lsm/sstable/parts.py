@@ -1,8 +1,10 @@
 """Partitioned index and filter: a look-up reads a few KiB of each, through a bounded cache.
 
-After RocksDB's two-level index. A large table holds its index a second time, cut into parts, with a
-top-level index of these parts. It also holds a checksum for each page of its Bloom filter. All of
-this is the value of one property, which is optional (``docs/formats/table.md``)::
+The indexes and Bloom filters of a large store do not fit into memory, and to read a whole one for
+each look-up would take megabytes. So, as with RocksDB's two-level index, a large table holds its
+index a second time, cut into parts, with a top-level index of these parts. It also holds a checksum
+for each page of its Bloom filter. All of this is the value of one property, which is optional
+(``docs/formats/table.md``)::
 
     parts = index_part... top_index page_checksums layout
 
@@ -96,7 +98,7 @@ def encode_parts(
         pieces.append(encode_piece(seed, offsets[-1], kind, payload, how))
         offsets.append(offsets[-1] + len(pieces[-1]))
 
-    if index.encoded_bytes <= offset * RAW_SHARE_MAX:
+    if index.encoded_bytes <= offset * RAW_SHARE_MAX:  # ``offset`` is about the table's size
         compression = Compression.NONE
     keys = index.last_keys
     top_keys = []
@@ -105,9 +107,11 @@ def encode_parts(
         part = BlockIndex(keys[at : at + step], index.offsets[at : at + step + 1])
         append(PieceKind.INDEX_PART, encode_index(part), compression)
         top_keys.append(part.last_keys[-1])
+    top_index_at = offsets[-1]
     append(PieceKind.TOP_INDEX, encode_index(BlockIndex(top_keys, offsets)))
+    page_checksums_at = offsets[-1]
     append(PieceKind.PAGE_CHECKSUMS, _page_checksums(filter))
-    append(PieceKind.LAYOUT, _LAYOUT.pack(*offsets[-3:-1]))  # where those two begin
+    append(PieceKind.LAYOUT, _LAYOUT.pack(top_index_at, page_checksums_at))
     return b"".join(pieces)
 
 
@@ -148,9 +152,10 @@ class TableParts:
         self._id = block_id(file.number, 0)  # ``| offset`` makes it the cache key of a piece
         self._is_checked = self.is_slow = False
         self._layout: PartsLayout | tuple[()] | None = None  # empty: no parts; None: not read yet
-        # The latest key, start and end of its index part, and perhaps its block. A look-up that has
-        # missed the page cache is soon repeated, and then searches neither level again. It is one
-        # tuple, so that other threads see all of it change at once.
+        # The last call of ``locate``: its key, the start and end of that key's index part, and its
+        # block if that was found. A look-up that has missed the page cache is soon repeated, and
+        # then searches neither level again. It is one tuple, so that other threads see all of it
+        # change at once.
         self._latest: tuple[bytes | None, int, int, _Block | None] = None, 0, 0, None
 
     def layout(self) -> PartsLayout | tuple[()]:
@@ -176,13 +181,16 @@ class TableParts:
                     block = None
                     self._latest = key, offset, end, block
                 if block is None:
-                    block = search_index(self._piece(offset, end, _INDEX_PART), key)[1:]
+                    part = self._piece(offset, end, _INDEX_PART)
+                    _, block_start, block_end, last_key = search_index(part, key)
+                    block = block_start, block_end, last_key
                     self._latest = key, offset, end, block
             except TableDamaged:
                 self._layout = ()
             else:
                 return block
-        return search_index(self._whole_index(), key)[1:]
+        _, block_start, block_end, last_key = search_index(self._whole_index(), key)
+        return block_start, block_end, last_key
 
     def slices(self, start: bytes) -> Iterator[BlockIndex]:
         """The index in consecutive slices, of which the first has the block for ``start``."""
@@ -191,7 +199,8 @@ class TableParts:
         if layout := self.layout():
             try:
                 top = self._piece(layout.top_index, layout.page_checksums, PieceKind.TOP_INDEX)
-                for at in range(search_index(top, start)[0], index_count(top)):
+                first, *_ = search_index(top, start)
+                for at in range(first, index_count(top)):
                     index = self._part(top, at)
                     yield index
                     start = index.last_keys[-1] + b"\0"
@@ -200,7 +209,8 @@ class TableParts:
             else:
                 return
         whole = self._whole_index()
-        for at in range(search_index(whole, start)[0], index_count(whole), SLICE_BLOCKS):
+        first, *_ = search_index(whole, start)
+        for at in range(first, index_count(whole), SLICE_BLOCKS):
             yield index_slice(whole, at, SLICE_BLOCKS)
 
     def slice_at(self, offset: float) -> BlockIndex:

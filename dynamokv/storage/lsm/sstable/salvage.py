@@ -37,26 +37,28 @@ def _by_index(file: TableFile, index: BlockIndex) -> Iterator[list[Row] | LostRa
 
 
 def _walk(file: TableFile, reason: str) -> Iterator[list[Row] | LostRange]:
-    # Every key below ``known`` was yielded, is lost, or never existed.
-    known, end = file.keys  # the table's key range, whose end is exclusive
+    """Read a table without its index. ``reason``: why the index is unreadable."""
+    # Every key below ``accounted_to`` was yielded, is lost, or never existed.
+    accounted_to, end = file.keys  # the table's key range, whose end is exclusive
     offset = HEADER_BYTES
-    bad = False
-    while known < end and (size := _size_at(file, offset)):
+    is_in_damage = False
+    while accounted_to < end and (size := _size_at(file, offset)):
         try:
             rows = decode_block(file.read_piece(offset, offset + size, PieceKind.BLOCK))
         except TableDamaged as damage:
-            if not bad:
+            if not is_in_damage:
                 reason = damage.reason
-            bad = True
+            is_in_damage = True
         else:
-            if bad:
-                yield LostRange(file.name, known, rows[0][0], reason)
-                bad = False
+            (first_key, _), (last_key, _) = rows[0], rows[-1]
+            if is_in_damage:
+                yield LostRange(file.name, accounted_to, first_key, reason)
+                is_in_damage = False
             yield rows
-            known = rows[-1][0] + b"\0"
+            accounted_to = last_key + b"\0"
         offset += size
-    if known < end:
-        yield LostRange(file.name, known, end, reason)
+    if accounted_to < end:
+        yield LostRange(file.name, accounted_to, end, reason)
 
 
 def _size_at(file: TableFile, offset: int) -> int:

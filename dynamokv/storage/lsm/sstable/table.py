@@ -1,19 +1,21 @@
 """SSTable reader: point look-ups, range reads and verification of one immutable table.
 
+A table has blocks of rows, an index with the last key of each block, and a Bloom filter. A look-up
+asks the filter, finds its block in the index, and reads that block. Index and filter are each
+either *pinned* or read in small parts. A pinned one is loaded whole, by ``warm`` or on first use,
+and stays in memory.
+
+A large value has a block of its own. Its first bytes, its *head*, are also stored apart, for
+readers that need no more.
+
 Invariants:
 
 - Damage raises an error. It never results in a wrong value, or in ``MISSING``, which would make an
   older value appear. Only a damaged Bloom filter is rebuilt, because the blocks hold the same keys.
-- Keys in ``meta.dropped`` are not in the table, whatever the file holds.
+- When a partition leaves the member, its key range is added to ``meta.dropped``. Such keys are not
+  in the table, whatever the file holds.
 - Any thread may read at any time, without a lock. If two threads load the same piece at once, both
   results are valid.
-
-A table has blocks of rows, an index with the last key of each block, and a Bloom filter. Index and
-filter are each either *pinned* or read in small parts. A pinned one is loaded whole, by ``warm`` or
-on first use, and stays in memory.
-
-A large value has a block of its own. Its first bytes, its *head*, are also stored apart, for
-readers that need no more.
 """
 
 from __future__ import annotations
@@ -45,15 +47,15 @@ from dynamokv.storage.lsm.tree import LostRange, Range, TableMeta
 __all__ = ["MISSING", "BadPiece", "Found", "LargeValues", "Table", "TableDamaged", "loaded"]
 
 FEW_BLOCKS: Final = 256
-"""A pinned index of this size also keeps the first keys of the blocks that scans have read. With
-only last keys, a short scan would read a block of every table, mostly in vain."""
+"""A pinned index of up to this many blocks also keeps the first keys of the blocks that scans have
+read. With only last keys, a short scan would read a block of every table, mostly in vain."""
 
 REBUILT_BITS: Final = 12
 """Bits per key of a rebuilt Bloom filter. It is kept in memory only, so it need not equal the
 damaged one."""
 
 DECODED_ENTRY_BYTES: Final = 69
-"""What an index entry takes more when it is decoded: two objects, and the pointers to them."""
+"""The extra memory of an index entry once it is decoded: two objects, and the pointers to them."""
 
 FEW_SAMPLES: Final = 4
 """Results of ``key_at`` that a table remembers if its index is not pinned."""
@@ -170,8 +172,8 @@ class Table:
         self.filter_false = 0
         self.filter_rebuilt = False
         self._blocks = _NO_CACHE if blocks is None else blocks
-        self._keys_at: dict[float, tuple[bytes, int | None]] = {}
-        self._first_keys: dict[int, bytes] = {}
+        self._keys_at: dict[float, tuple[bytes, int | None]] = {}  # the results of ``key_at``
+        self._first_keys: dict[int, bytes] = {}  # by block; see ``FEW_BLOCKS``
         self._index: BlockIndex | None = None
         self.words: array[int] | None = None
         self._masks = bloom_filter.masks()
@@ -183,6 +185,7 @@ class Table:
         self.parts = TableParts(self.file, parts, self.heads.end if self.heads else 0)
         self._id = block_id(meta.number, 0)  # ``| offset`` makes it the cache key of a block
         self._pins_index = self._pins_filter = True
+        # Estimate the memory of the index from its size, without reading it.
         encoded_bytes = self.file.peek_index_bytes()
         entry_bytes = INDEX_ENTRY_BYTES + min(len(meta.first_key), len(meta.last_key))
         entries = min(encoded_bytes // entry_bytes, meta.rows)
@@ -214,7 +217,8 @@ class Table:
 
     def get(self, key: bytes, hash: int, head: bool = False) -> Found:
         """The value; ``None`` if the key is deleted, ``MISSING`` if the table does not hold it.
-        ``hash``: ``bloom_filter.key_hash(key)``. With ``head``, a large value may be cut to it."""
+        ``hash``: ``bloom_filter.key_hash(key)``. With ``head``, a large value may be cut to its
+        head."""
         meta = self.meta
         if key < meta.first_key or key > meta.last_key:
             return MISSING
@@ -278,7 +282,8 @@ class Table:
         start = max(start, first)
         end = following if end is None else min(end, following)
         kept = []
-        for low, high in sorted(it for it in self.meta.dropped if it[0] < end and start < it[1]):
+        dropped = [(low, high) for low, high in self.meta.dropped if low < end and start < high]
+        for low, high in sorted(dropped):
             kept.append((start, low))
             start = max(start, high)
         return [(low, high) for low, high in (*kept, (start, end)) if low < high]
@@ -300,6 +305,7 @@ class Table:
             low, _ = self.file.block_keys(index, block)
             if first_keys.get(block, low) >= end:
                 return
+            # Take either a few large rows without reading them, or a few blocks of small rows.
             if heads and (rows := self._large_rows(index, range(block, stop), heads, large)):
                 count = len(rows)
             else:
@@ -384,7 +390,8 @@ class Table:
         return [key for index in self._slices(b"") for key in index.last_keys]
 
     def row_at(self, share: float, large: LargeValues = LargeValues.WHOLE) -> Row:
-        """The row that lies this far into the table's bytes, from 0 to 1. It may be dropped."""
+        """A sample: the row that lies this far into the table's bytes, from 0 to 1. It may be in
+        a dropped range."""
         at = HEADER_BYTES + share * (self.file.footer().index - HEADER_BYTES)
         index = self._index or self._pinned_index() or self.parts.slice_at(at)
         offsets = index.offsets
@@ -393,6 +400,7 @@ class Table:
         if heads and (rows := self._large_rows(index, range(block, block + 1), heads, large)):
             return rows[0]
         rows = decode_block(self.file.read_block(index, block))
+        # Within the block, choose the row by its bytes too.
         ends = list(accumulate(len(key) + len(value or b"") for key, value in rows))
         within = (at - offsets[block]) / (offsets[block + 1] - offsets[block])
         return rows[bisect_right(ends, within * ends[-1], 0, len(rows) - 1)]

@@ -1,4 +1,9 @@
-"""SSTable verification: checks every byte, and whether the pieces are consistent."""
+"""SSTable verification, for a scrub: finds damage before a read meets it.
+
+A table consists of *pieces*, each with a checksum: blocks of rows, the index, the Bloom filter and
+the properties. Checksums find damage by the disk, but not a table that was written wrongly. So the
+pieces are also compared with each other, and with the table's entry in the manifest.
+"""
 
 from __future__ import annotations
 
@@ -83,6 +88,8 @@ def _findings(file: TableFile, meta: TableMeta) -> Iterator[tuple[Range, str]]:
 
 @dataclass(slots=True)
 class _Counts:
+    """Totals of the valid blocks so far. ``bad`` counts the other blocks."""
+
     rows: int = 0
     deletions: int = 0
     blocks: int = 0

@@ -28,7 +28,7 @@ KEY_BYTES_MAX: Final = 0xFFFF
 """Limit of the two-byte length field. Keys of the ring have at most about 1 KiB."""
 
 VALUE_BYTES_MAX: Final = PAYLOAD_BYTES_MAX - KEY_BYTES_MAX - 10
-"""Largest value that fits into a batch by itself."""
+"""Largest value that fits into a batch by itself. The count and the two lengths take 10 bytes."""
 
 _U32 = Struct(">I")
 _LENGTHS = Struct(">HI")
@@ -99,8 +99,9 @@ def decode_batch(payload: bytes) -> list[Row]:
 
 
 def read_batch(read: Callable[[int], bytes]) -> Iterator[Row]:
-    """Decode a batch from a stream. ``read`` returns exactly so many bytes, or raises."""
-    for _ in range(*_U32.unpack(read(_U32.size))):
+    """Decode a batch from a stream. ``read(n)`` returns exactly n bytes, or raises."""
+    (count,) = _U32.unpack(read(_U32.size))
+    for _ in range(count):
         key_bytes, value_bytes = _LENGTHS.unpack(read(_LENGTHS.size))
         yield read(key_bytes), None if value_bytes == DELETED else read(value_bytes)
 
@@ -117,9 +118,9 @@ COPIED_BYTES_MAX: Final = 32 * KiB
 """Up to this size, copying a value for its checksum is faster than hashing it separately."""
 
 FIXED: Final = HEAD.size - RECORD_BYTES
-"""Size of the payload without key and value."""
+"""Size of a batch of one row, without its key and value."""
 
-_COVERED = Struct(">IBQIHI")
+_COVERED = Struct(">IBQIHI")  # the fields of ``HEAD`` that the checksum covers
 _CHECKSUM = Struct(">Q")
 _BATCH: Final = int(RecordType.BATCH)
 

@@ -1,5 +1,9 @@
 """Write-ahead log: the file that takes the writes, and the switch from one log to the next.
 
+Each write is appended to the log, so that a restart can rebuild the memtable. A new memtable gets a
+new log, so that the old one can be deleted after the flush. Each record has a *sequence*, which
+counts on across all logs.
+
 Invariants:
 
 - A new log starts only after the previous one is synced. So a power cut removes the end of the
@@ -45,8 +49,8 @@ class WriteAheadLog:
     def begin(self, number: int, proven: int | None = None) -> None:
         """Switch to a new log with this number. The caller has synced the current one, if any.
 
-        ``proven``: for a log after a recovery, which cannot know whether all earlier records are on
-        the disk. Its header then claims only the records below ``proven``.
+        The header says that all records before the new log are on the disk. A recovery cannot know
+        that, and passes ``proven``: the header then claims only the records below that sequence.
 
         Raises:
             OSError: there is no new log; the current one stays in use.

@@ -1,6 +1,10 @@
 """Log recovery: reads the write-ahead logs after a crash, and tells a torn tail from damage.
 
-This module changes no file, so that a failed *opening*, or start of the store, has changed nothing.
+Invalid bytes may be a write that a crash interrupted, which is normal. Or they may have been a
+record that was synced and acknowledged, whose loss the member has to repair. The bytes look the
+same in both cases, so the *sequences* decide: the numbers of the records.
+
+This module changes no file, so that a failed start of the store has changed nothing.
 
 The rules, which ``docs/formats/wal.md`` explains:
 
@@ -11,8 +15,9 @@ The rules, which ``docs/formats/wal.md`` explains:
   lost.
 - Invalid bytes are a lost record too, even at the end of the last log, if they lie below the
   *synced mark*: the sequence up to which the log is known to have been on the disk.
-- An interrupted opening leaves a next log as well. Its header claims only the batches in tables,
-  because what that opening read may never have been on the disk. So such a log proves no loss.
+- A start that was interrupted leaves a next log as well. Its header claims only the batches in
+  tables, because what that start read may never have been on the disk. So such a log proves no
+  loss.
 - All other invalid bytes are damage. The valid rows around them count, and the file is kept for
   inspection.
 """
@@ -79,6 +84,7 @@ class _Recovery:
     def __init__(self, files: FileSystem, directory: Path, sequence: int) -> None:
         self._files = files
         self._directory = directory
+        # Invalid bytes at the end of the last log read. The next log shows if they were a record.
         self._tail: Damage | None = None
         self._tail_file = ""
         self.found = FoundLogs(sequence=sequence)

@@ -62,13 +62,14 @@ def replay(
         data = file.read_at(at, wanted)
         if len(data) < wanted:
             raise CorruptionError(f"the write-ahead log is truncated at offset {at + len(data)}")
-        last = at + wanted == size_bytes
+        is_last_piece = at + wanted == size_bytes
         used = replayer.apply_records(data)
-        if last and 0 < len(data) - used < HEAD.size:
+        if is_last_piece and 0 < len(data) - used < HEAD.size:
             used += replayer.apply_short_record(data[used:])
-        # Bounded by the file size below, so a damaged length cannot cause a huge read.
+        # If not even one record was whole, read again with its size. The next line compares that
+        # size with the file, so a damaged length cannot cause a huge read.
         wanted = PIECE_BYTES if used else replayer.record_bytes(data)
-        if not used and (last or wanted > size_bytes - at):
+        if not used and (is_last_piece or wanted > size_bytes - at):
             raise CorruptionError(f"the write-ahead log has no valid record at offset {at}")
         if wanted > WHOLE_BYTES_MAX:
             replayer.apply_long_record(file, at, data)
@@ -79,6 +80,8 @@ def replay(
 
 
 class _Replayer:
+    """Applies records to ``rows``. ``sequence`` is the number that the next record must have."""
+
     def __init__(self, seed: int, sequence: int, rows: dict[bytes, bytes | None]) -> None:
         self._seed = seed
         self._rows = rows
@@ -96,14 +99,16 @@ class _Replayer:
         # ``apply_short_record``.
         last = size - HEAD.size
         while offset <= last:
-            checksum, length, type, found, count, key_bytes, value_bytes = unpack(data, offset)
+            checksum, length, type, found_sequence, count, key_bytes, value_bytes = unpack(
+                data, offset
+            )
             end = offset + RECORD_BYTES + length
             if end > size:
                 break
             body = data[offset + 8 : end]  # all after the checksum, which has 8 bytes
             if checksum != xxh3_64_intdigest(body, seed):
                 raise CorruptionError(f"batch {sequence} of the write-ahead log fails its checksum")
-            if type != _BATCH or found != sequence:
+            if type != _BATCH or found_sequence != sequence:
                 raise CorruptionError(f"batch {sequence} of the write-ahead log is out of sequence")
             # ``FIXED`` is the size of the fields from ``count`` to ``value_bytes``, and ``ROW_AT``
             # is the offset of the key in ``body``.
@@ -121,8 +126,12 @@ class _Replayer:
     def apply_short_record(self, data: bytes) -> int:
         """Apply a last record that is shorter than ``HEAD``. Padding makes it long enough to
         unpack."""
-        checksum, length, type, found, *_ = HEAD.unpack_from(data + bytes(HEAD.size))
-        sound = len(data) == RECORD_BYTES + length and type == _BATCH and found == self.sequence
+        checksum, length, type, found_sequence, *_ = HEAD.unpack_from(data + bytes(HEAD.size))
+        sound = (
+            len(data) == RECORD_BYTES + length
+            and type == _BATCH
+            and found_sequence == self.sequence
+        )
         if not sound or checksum != xxh3_64_intdigest(data[8:], self._seed):
             raise CorruptionError("the write-ahead log ends with an incomplete record")
         self._rows.update(decode_batch(data[RECORD_BYTES:]))
@@ -131,12 +140,12 @@ class _Replayer:
 
     def apply_long_record(self, file: ReadFile, at: int, head: bytes) -> None:
         """Apply the record at this offset, which begins with ``head``."""
-        checksum, length, type, found, *_ = HEAD.unpack_from(head)
+        checksum, length, type, found_sequence, *_ = HEAD.unpack_from(head)
         digest = xxh3_64(head[8:RECORD_BYTES], self._seed)
         damaged = f"batch {self.sequence} of the write-ahead log is damaged"
         at += RECORD_BYTES
         end = at + length
-        piece = BytesIO()
+        piece = BytesIO()  # read from the file, but not yet decoded
 
         def read(size_bytes: int) -> bytes:
             nonlocal at, piece
@@ -153,7 +162,8 @@ class _Replayer:
 
         self._rows.update(read_batch(read))
         expected = (digest.intdigest(), _BATCH, self.sequence)
-        if at < end or piece.read(1) or (checksum, type, found) != expected:
+        has_bytes_left = at < end or piece.read(1)
+        if has_bytes_left or (checksum, type, found_sequence) != expected:
             raise CorruptionError(damaged)
         self.sequence += 1
 

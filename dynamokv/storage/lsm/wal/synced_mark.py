@@ -1,7 +1,8 @@
 """The synced mark: a small file that says how far the logs were on the disk.
 
 A log that has lost its end looks like one whose last write was interrupted. The mark tells the two
-apart: a crash never takes a record that was synced.
+apart: a crash never takes a record that was synced. Its ``sequence`` is the number of the first
+record that may not have been synced.
 
 ::
 

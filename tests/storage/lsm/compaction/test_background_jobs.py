@@ -21,7 +21,8 @@ from threading import Event
 
 import pytest
 
-from dynamokv.storage.lsm.compaction.background_jobs import RETRY_SECONDS, JobThreads
+from dynamokv.storage.lsm.compaction.background_jobs import RETRY_SECONDS
+from dynamokv.storage.lsm.compaction.job_threads import JobThreads
 from dynamokv.storage.lsm.compaction.jobs import CompactionTask, Outcome
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions

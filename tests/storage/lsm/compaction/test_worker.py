@@ -237,7 +237,9 @@ def test_flushes_and_compactions_have_the_priority_of_the_application(
         for _ in range(4):
             engine.apply([(b"%02d" % at, bytes(100)) for at in range(30)], sync=False)
         until(lambda: engine.stats()["merges"], "a compaction has finished")
-        found = [os.getpriority(os.PRIO_PROCESS, it.pid) for it in engine._workers if it.pid]
+        found = [
+            os.getpriority(os.PRIO_PROCESS, it.pid) for it in engine._workers.values() if it.pid
+        ]
     assert found == [os.getpriority(os.PRIO_PROCESS, 0)] * 2
 
 

@@ -14,18 +14,16 @@ from dynamokv.ports import Row
 from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm.compaction.jobs import Format
 from dynamokv.storage.lsm.options import Compression
+from dynamokv.storage.lsm.sstable.compression import Codec, compress, decompress
 from dynamokv.storage.lsm.sstable.file import TableFile
 from dynamokv.storage.lsm.sstable.format import (
     PIECE_BYTES,
     BlockIndex,
-    Codec,
     PieceKind,
     Properties,
-    compress,
     decode_index,
     decode_piece,
     decode_properties,
-    decompress,
     encode_index,
     encode_piece,
     encode_properties,

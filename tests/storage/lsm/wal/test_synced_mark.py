@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from dynamokv.storage.lsm.compaction import background_jobs
+from dynamokv.storage.lsm.compaction import job_threads
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.file_names import SYNCED
 from dynamokv.storage.lsm.inspect import inspect
@@ -100,7 +100,7 @@ def test_a_disk_that_refuses_the_mark_fails_no_close():
 
 
 def test_a_running_store_keeps_its_mark_current(tmp_path, monkeypatch):
-    monkeypatch.setattr(background_jobs, "SYNC_SECONDS", 0.01)
+    monkeypatch.setattr(job_threads, "SYNC_SECONDS", 0.01)
     engine, path = LSMEngine(tmp_path), tmp_path / SYNCED
     try:
         engine.apply([(b"key", b"value")], sync=True)
