@@ -24,7 +24,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.api.batches import batches
-from dynamokv.api.listings.paged import Paged, next_expiry_ms
+from dynamokv.api.listings.paged import ExpiringPages, Paged, next_expiry_ms
 from dynamokv.api.listings.read_ahead import ReadAhead, Span
 from dynamokv.api.listings.tallies import tallied
 from dynamokv.api.plumbing.atomic_request import ask
@@ -54,8 +54,11 @@ _ATOMIC: Final = row_keys.atomic_name(b"", b"")[0]
 """Added to the length of the bucket's name in the storage name of an atomic key."""
 
 
-class Pages(Paged):
-    """One listing, and how far it is.
+class Pages(ExpiringPages):
+    """One listing of keys, and how far it is.
+
+    A *storage name* is a key behind the prefix of its bucket, and a *row* is a storage name behind
+    the number of its partition. Members list rows, with their records but without the values.
 
     Args:
         prefix: of the keys. If it is bytes, all keys are shown as bytes.
@@ -68,7 +71,7 @@ class Pages(Paged):
         start: where the next page begins; empty for the first one.
         partitions: the number of partitions of the ring.
         shown: how many keys have been listed that are not hidden.
-        rows: about how many the members have read so far, also those of deleted keys.
+        rows: about how many rows the members have read so far, also those of deleted keys.
 
     Raises:
         InvalidKey, KeyTooLarge: one of the arguments is no valid key.
@@ -90,18 +93,21 @@ class Pages(Paged):
         self._is_shown = partial(is_shown, scope)
         self._with_hidden = with_hidden
         self._spans = spans
-        self._text = isinstance(prefix, str)
+        self._is_text = isinstance(prefix, str)
         everything = isinstance(prefix, (str, bytes)) and not prefix
         self._prefix = scope.prefix if everything else scope.name(prefix)
         self._kind = ITEM if of_items else scope.kind
         self._stem = self._prefix[len(scope.prefix) :]  # the prefix without the bucket
         if of_items:
             self._prefix = scope.prefix + key_kinds.ITEMS + self._stem[: key_kinds.KEY_BYTES_MAX]
-        # The name at which it begins, and the least that a listed name has beyond that.
+        # The storage name at which the listing begins, and a suffix: b"\0" to leave that name out,
+        # or b"" to include it.
         self._first = None if after is None else (scope.name(after), b"\0")
-        self._heads: dict[bytes, bytes] = {}  # by row, if some of the last page's may expire
+        # The records of the last page by their rows; empty if none of them can expire.
+        self._heads: dict[bytes, bytes] = {}
         self._ahead: ReadAhead | None = None
-        self._taken: m.Scanned | m.Page | None = None  # while its undecided keys are read
+        # A page whose undecided keys are being read. If that fails, the next call takes it again.
+        self._taken: m.Scanned | m.Page | None = None
 
     def names(self, session: Access, skipped: int = 0) -> Call[list[bytes]]:
         """The storage names of the next page, without their first ``skipped`` bytes. After an
@@ -111,8 +117,8 @@ class Pages(Paged):
         if self._ahead is None:
             self.start = row_keys.partition_range(0)[0]
             if self._first is not None:
-                name, beyond = self._first
-                self.start = state.ring.locate(name)[0] + beyond
+                name, suffix = self._first
+                self.start = state.ring.locate(name)[0] + suffix
             self._ahead = ReadAhead(self._spans or [(self.start, self.partitions)], self._request)
         if (page := self._taken) is None:
             _, page = yield from self._ahead.next_page()
@@ -156,7 +162,7 @@ class Pages(Paged):
     def _read(self, row: bytes) -> Call[m.AtomicDone]:
         name = row[row_keys.ROW_PREFIX_BYTES :]
         bucket = self._scope._replace(prefix=_bucket_prefix(name)).of_any_kind()
-        # No rate limit refuses a read that is made ``again``: its page was admitted.
+        # ``again`` exempts the read from rate limits, which its page has passed already.
         return ask(bucket, name.removeprefix(bucket.prefix), None, Action.READ, again=True)
 
     def _of_own_kind(self, page: m.Scanned | m.Page) -> m.Scanned:
@@ -192,14 +198,14 @@ class Pages(Paged):
         wall_ms = self._scope.clock.wall_ms()
         keys: list[Any] = yield from self.names(session, len(self._scope.prefix))
         first = row_keys.ROW_PREFIX_BYTES + len(self._scope.prefix)
-        as_listed = shown if self._text else bytes
+        as_listed = shown if self._is_text else bytes
         self.expiries = {
             as_listed(row[first:]): expires_ms
             for row, head in self._heads.items()
             if (expires_ms := next_expiry_ms(head, wall_ms))
         }
         try:
-            return list(map(bytes.decode, keys)) if self._text else keys
+            return list(map(bytes.decode, keys)) if self._is_text else keys
         except UnicodeDecodeError:
             return list(map(shown, keys))
 
@@ -231,15 +237,15 @@ class Pages(Paged):
 
 
 class PartitionKeys(Paged):
-    """A listing of the partition keys that have items. It reads little of a wide one."""
+    """A listing of the partition keys that have items. Once it has found a partition key, it skips
+    the further items of that key."""
 
     def __init__(self, scope: Scope, prefix: Key) -> None:
         if scope.kind is ITEM:
             raise UsageError("an ordered bucket has one partition key: list those of its parent")
-        super().__init__(scope)
-        self._last = b""
+        self._last = b""  # the last partition key of the previous page
         self._pages = Pages(scope, prefix, of_items=True)
-        self._text = isinstance(prefix, str)
+        self._is_text = isinstance(prefix, str)
 
     def keys(self, session: Access) -> Call[list[Key]]:
         """The next page."""
@@ -250,12 +256,12 @@ class PartitionKeys(Paged):
         if names:
             self._last = key_kinds.split_item(names[-1])[0]
             self._pages.skip_neighbours(names[-1])
-        return [*map(shown, found)] if self._text else [*found]
+        return [*map(shown, found)] if self._is_text else [*found]
 
 
 def _may_be_undecided(heads: list[bytes]) -> bool:
-    """A quick test of a whole page, whose records come without their values. That of a key which a
-    transaction holds has the expiry ``HELD_MS``."""
+    """A quick test of a whole page for siblings, and for keys that a transaction holds. The record
+    of a held key has the expiry ``HELD_MS``, which is stored in 6 bytes."""
     return not records.are_single(heads) or HELD_MS.to_bytes(6) in b"".join(heads)
 
 
@@ -299,8 +305,11 @@ def _bucket_prefix(name: bytes) -> bytes:
 
 
 def estimated_count(session: Access, scope: Scope) -> Call[int]:
-    """The number of keys, and of the items of ordered buckets. Where the members' tallies do not
-    tell it, they are listed. Items are not sampled: one partition may have any share of them."""
+    """The number of keys, and of the items of ordered buckets.
+
+    The members' own counts cover most partitions (``tallies.py``). In the others, keys are sampled.
+    Items are all listed there, because one partition may have any share of them.
+    """
     count, spans = yield from tallied(session.running().state, scope)
     if not spans:
         return count

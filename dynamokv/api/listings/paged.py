@@ -1,7 +1,8 @@
-"""The base of all listings: results come in pages, and none is handed out after its expiry.
+"""The base classes of listings, whose results come in pages.
 
-A caller may take minutes for one page. If it reaches a result that has expired since the page was
-read, the listing goes back to that key, and reads on from there.
+A caller may take minutes for one page, and a key on that page may expire meanwhile. So an
+``ExpiringPages`` notes when each result expires. If the caller reaches a result that has expired,
+the listing goes back to that key, and reads on from there.
 
 Rules:
     - The result is read again, and not just dropped. Its key may have been renewed, only a part of
@@ -13,6 +14,7 @@ Rules:
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
 from typing import Any, TypeVar
 
@@ -25,10 +27,23 @@ T = TypeVar("T")
 
 
 class Paged:
-    """One listing, and how far it is.
+    """One listing, as the iterators of ``iterators.py`` see it.
 
     Attributes:
         over: there are no more pages.
+    """
+
+    over = False
+
+    def unexpired(self, page: list[T]) -> Iterable[T]:
+        """The results of the last page that the caller may get: here, all of them."""
+        return page
+
+
+class ExpiringPages(Paged, ABC):
+    """A listing that hands out no result after the time that ``expiries`` has for it.
+
+    Attributes:
         expiries: for the keys of the last page, the wall-clock time in milliseconds at which their
             results change. It is 0, or left out, for never. The call that reads a page fills it.
     """
@@ -43,9 +58,9 @@ class Paged:
         """The results of the last page, up to the first that has expired when it is reached."""
         if not page:
             return page
-        is_fresh = self._went_back
+        trusts_first = self._went_back
         self._went_back = False
-        return self._checked(page, is_fresh) if any(self.expiries.values()) else page
+        return self._checked(page, trusts_first) if any(self.expiries.values()) else page
 
     def noting_expiries(self, value_of: ValueOf = calls.value_of) -> ValueOf:
         """``value_of`` for the batch that reads a new page. It also fills ``expiries``."""
@@ -59,11 +74,12 @@ class Paged:
 
         return noting
 
-    def _checked(self, page: list[T], is_fresh: bool) -> Iterator[T]:
+    def _checked(self, page: list[T], trusts_first: bool) -> Iterator[T]:
         wall_ms = self._scope.clock.wall_ms
         for at, result in enumerate(page):
             key = self._key_of(result)
-            if (at or not is_fresh) and 0 < self.expiries.get(key, 0) <= wall_ms():
+            is_trusted = trusts_first and at == 0
+            if not is_trusted and 0 < self.expiries.get(key, 0) <= wall_ms():
                 self._go_back(key, len(page) - at)
                 self._went_back = True
                 self.over = False
@@ -75,10 +91,9 @@ class Paged:
         key: Key = result[0] if type(result) is tuple else result
         return key
 
+    @abstractmethod
     def _go_back(self, key: Key, count: int) -> None:
-        """Let the next page begin with this key. ``count`` results have not been handed out.
-        Each listing that fills ``expiries`` defines this."""
-        raise NotImplementedError
+        """Let the next page begin with this key. ``count`` results have not been handed out."""
 
 
 def next_expiry_ms(record: bytes, wall_ms: int) -> int:
@@ -86,4 +101,5 @@ def next_expiry_ms(record: bytes, wall_ms: int) -> int:
     if not record:
         return 0
     _, heads = records.version_heads(record)
-    return min([it for _, _, flags, it, _ in heads if not flags and it > wall_ms], default=0)
+    expiries = [expires_ms for _, _, flags, expires_ms, _ in heads if not flags]
+    return min([it for it in expiries if it > wall_ms], default=0)

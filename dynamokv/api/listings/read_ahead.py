@@ -1,12 +1,15 @@
 """Read-ahead for range scans: the pages of several partitions are requested together, and handed
 out in order.
 
+A scan that asks for one page after the other spends most of its time waiting, and keeps only one
+member busy. But each page names the start of the next one, so the pages of one partition cannot be
+requested together. The scan is therefore cut into *lanes*: runs of partitions, each of which has at
+most one request under way.
+
 Rules:
-    - A *lane* is a run of partitions, whose pages follow one another. A page names the start of the
-      next one, so only different lanes can be under way at once.
     - The first request goes alone, and the number of lanes grows with each success. So a caller
       that wants a few keys pays for one page.
-    - Lanes behind the first one stop when they have some pages. So memory is bounded.
+    - Lanes behind the first one stop when they hold ``PAGES_AHEAD`` pages. So memory is bounded.
     - Only an error of the first lane is raised, and the call can then be repeated. After any error,
       the scan goes on with one lane.
     - Partitions with few rows share a lane. Otherwise listing an empty store would take as many
@@ -37,7 +40,7 @@ FIRST_WIDTH: Final = 8
 LANE_KEYS: Final = 4 * limits.SCAN_PAGE_ITEMS
 """The keys for which a lane is widened: about half of a page from one replica."""
 
-_FOR_LOAD: Final = (m.FailedCode.OVERLOADED, m.FailedCode.RATE_LIMITED)
+_LOAD_REFUSALS: Final = (m.FailedCode.OVERLOADED, m.FailedCode.RATE_LIMITED)
 
 Span = tuple[bytes, int]
 """A position, and the partition before which a scan from there ends."""
@@ -116,7 +119,7 @@ class ReadAhead:
         # If the first lane was refused for load beside other lanes, they may have caused that load.
         # So its error is not raised, and ``next_page`` repeats its request alone.
         first = replies[0]
-        if type(first) is m.Failed and (len(lanes) == 1 or first.code not in _FOR_LOAD):
+        if type(first) is m.Failed and (len(lanes) == 1 or first.code not in _LOAD_REFUSALS):
             raise error_of(first)
 
     def _next_lane(self) -> _Lane:

@@ -33,6 +33,7 @@ def tallied(state: ProcessState, scope: Scope) -> Call[tuple[int, list[Span]]]:
     """The number of keys and ordered items outside some spans of partitions, and these spans."""
     ring = state.ring
     up = state.peers.up
+    # This member is asked first, and the members that are down last.
     members = sorted(ring.member_ids, key=lambda it: (it != state.node_id, it not in up))
     answers: list[dict[str, Any]] = []
     # In a ring whose members own all partitions, a majority of them is usually enough.

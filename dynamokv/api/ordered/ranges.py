@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.api.batches import batches
-from dynamokv.api.listings.paged import Paged
+from dynamokv.api.listings.paged import ExpiringPages
 from dynamokv.api.ordered.sort_keys import is_sort_key
 from dynamokv.api.plumbing.calls import Call, Key, Level, Scope, is_shown, writing
 from dynamokv.api.plumbing.key_errors import raise_for_page
@@ -38,8 +38,11 @@ GONE: Final = object()
 """The default in the read of a page, for a key that was listed but has no value."""
 
 
-class RangePages(Paged):
-    """One range, and what is left of it. The arguments are those of ``OrderedBucket.keys``."""
+class RangePages(ExpiringPages):
+    """One range, and what is left of it. The arguments are those of ``OrderedBucket.keys``.
+
+    A query of an index sets ``_is_unchecked``, to have ``_check_bounds`` see its first page.
+    """
 
     _is_unchecked = False
 
@@ -69,7 +72,7 @@ class RangePages(Paged):
         super().__init__(scope)
         self._reverse = reverse
         self._is_text = isinstance(prefix, str)
-        self._left = sys.maxsize if limit is None else int(limit)
+        self._left = sys.maxsize if limit is None else int(limit)  # results still to hand out
         self._page_items = FIRST_PAGE_ITEMS if limit is None else int(limit)
         # Sort keys with start <= key < stop are left. An empty stop is no bound.
         self._start = self._bound("start", start)
@@ -95,8 +98,8 @@ class RangePages(Paged):
             self._pass(cursor)
 
     def keys(self, session: Access) -> Call[list[Key]]:
-        """The next page of sort keys. It may be empty. Only the keys that the listing calls
-        ``doubtful`` are read, to learn whether they exist."""
+        """The next page of sort keys. It may be empty. A key is listed as ``doubtful`` if some
+        owner lacks it, or has siblings. Only those keys are read, to learn whether they exist."""
         scope = self._scope
         listed = yield from self._list(scope.clock.wall_ms())
         names = [scope.prefix + key for key in listed.doubtful]
@@ -123,8 +126,8 @@ class RangePages(Paged):
         return count
 
     def clear(self, session: Access) -> Call[int]:
-        """Delete all items, and return their number. A second pass deletes what only this process
-        does not see, because of its clock or its resolver."""
+        """Delete all items, and return their number. A second pass deletes the items that are
+        hidden from this process by its clock or its resolver, but that others may still see."""
         count = 0
         hidden = copy(self)
         while not self.over:
@@ -181,7 +184,7 @@ class RangePages(Paged):
         return page
 
     def _take_items(self, keys: list[Key], found: BatchResult[Any]) -> list[tuple[Key, Any]]:
-        # A page may have more keys than the caller wants, and their errors are not its concern.
+        # A page may have keys beyond the caller's limit. The errors of those keys are not raised.
         errors = found.errors
         keys = self._take([it for it in keys if found.get(it) is not GONE])
         raise_for_page(self._scope.prefix, keys, errors)
