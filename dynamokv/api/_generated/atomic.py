@@ -85,15 +85,15 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         """Iterate over the items that have ``partition_key`` in an index, in the order of their
         sort keys. An index covers the whole bucket, with all its ordered items.
 
-        A query is no snapshot. It has no value that does not match, and each item that matches
-        throughout. Only an item whose sort key changes meanwhile may be missed, or come twice.
-        Without asyncio, the result is false if there is no match.
+        A query is no snapshot. Every value that it returns matches, and it returns every item that
+        matches for the whole time. An item whose sort key changes meanwhile may be missed, or come
+        twice. In the blocking API, the result is false if there is no match.
 
         Args:
             index: the name of the index.
             partition_key: the value to look up. Like all bounds, it is a plain value, without
-                ``sort_key``. One of another type than the entries raises ``UsageError``.
-            equals: only this sort key. It excludes the other bounds.
+                ``sort_key``. A value of another type than the index's keys raises ``UsageError``.
+            equals: only this sort key. It cannot be combined with the other bounds.
             prefix: only sort keys that begin with this text, or with the parts of this tuple.
             start, stop: only ``start <= sort key < stop``.
             through: an included end, in place of ``stop``. It may be the first parts of a sort key.
@@ -120,16 +120,19 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         timeout: Duration | None = None,
         progress: Callable[[IndexReport], object] | None = None,
     ) -> IndexReport:
-        """Store an index in the ring, build it, and return once it is ready. From its start, every
-        write of any process keeps the index or is refused, also one through this object if the
-        index is by a function that ``indexes=`` lacks. Writers may go on meanwhile.
+        """Store an index in the ring, build it, and return once it is ready. Other processes may
+        write meanwhile. From the start of this call, each write of the bucket updates the index. If
+        the index is by a function, a bucket object that lacks it in ``indexes=`` cannot write, and
+        that includes this object.
 
-        The call is safe at the start of many hosts at once. It returns an empty report if
-        an equal index is ready. Otherwise one caller builds while the others wait, and any caller
-        goes on where one has died. It also builds an index again that a loss of data has sent back
-        to building. Entries that the ring has under its name are kept. The call also compares the
-        function with a sample of the entries. If the bucket's ``type`` may read other keys than
-        earlier classes, it reads every item once.
+        Every host may call this at its start. If an equal index is ready, the call returns an empty
+        report. Otherwise one caller builds while the others wait, and if that caller dies, another
+        continues. The call also rebuilds an index after a loss of data. Entries that the ring
+        already has under the index's name are kept.
+
+        To notice a changed function, the call compares it with a sample of the entries. If the
+        bucket's ``type`` might give items other index keys than earlier classes did, the call reads
+        every item once.
 
         Args:
             timeout: seconds for the whole call; by default, no limit. A build obeys rate limits,
@@ -140,7 +143,7 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
             UsageError: the bucket has another index of this name; this one was dropped; or its
                 function or the bucket's ``type`` does not agree with the index.
             UniqueViolation: items have the same value in a unique index, which stays unfinished.
-                Change its ``duplicates``, and call again.
+                Change the items that the error lists in ``duplicates``, and call again.
             IndexNotReady: the timeout has passed, or some items cannot be indexed. The text says
                 why. Call again to go on.
         """
@@ -155,13 +158,17 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         timeout: Duration | None = None,
         progress: Callable[[int], object] | None = None,
     ) -> bool:
-        """Remove a stored index and its entries, and return whether there was one. Queries of it
-        fail from the start, and writers may go on. First deploy without its queries and its
-        ``create_index``, which would bring it back. Then drop it, and only then remove it from
-        ``indexes=``, where it has no effect any more. Any caller can finish the drop of one that
-        died, and a further call deletes what is left under the name. It also works in a full
-        ring.
-        ``progress`` gets the number of deleted entries; ``timeout`` is that of ``create_index``."""
+        """Remove a stored index and its entries, and return whether there was one. Queries of the
+        index fail from the start of this call, but writes go on. It also works in a full ring. If a
+        caller dies, call it again: it deletes whatever is left under the name.
+
+        To retire an index, first deploy code without its queries and without its ``create_index``,
+        which would bring it back. Then drop the index. Remove it from ``indexes=`` last.
+
+        Args:
+            timeout: as for ``create_index``.
+            progress: a plain function, which gets the number of entries that are deleted so far.
+        """
         from dynamokv.api.indexes.index_lifecycle import drop_index
 
         return self._run(drop_index(self._session, self._scope, name, timeout, progress))
@@ -196,17 +203,18 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         max_backlog: int | None = None,
         timeout: Duration | None = None,
     ) -> FeedInfo:
-        """Store a feed of this bucket's changes, which ``changes`` follows. From the return on,
-        every write of any process adds its change to the feed, or is refused.
+        """Store a feed of this bucket's changes, which ``changes`` follows. Once this call has
+        returned, every write of any process adds its change to the feed, or is refused.
 
-        The call is safe at the start of many hosts at once, and any caller goes on where one has
-        died. It leaves a lost feed as it is: it logs a warning, and returns the ``state`` "lost".
+        Every host may call this at its start, and if one caller dies, another continues. If the
+        feed exists but is lost, the call changes nothing: it logs a warning, and its result has the
+        ``state`` "lost".
 
         Args:
             existing: also add a copy of each item that the bucket has. Writers may go on meanwhile.
             queues: the most followers that can read at once, from 1 to 16. A new feed has 4.
-            max_backlog: the bytes of unacknowledged changes beyond which the feed is lost, so that
-                writers go on. A new feed has 1 GiB. A later call may change it.
+            max_backlog: the most bytes of unacknowledged changes. Beyond that, the feed is lost,
+                and writers go on without it. A new feed has 1 GiB. A later call may change it.
             timeout: seconds for the whole call; by default, no limit. It outlasts faults of the
                 ring, and with ``existing`` it waits for any owner that is down.
 
@@ -224,12 +232,12 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         self, name: str, *, feed_id: int | None = None, timeout: Duration | None = None
     ) -> bool:
         """Remove a feed with its backlog, and return whether there was one. Its followers raise
-        ``FeedGap``, and writers go on. It also works in a full ring, and any caller can finish the
-        drop of one that died.
+        ``FeedGap``, and writers go on. It also works in a full ring. If a caller dies, call it
+        again to finish the drop.
 
         Args:
-            feed_id: drop the feed only if it has this id. A follower passes the id of its copy, so
-                that it cannot drop a feed which another follower has just made again.
+            feed_id: drop the feed only if it has this id. A follower passes the id that it has
+                followed, so that it cannot drop a feed which another follower has just made again.
             timeout: as in ``create_feed``.
         """
         from dynamokv.api.feeds.lifecycle import drop_feed
@@ -256,9 +264,9 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         a feed share its queues, so each system that needs all changes needs a feed of its own.
 
         Args:
-            feed_id: the id of the feed from which your copy was built. If the feed has another, the
-                follower raises ``FeedGap``. Without it, only the first feed of this name can be
-                followed, and not one that was made again.
+            feed_id: the id of the feed that you have followed so far. If the feed was dropped and
+                created again, it has another id, and the follower raises ``FeedGap``. Without an
+                id, only the first feed that has ever had this name can be followed.
             queues: the numbers of the only queues to read, from 0. By default, any.
             lease: seconds after which others take the queues of this follower, if it has died.
                 Handle each batch within three quarters of it.
@@ -350,8 +358,9 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         Args:
             ttl: seconds until the value expires.
             request: an idempotency key. If you repeat the call with the same ``request`` within ten
-                minutes, it is applied only once, and returns its first result. Another call of this
-                key with it raises ``UsageError``. Such a write costs as much as a transaction.
+                minutes, it is applied only once, and returns its first result. A different write of
+                this key with the same ``request`` raises ``UsageError``. A write with a ``request``
+                costs as much as a transaction.
             context: raises ``UsageError``, because an atomic key has no siblings.
 
         Raises:
@@ -595,7 +604,7 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         Args:
             drop: stored fields to remove, by name or path. A path such as ``"lines.note"`` leads
                 into each item of a list, and ``"rooms.*.note"`` into each value of a dict.
-            after: go on behind this cursor of an earlier call.
+            after: a cursor that ``progress`` got in an earlier call. This call resumes there.
             progress: a plain function, which gets a cursor after each few dozen keys.
 
         Raises:
@@ -649,10 +658,10 @@ class OrderedAtomicBucketMethods(AtomicBucketMethods[V]):
         reverse: bool = False,
         timeout: Duration | None = None,
     ) -> Iterator[Key]:
-        """Iterate over the keys in the order of their bytes. A range is no snapshot, but it has
-        each key that exists throughout exactly once, and none that was deleted before. The
-        arguments are those of an ordinary ordered bucket's ``keys``, and the errors those of
-        ``get``."""
+        """Iterate over the keys in the order of their bytes. A range is no snapshot. A key that
+        exists for the whole time comes exactly once, and a key that was deleted before the call
+        never comes. The arguments are those of ``keys`` in an ordinary ordered bucket, and the
+        errors those of ``get``."""
         wanted = prefix, start, stop, after, limit, reverse, None, timeout, through
         return self._paged(AtomicRangePages(self._scope, *wanted), AtomicRangePages.keys)
 

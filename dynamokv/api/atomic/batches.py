@@ -94,7 +94,8 @@ def batch_get(
 
 
 class _Found:
-    """Decodes what a batch has read into its result, in steps of ``STEP_BYTES``."""
+    """Decodes what a batch has read into its result. It works in steps of ``STEP_BYTES``, because
+    decoding a large batch at once would block the event loop."""
 
     def __init__(
         self,
@@ -130,7 +131,7 @@ class _Found:
         return is_full
 
     def decode(self) -> None:
-        """End the step."""
+        """Decode the contents that were added since the last step."""
         contents = self._contents
         self._contents = {}
         self._step_bytes = 0
@@ -267,7 +268,8 @@ def _parts(
         except errors.UsageError as error:
             result.errors[key] = error
             continue
-        size += len(options[0])
+        content, _, _ = options
+        size += len(content)
         if len(part) == most or size >= limits.CALLS_AT_ONCE_BYTES:
             yield part
             part = {}

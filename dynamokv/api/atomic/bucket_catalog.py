@@ -11,11 +11,13 @@ has the format.
 
     with_feed -> building -> ready -> lost -> with_feed_dropping -> dropping -> with_feed_dropped
 
-For the sake of the stored format, the flag ``was_declared`` has a meaning for each state:
+An index has three more states than the stored format has names for. The stored flag
+``was_declared`` marks them, and means nothing by itself. Use these properties instead:
 
-    building    a unique index that was ready: it takes no new value until all old ones are entered
-    ready       an earlier release has left out some items, so it counts as building
-    dropping    the drop has ended, and only the name is remembered
+    state       with the flag       meaning
+    building    awaits_rebuild      unique and once ready: takes no new value until it is rebuilt
+    ready       not is_complete     an earlier release has left out items, so it counts as building
+    dropping    is_dropped          the drop has ended, and only the name is remembered
 
 Rules:
     - A step that changes what writers must do raises the version. The bucket's *fence* in the ring
@@ -26,7 +28,8 @@ Rules:
     - A catalog is written before its fence is raised. So a catalog can be below its fence only
       after the ring has lost rows, which raises all fences. Entries may be lost too, so whoever
       reads such a catalog first sends its indexes back to building.
-    - A dropped name stays until its place is needed, so that its declaration refuses no write.
+    - The name of a dropped index is remembered until its place is needed. So a program that still
+      declares the index can go on writing.
     - Whatever sends indexes back to building makes feeds lost, and only a drop ends that state.
     - A dropped feed is remembered like a dropped index, under ``FEED_MARK`` and its name. So a
       catalog without feeds keeps format 1, in which the previous release can write its bucket.
@@ -53,28 +56,28 @@ from dynamokv.util.durations import Duration
 from dynamokv.wire.messages.atomic import Action
 
 FORMAT: Final = 2
-"""Of a catalog with a feed. Any other has format 1."""
+"""The format of a catalog with a feed. Any other catalog has format 1."""
 
 INDEXES_MAX: Final = 20
 """Stored indexes of one bucket, as in DynamoDB. An insert holds an entry of each."""
 
 NAME_BYTES_MAX: Final = 128
-"""Of an index's name, which is part of the key of each entry."""
+"""The length of an index's name, which is part of the key of each entry."""
 
 PATHS_BYTES_MAX: Final = 1024
-"""Of all paths of one index. Each page of a query reads the catalog."""
+"""The total length of the field paths of one index. Each page of a query reads the catalog."""
 
 FEEDS_MAX: Final = 8
 """Feeds of one bucket. A write adds a record to each."""
 
 QUEUES_MAX: Final = 16
-"""Of one feed, and so the most followers that can read it at once."""
+"""The queues of one feed, and so the most followers that can read it at once."""
 
 FEED_MARK: Final = "dynamokv.feed:"
 """With the name of a feed, it makes a name that no index has."""
 
 FEED_NAME_BYTES_MAX: Final = 100
-"""With ``FEED_MARK``, it fits the name of an index."""
+"""Short enough that ``FEED_MARK`` and the name together fit into ``NAME_BYTES_MAX``."""
 
 BACKLOG_BYTES_MIN: Final = 64 * limits.KiB
 """The lowest bound of a feed's backlog. Below it, nearly every write would check the bound."""
@@ -137,8 +140,8 @@ class StoredIndex(NamedTuple):
 
 
 class StoredFeed(NamedTuple):
-    """A feed that is stored in the ring. ``id`` is the catalog's version that has brought it, and
-    the last three are the arguments of ``create_feed``."""
+    """A feed that is stored in the ring. ``id`` is the version of the catalog that has added it.
+    ``queues``, ``existing`` and ``max_backlog`` are the arguments of ``create_feed``."""
 
     name: str
     id: int
@@ -154,7 +157,11 @@ class StoredFeed(NamedTuple):
 
 
 class BucketCatalog(NamedTuple):
-    """The stored indexes and feeds of one bucket. One that never had any has version 0."""
+    """The stored indexes and feeds of one bucket. A bucket that never had any has version 0.
+
+    Each ``with_`` method returns a changed copy. "This very index" means one with the same name and
+    the same ``created``, and "this very feed" one with the same name and ``id``.
+    """
 
     version: int = 0
     indexes: tuple[StoredIndex, ...] = ()
@@ -189,7 +196,7 @@ class BucketCatalog(NamedTuple):
 
     def with_index(self, index: Index[Any] | StoredIndex, version: int = 0) -> BucketCatalog:
         """With this index as building, in at least this version, unless its name is taken.
-        Raises ``UsageError`` if that is by another definition, which is not being dropped."""
+        Raises ``UsageError`` if another definition has the name, and is not being dropped."""
         definition = index.name, index.field, index.each, index.sort_by, index.unique
         if (found := self.named(index.name)) is None or found.is_dropped:
             version = max(self.version + 1, version)
@@ -243,7 +250,7 @@ class BucketCatalog(NamedTuple):
         )
 
     def with_dropped(self, index: StoredIndex) -> BucketCatalog:
-        """With only the memory of this very index, if it is dropping."""
+        """With only the name of this very index left, if it is dropping."""
         if self.state_of(index) != "dropping":
             return self
         return self._with(index._replace(was_declared=True))
@@ -288,7 +295,8 @@ class BucketCatalog(NamedTuple):
         return self._with_feed(found._replace(state=state)) if found and found.is_kept else self
 
     def with_feed_bound(self, feed: StoredFeed, max_backlog: int) -> BucketCatalog:
-        """With another bound for this very feed. Writers draw their samples by it."""
+        """With another bound for this very feed. The version rises, because the bound decides how
+        often writers check the backlog."""
         if (found := self.same_feed(feed)) is None or found.max_backlog == max_backlog:
             return self
         return self._with_feed(found._replace(max_backlog=max_backlog), self.version + 1)
@@ -300,7 +308,7 @@ class BucketCatalog(NamedTuple):
         return self._with_feed(found._replace(state="dropping"), self.version + 1)
 
     def with_feed_dropped(self, feed: StoredFeed) -> BucketCatalog:
-        """With only the memory of this very feed, whose drop has begun."""
+        """With only the name left of this very feed, whose drop has begun."""
         if self.same_feed(feed) is None:
             return self
         return self.without_feed(feed).with_dropping(FEED_MARK + feed.name)

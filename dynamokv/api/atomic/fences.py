@@ -1,7 +1,9 @@
 """Raises and lifts the fence of a bucket with stored indexes or feeds.
 
-A *fence* is a number in the ring record, which keeps out the writers that do not know the bucket's
-catalog (``protocol/membership/agreeing/fences.py``).
+A writer that does not know of a new index would store items without their entries. So the ring
+record has a *fence* for the bucket: the least version of the bucket's catalog (the definitions of
+its indexes and feeds) that a write has to name. Owners refuse all other writes, and the writer then
+reads the catalog. The voters agree on fences in ``protocol/membership/agreeing/fences.py``.
 """
 
 from __future__ import annotations
@@ -47,8 +49,9 @@ def lift_if_unused(scope: Scope, catalog: BucketCatalog) -> Call[None]:
 
 
 def load_repaired(scope: Scope) -> Call[BucketCatalog]:
-    """The bucket's catalog, after ``_renewed_if_damaged``. A worker's copy of the fences may lag,
-    so before any repair it fetches them, by raising its fence to 0, which changes nothing."""
+    """Load the bucket's catalog, and repair it if it does not fit its fence. A worker's copy of the
+    fences may lag. So before a repair, it fetches them by raising the fence to 0, which changes
+    nothing."""
     seen = yield from catalogs.load(scope)
     if _renewed_if_damaged(scope, seen) == seen:
         return seen

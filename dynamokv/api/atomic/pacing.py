@@ -59,9 +59,11 @@ def paced(scope: Scope, start: Callable[[], Call[T]], until: float = inf) -> Cal
 
 
 def within_rate(call: Call[T], wait: Callable[[float, str], Iterable[float]]) -> Call[T]:
-    """Run a call, and send each request, or call of a batch, again that a rate limit refuses. If
-    the whole call began again, as a compare-and-set does with its read, its first requests would
-    take the whole allowance. ``wait`` gets the seconds and the reason, and yields the pause."""
+    """Run a call, and repeat each single request that a rate limit refuses, also within a batch.
+
+    Repeating the whole call would not do: a compare-and-set would begin again with its read, which
+    might use up the allowance each time. ``wait`` gets the seconds and the reason, and pauses.
+    """
 
     def answered(request: Any, reply: Any) -> Call[Any]:
         while error := _rate_limit_in(reply):
@@ -121,12 +123,13 @@ def each_of(
 
 
 class Persistence:
-    """The retries of a call that creates or drops an index or a feed, which outlasts faults.
+    """The retries of a call that creates or drops an index or a feed. Such a call outlasts faults
+    of the ring: it runs each step as ``persist(start)``, which repeats the step until it succeeds.
 
     Args:
         unfinished: the text that begins its errors and warnings, such as "the index is not ready".
         seconds: its timeout; None for no limit.
-        late: what it raises at the timeout.
+        late: the class of the error that it raises at the timeout.
 
     Attributes:
         scope: the settings for its requests.

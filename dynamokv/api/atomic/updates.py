@@ -7,9 +7,10 @@ before it has written. Closing a call ends its turn.
 Rules:
     - One deadline covers the wait for a turn, all attempts, and the backoff between them. The
       default timeout begins again while the callers ahead are served, so there may be any number.
-    - A request that a busy member sheds is repeated: these very callers may be its load.
-    - No write is begun in the last moment. It would end as ``Indeterminate``, and so would that of
-      each next caller in a long queue.
+    - A request that an overloaded member refuses is repeated, because these very callers may have
+      caused the load.
+    - No write is begun just before the deadline. It would end as ``Indeterminate``, and so would
+      the write of each further caller in a long queue.
     - Callers that start from each other's writes leave no gap in which another process could read
       and write. So they pause after ``STREAK_MAX`` writes.
     - Each attempt gets a value of its own, also of the default. The function may change it.
@@ -47,8 +48,8 @@ BACKOFF_SECONDS_MAX: Final = 0.05
 write, and doubles three times. The default timeout leaves room for a hundred attempts and more."""
 
 BUDGET_STEPS: Final = 50
-"""Only requests with equal timeouts share a message. So theirs fall in steps, and a request that
-gets no answer may end a fiftieth of the timeout late."""
+"""The time that is left is rounded up to one of this many steps, because only requests with equal
+timeouts can share a message. So a request without an answer may end 2 % of the timeout late."""
 
 RESERVE_SECONDS_MAX: Final = 0.25
 """A request is begun only while a tenth of the timeout is left, or this much."""
@@ -115,7 +116,7 @@ def pop(
 
 
 class Attempts:
-    """The attempts of one call."""
+    """The attempts of one call. ``session`` only identifies the handle, whose callers queue up."""
 
     def __init__(self, session: object, scope: Scope, key: Key, timeout: Duration | None) -> None:
         self._scope = scope
@@ -139,7 +140,7 @@ class Attempts:
             if not turn.enter():
                 seen = yield from self._wait_for_turn(turn)
             while True:
-                if seen is not None:
+                if seen is not None:  # an earlier caller's state saves the read
                     version = seen.version
                     found = seen.content
                     streak = seen.streak

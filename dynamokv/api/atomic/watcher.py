@@ -46,9 +46,10 @@ class AtomicWatcher(Watcher):
         next report or the expiry of the value. ``seal`` is unused: only ordinary keys need it."""
         scope = self._scope
         report = self._latest
-        if self._last_read is not None and self._last_read[0] is report:
-            state = self._last_read[1]
-            if not state.expires_ms or scope.clock.wall_ms() < state.expires_ms:
+        if self._last_read is not None:
+            last_report, state = self._last_read
+            has_expired = 0 < state.expires_ms <= scope.clock.wall_ms()
+            if last_report is report and not has_expired:
                 return state
         until = self._now() + scope.budget_ms / 1000
         while True:

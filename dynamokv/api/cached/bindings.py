@@ -24,7 +24,7 @@ A value such as ``object()`` has no form, so ``of_class(tax(object())).missing =
 Rules:
     - A class or function that a module defines under its own name has no bindings. What it holds is
       as global as the module's variables.
-    - Nor are the fields of a class bindings, if its body uses no variable of its factory.
+    - The fields of a class are no bindings if its body uses no variable of its factory.
     - Bindings are read once, so that a counter among them does not change the key.
     - Reading them evaluates no lazy object.
 """
@@ -63,7 +63,7 @@ from dynamokv.api.cached.forms import (
 from dynamokv.util.interrupts import ignoring
 
 _LIBRARIES: Final = sys.stdlib_module_names | {"pydantic", "typing_extensions"}
-"""Their bases and special methods do not tell the products of one factory apart."""
+"""Base classes and special methods from these packages are no bindings."""
 
 _GENERATED: Final = (
     *("__pydantic", "model_post", "model_fields", "model_computed", "__class_vars__"),
@@ -78,7 +78,7 @@ _OF_ENUMS: Final = frozenset({"_name_", "_value_", "_sort_order_", "_inverted_",
 
 
 class Bindings(NamedTuple):
-    """Those of a class.
+    """The values that a factory has left in a class.
 
     Attributes:
         form: as a key holds them. It is empty if there are none.
@@ -110,8 +110,8 @@ def of_class(kind: type) -> Bindings:
 
 
 def of_decorators(function: Callable[..., object], inner: FunctionType) -> str:
-    """The form of the values that decorators hold, unless they are a part of a module's ``def``.
-    Those without a form, such as a decorator's own lock, are left out."""
+    """The form of the values that a function's decorators hold. It is empty if they decorate a
+    ``def`` at the top of a module. Values without a form, such as a lock, are left out."""
     # ``inner`` is the function under all decorators. While those of its own ``def`` are applied,
     # the module does not have it under its name yet.
     if "<locals>" not in inner.__qualname__ and inspect.unwrap(_named_like(inner)) is not inner:
@@ -121,7 +121,8 @@ def of_decorators(function: Callable[..., object], inner: FunctionType) -> str:
 
 
 def _named_like(named: Any) -> Any:
-    """What its module has under its name. For pydantic's ``Page[int]``, that is ``Page``."""
+    """What the module of a class or function has under the name of that class or function. For
+    pydantic's ``Page[int]``, that is ``Page``."""
     return _find(named.__module__, named.__qualname__.partition("[")[0])
 
 
@@ -169,7 +170,7 @@ def _options(kind: type) -> dict[str, object]:
 
 
 def _held_by(member: Enum) -> list[object]:
-    """Its value, and attributes such as a label."""
+    """The value of an enum's member, and its further attributes, such as a label."""
     return [member.value, *(it for name, it in vars(member).items() if name not in _OF_ENUMS)]
 
 
@@ -214,7 +215,7 @@ class _Reader:
 
     Attributes:
         is_complete: all values so far had a form.
-        names: those in the code so far.
+        names: the globals and attributes that the code so far uses.
     """
 
     def __init__(self, whole: Any) -> None:
@@ -272,7 +273,7 @@ class _Reader:
 
 
 def _form(value: Any) -> str | None:
-    """That of a value which needs no closer look."""
+    """The form of a simple value; None for one that has to be taken apart."""
     if is_proxy(value):
         return None
     if isinstance(value, ModuleType):

@@ -5,8 +5,8 @@ means watching the key for another version. The callers of one process that have
 version share one watch.
 
 Rules:
-    - The watch ends at the claim's next renewal at the latest. So a caller that stops waiting has
-      nothing to undo.
+    - Each renewal of the claim changes the version, and so ends the watch. A caller that stops
+      waiting therefore need not close it.
 """
 
 from __future__ import annotations

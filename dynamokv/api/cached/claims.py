@@ -1,14 +1,16 @@
 """Claims: the right to compute one result, as the leases of memcache (Nishtala et al., 2013).
 
-An atomic key holds either a result or a claim. A claim is a random integer that expires unless it
-is renewed. A result is never stored as an integer, so the two cannot be confused.
+When a popular result expires, all its callers miss at once, and each would compute it. So a caller
+first writes a *claim* into the result's atomic key, and the others wait. A claim is a random
+integer that expires unless it is renewed, so a dead caller blocks nobody for long. A result is
+never stored as an integer, so the two cannot be confused.
 
 Rules:
     - A result only ever replaces its own claim. An invalidation deletes the claim, so a computation
       that began before it stores nothing.
     - A claim is renewed and given up on the scheduler. So a function that blocks keeps its claim,
       and a caller that is cancelled need not wait.
-    - A result that finds no room is given up at once. Other callers would wait for its claim.
+    - If the ring is too full for a result, its claim is deleted at once, or others would wait.
 """
 
 from __future__ import annotations
@@ -66,7 +68,7 @@ class ResultClaim:
         self._version = _NO_SUCH_VERSION
         self._renewed = scope.clock.monotonic()
         self._result = b""  # replaces the claim at its end; to write ``b""`` deletes the key
-        self._may_stand = True  # the key may hold this claim
+        self._may_be_stored = True  # the key may hold this claim
         self._has_ended = False
         self._task = Task(scheduler, self._keep())
 
@@ -79,10 +81,10 @@ class ResultClaim:
         except (Overloaded, Unavailable):
             # Nothing was written. After any other error, the key may hold the claim, and
             # ``_settle`` finds that out.
-            self._may_stand = False
+            self._may_be_stored = False
             raise
         self._version = done.version
-        self.was_taken = self._may_stand = done.applied
+        self.was_taken = self._may_be_stored = done.applied
         return done
 
     def fulfil(self, result: bytes) -> Call[None]:
@@ -91,7 +93,7 @@ class ResultClaim:
         return self._settle()
 
     def end(self) -> None:
-        """Stop renewing. A claim that still stands is replaced by its result, or deleted."""
+        """Stop renewing. A claim that is still stored is replaced by its result, or deleted."""
         self._has_ended = True
         if not self._scheduler.is_inherited:  # a forked child's copy does not run
             self._scheduler.post_if_open(self._task.wake)
@@ -125,7 +127,7 @@ class ResultClaim:
 
     @property
     def _is_wanted(self) -> bool:
-        return self._may_stand and not self._has_ended and not self._scheduler.closed
+        return self._may_be_stored and not self._has_ended and not self._scheduler.closed
 
     def _settle(self) -> Call[None]:
         """Replace the claim by the result, or delete it if there is none."""
@@ -135,11 +137,11 @@ class ResultClaim:
             if lacks_room(error):
                 self._result = b""
             raise
-        self._may_stand = False
+        self._may_be_stored = False
 
     def _replace(self, content: bytes, ttl_ms: int) -> Call[bool]:
         """Write in place of the claim. Returns False if that is gone."""
-        while self._may_stand:
+        while self._may_be_stored:
             done = yield from self._write(content, self._version, ttl_ms)
             if not done.applied and done.content != self.content:
                 self._on_gone()
@@ -150,7 +152,7 @@ class ResultClaim:
         return False
 
     def _on_gone(self) -> None:
-        self._may_stand = False
+        self._may_be_stored = False
         seconds = self._scope.clock.monotonic() - self._renewed
         if self.was_taken and seconds >= self._ttl_ms / 1000:
             log.warning(

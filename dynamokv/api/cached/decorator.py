@@ -48,15 +48,18 @@ class CachedFunction(Protocol[P, R_co, D_co]):
     """A function that ``kv.cached`` has decorated. The type parameters are its parameters, its
     result, and the result of ``invalidate``.
 
-    Besides the function's name and its arguments, a key holds the arguments' cached properties, and
-    the values that a factory (a function that defines cached functions) has bound in a function,
-    its decorators or a class. Bound values are read only once. If one of these cannot be part of a
-    key, the call runs without the cache, and warns. If a bound value differs between processes,
-    they share results only with ``name=``.
+    Results are stored under a key that is made of the function's name and its arguments. The rest
+    of this text is about rare cases.
 
-    Above a decorator that takes ``*args``, ``price("tea")`` and ``price(item="tea")`` have separate
-    results, and ``invalidate`` discards both. If that decorator changes the arguments, spell them
-    as in the call.
+    The key also holds the cached properties of the arguments. If the function, a decorator or a
+    class is defined inside another function (a factory), the key holds the values that they take
+    from the factory. These values are read only once. If one of them cannot be part of a key, the
+    call runs without the cache, and logs a warning. If one differs between processes, those
+    processes share results only with ``name=``.
+
+    A decorator below ``cached`` that takes ``*args`` can tell ``price("tea")`` from
+    ``price(item="tea")``. So these calls have separate results, and ``invalidate`` discards both.
+    If that decorator changes the arguments, pass them to ``invalidate`` exactly as in the call.
 
     ``invalidate`` needs a slow listing if the key can hold cached properties or a factory's values,
     or if a decorator adds or hides arguments.
@@ -184,7 +187,7 @@ class CacheDecorator:
         def invalidate_all() -> None:
             self._view("blocking")._run(self._delete_all(keys.prefix))
 
-        return _dressed(call, function, invalidate=invalidate, invalidate_all=invalidate_all)
+        return _wrapped_like(call, function, invalidate=invalidate, invalidate_all=invalidate_all)
 
     def _for_tasks(self, function: Callable[..., Any], keys: Keys) -> Any:
         store = self._view("asyncio")
@@ -201,7 +204,7 @@ class CacheDecorator:
         async def invalidate_all() -> None:
             await store._run(self._delete_all(keys.prefix))
 
-        return _dressed(call, function, invalidate=invalidate, invalidate_all=invalidate_all)
+        return _wrapped_like(call, function, invalidate=invalidate, invalidate_all=invalidate_all)
 
     def _read_back(self, result: object) -> Any:
         """A result as a hit would return it."""
@@ -245,7 +248,8 @@ class CacheDecorator:
 def _prepared(
     function: Callable[..., Any], keys: Keys, args: tuple[Any, ...], kwargs: dict[str, Any]
 ) -> tuple[str, Callable[[], Any]]:
-    """The key of a call, and what computes its result unless that would belong to another key."""
+    """The key of a call, and a function that computes its result. That function raises ``NoKey`` if
+    the arguments have changed meanwhile, because the result would belong to another key."""
     key = keys.of(args, kwargs)
 
     def compute() -> Any:
@@ -264,7 +268,7 @@ def _wait_seconds(max_wait: Duration | None) -> float:
     return milliseconds("max_wait", max_wait) / 1000
 
 
-def _dressed(call: Any, function: Callable[..., Any], **methods: object) -> Any:
+def _wrapped_like(call: Any, function: Callable[..., Any], **methods: object) -> Any:
     """``call``, with the name and attributes of the function, and with these methods."""
     update_wrapper(call, function)
     vars(call).update(methods, uncached=function)
@@ -300,7 +304,7 @@ class _Method:
     def _bound(self, first: object) -> Any:
         cached = self._cached
         uncached = MethodType(cached.uncached, first)
-        return _dressed(
+        return _wrapped_like(
             partial(cached, first),
             uncached,
             invalidate=partial(cached.invalidate, first),

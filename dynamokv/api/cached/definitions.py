@@ -10,8 +10,8 @@ A *form* is a text that stands for a value in a key, and is the same in every pr
 Rules:
     - A lambda, or a closure over variables of its factory, may be one of several functions with its
       name. So it is refused in every process.
-    - Any other is compared with the earlier ones of its name in this process, on all handles,
-      because two handles may lead to the same ring.
+    - Any other function is compared with the earlier functions of its name in this process. That
+      covers all handles, because two handles may lead to the same ring.
     - The same definition may run again, as in an application factory or a module that is reloaded.
 """
 
@@ -66,11 +66,11 @@ class Definition:
 
     Attributes:
         name: its module and qualified name.
-        code: what a key holds besides. Notebooks and shells are all called ``__main__``, so their
-            functions are told apart by their code. For all others it is empty.
-        classes: of its arguments so far. The definitions of one name share them.
+        code: empty, except in notebooks and shells. Those are all called ``__main__``, so a key
+            also holds the code of their functions.
+        classes: the classes of its arguments so far. The definitions of one name share them.
         inner: the function under all decorators.
-        is_nested: a factory may have bound its defaults.
+        is_nested: it is defined inside a factory, which may have chosen its defaults.
     """
 
     def __init__(self, function: Callable[..., object], namespace: bytes) -> None:
@@ -123,8 +123,9 @@ class Definition:
 
     def state(self) -> str:
         """The attributes of a nested function that refers to itself, as a key holds them. Its
-        factory may set them after it is decorated. Those that its code only reads count as they are
-        now. The others, such as a counter of its calls, count as they were at the first call."""
+        factory may set them after it is decorated. An attribute that the function only reads counts
+        with its present value. Any other, such as a counter of calls, counts with its value at the
+        first call."""
         if self._own_cell is None:
             return ""
         holder = (parts(self._own_cell) or [None])[0]
@@ -240,7 +241,8 @@ def constant_form(value: Any) -> str | None:
 
 
 def _sentinel_names(value: object, variables: dict[str, object]) -> str:
-    """The names of a sentinel in a module, if that has another one to compare it with."""
+    """The names under which a module holds a sentinel. They tell it from the module's other
+    sentinels of the same class, so they are left out if there are no others."""
     alike = {name: it for name, it in variables.copy().items() if type(it) is type(value)}
     names = sorted(name for name, it in alike.items() if it is value)
     return "" if len(names) == len(alike) else ascii(names)
@@ -271,7 +273,7 @@ def defaults_of(function: FunctionType) -> dict[str, object]:
 
 
 def _code_form(code: object) -> str:
-    """What code does, wherever it stands. Also takes the constants of code."""
+    """A text for what a code object does, without its file and lines; or for a constant in it."""
     if isinstance(code, frozenset):
         return f"{{{sorted(map(_code_form, code))}}}"
     if not isinstance(code, CodeType):

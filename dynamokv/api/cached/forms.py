@@ -2,7 +2,8 @@
 
 Rules:
     - A form is the same in all processes and releases. So it depends on no ``hash()``, address,
-      pickle or order of insertion, and a part that is added to it is left out for usual values.
+      pickle or order of insertion. If a release adds a part to a form, it must leave that part out
+      for usual values, whose keys would change otherwise.
     - A form holds all that a function could tell two values apart by: the class, the contents and
       every attribute. Equality is not enough, because a function may tell 1 from True.
     - What has no such form is refused. A guess, such as ``repr``, could give one caller the result
@@ -46,7 +47,7 @@ _ADDRESS_ATTRIBUTES: Final = ("network", "netmask", "network_address", "_prefixl
 
 
 class NoStableForm(Exception):
-    """Its text describes the value."""
+    """A value has no form. The message says why."""
 
 
 def canonical(value: object, classes: list[type] | None = None, *, whole: bool = True) -> str:
@@ -91,13 +92,14 @@ def attributes(value: object, *, whole: bool = True) -> dict[str, Any]:
 
 def has_cached_properties(kind: type) -> bool:
     """Whether the whole form of an instance may differ from its other form."""
-    return bool(_layout(kind)[2])
+    _, _, assignable = _layout(kind)
+    return bool(assignable)
 
 
 @lru_cache(maxsize=1024)
 def _layout(kind: type) -> tuple[frozenset[str], frozenset[str], frozenset[str]]:
-    """The names of a class's slots, of its cached properties, and of those of them that are not
-    from a known module."""
+    """Three sets of names: the slots of a class, all its cached properties, and the cached
+    properties that the application has defined."""
     slots: set[str] = set()
     own: set[str] = set()
     members: dict[str, object] = {}
@@ -189,7 +191,7 @@ class _Writer:
                 state.pop(name, None)
         contents = self._contents(value)
         if state and isinstance(value, dict) and not isinstance(value, OrderedDict):
-            contents.append("attributes")  # which look like items
+            contents.append("attributes")  # a separator, or they would look like more items
         return contents + self._items(state.items())
 
     def _contents(self, value: Any) -> list[str]:

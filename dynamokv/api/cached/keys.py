@@ -20,7 +20,7 @@ Rules:
     - A key is the same in all processes and releases.
     - If a key cannot hold all that tells two functions or two arguments apart, the call is refused,
       and the error names ``name=`` or ``key=``.
-    - What these two options say is trusted, and not checked.
+    - ``name=`` and ``key=`` are trusted, and not checked.
     - A detail seldom matters. If a key cannot hold one, the call runs without the cache.
 """
 
@@ -46,7 +46,8 @@ NAME_SHOWN_MAX: Final = 200
 """Characters of a function's name that begin its keys, for those who list them."""
 
 SPELLINGS_MAX: Final = 64
-"""If a function has more, those in use are found by a listing, instead of deleting them all."""
+"""``invalidate`` deletes the key of each possible spelling. If a function has more spellings than
+this, a listing finds the keys that exist instead."""
 
 
 class NoKey(Exception):
@@ -133,8 +134,8 @@ class Keys:
     def _read(
         self, args: tuple[Any, ...], kwargs: dict[str, Any]
     ) -> tuple[dict[str, Any], str | None]:
-        """What identifies a call, by name, and its spelling. That is None if the arguments do not
-        fit the signature, which a decorator may set right."""
+        """The values that identify a call, by name, and the call's spelling. The spelling is None
+        if the arguments do not fit the signature, which is allowed if a decorator adds some."""
         try:
             call = self._parameters.signature.bind(*args, **kwargs)
         except TypeError as error:

@@ -13,11 +13,11 @@ Rules:
       own errors of dynamokv reach the caller.
     - A caller never waits for a claim of its own.
     - A caller that stops waiting runs the function without a claim, and so stores nothing.
-    - A call is closed twice. An exception from a signal handler may cut one closing short, and the
+    - A call runs ``close`` twice. An exception from a signal handler may cut one run short, and the
       claim would then be renewed forever.
-    - After a failure, the ring is asked again if it sheds load, or has answered this call before. A
-      stampede may be the cause, and every caller that gave up would compute. A ring that has no
-      room is not asked again.
+    - A failed request is repeated if the ring is overloaded, or has answered this call before. A
+      stampede may be the cause, and every caller that gave up would compute. It is not repeated if
+      the ring is full.
     - A result over 1 MiB is stored in parts (``api/large/``). One that is too large even for that
       is returned, and not cached.
     - Only a result may be evicted, which is as if it had expired. A claim is an integer, and an

@@ -58,14 +58,16 @@ class Parameters:
         do."""
         if not self.are_guessed:
             return ""
-        passed = dict(zip(self._positional, args, strict=False))
-        count = len(passed)
-        named = kwargs.keys() & self._keywords
-        passed |= {name: kwargs[name] for name in named}
-        is_shortest = named.isdisjoint(self._positional[count : count + 1]) and not any(
-            _is_default(self.signature.parameters[name], value) for name, value in passed.items()
+        by_position = dict(zip(self._positional, args, strict=False))
+        by_keyword = {name: kwargs[name] for name in kwargs.keys() & self._keywords}
+        # Such a keyword names the very parameter that one more position would fill.
+        next_positional = next(iter(self._positional[len(by_position) :]), None)
+        has_needless_keyword = next_positional in by_keyword
+        is_shortest = not has_needless_keyword and not any(
+            _is_default(self.signature.parameters[name], value)
+            for name, value in (by_position | by_keyword).items()
         )
-        return "" if is_shortest else _spelling(count, named)
+        return "" if is_shortest else _spelling(len(by_position), by_keyword)
 
     def spellings(self) -> Iterator[str]:
         """All that ``spelling`` can return, except for the empty one."""
@@ -112,7 +114,8 @@ def _shown_signature(function: Callable[..., object]) -> inspect.Signature:
 
 
 def _own_signature(function: Callable[..., object]) -> inspect.Signature | None:
-    """That of the outermost decorator; None if it is a proxy, or only claims a signature."""
+    """The signature of the outermost decorator. None if that is a proxy, or sets ``__signature__``,
+    which need not be true."""
     is_proxy = isinstance(function, FunctionType) and type(function) is not FunctionType
     if is_proxy or (hasattr(function, "__signature__") and not isinstance(function, type)):
         return None

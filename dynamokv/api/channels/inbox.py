@@ -125,8 +125,9 @@ class Inbox:
         # Each message as its channel, its record, and whether it is marked.
         self._queue: deque[tuple[InboxChannel, bytes, bool]] = deque()
         self._bytes = 0
-        # The first two are as in ``InboxChannel``, but for the messages of any channel.
-        self._has_gap = self._has_dropped = self._is_closed = False
+        # As in ``InboxChannel``, but for the messages of any channel.
+        self._has_gap = self._has_dropped = False
+        self._is_closed = False
         # Only the scheduler uses these.
         self._getters: dict[Future, Timer | None] = {}
         self._adders: dict[Future, set[InboxChannel]] = {}
@@ -146,8 +147,8 @@ class Inbox:
         return {name: source.channel for name, source in self._sources.copy().items()}
 
     def add(self, channels: dict[bytes, Key], future: Future) -> Action:
-        """Subscribe, and tell the future when all of these are confirmed. Returns what gives up
-        waiting, and removes those that no other call has asked for."""
+        """Subscribe, and tell the future when all of these are confirmed. Returns a function
+        that gives up waiting, and removes the channels that no other call has asked for."""
         with self._mutex:
             for name, channel in channels.items():
                 self._sources.setdefault(name, InboxChannel(self, name, channel)).add_calls += 1
@@ -192,7 +193,7 @@ class Inbox:
         self.scheduler.post_if_open(self._wake_getters)
 
     def wait(self, seconds: float | None, future: Future) -> Action:
-        """Tell the future when there is a message. Returns what gives up waiting."""
+        """Tell the future when there is a message. Returns a function that gives up waiting."""
         self.scheduler.post(partial(self._wait, seconds, future))
         return partial(self.scheduler.post_if_open, partial(self._wake, future, False))
 

@@ -87,7 +87,7 @@ class BaseSubscription(BaseReceiver, Generic[V]):
         return inbox
 
     def _deadline(self, timeout: Duration | None) -> Callable[[], float | None]:
-        """What returns the seconds that are left of a timeout."""
+        """A function that returns the seconds that are left of a timeout."""
         seconds = seconds_to_wait(timeout)
         now = self._store._scope.clock.monotonic
         began = now()
@@ -105,8 +105,8 @@ class BaseSubscription(BaseReceiver, Generic[V]):
         channel, record, missed = taken
         scope = self._store._scope
         try:
-            # A record holds the publisher, two sequence numbers, and then the encoded value.
-            value = decode_value(decode_message(record)[3], scope.serializer)
+            *_, encoded = decode_message(record)
+            value = decode_value(encoded, scope.serializer)
             return Message(value, channel, missed)
         except DynamoKVError:
             inbox.note_dropped(scope.name(channel))  # The next message is marked as ``missed``.
@@ -125,8 +125,8 @@ class Subscription(BaseSubscription[V], BlockingReceiver[Message[V]]):
         self.add(*channels)
 
     def add(self, *channels: Key) -> None:
-        """Subscribe to more channels. Returns when their subscriptions stand. The errors are those
-        of ``get``; after one, none of the new channels is subscribed to."""
+        """Subscribe to more channels. Returns when the ring has confirmed the subscriptions. The
+        errors are those of ``get``; after one, none of the new channels is subscribed to."""
         named = self._named(channels)
         inbox = self._running()
         run(self._store._session, self._add(inbox, named))
@@ -159,7 +159,7 @@ class Subscription(BaseSubscription[V], BlockingReceiver[Message[V]]):
 
 class AsyncSubscription(BaseSubscription[V], AsyncReceiver[Message[V]]):
     """The messages of some channels, as returned by ``kv.subscribe(channel)`` in the asyncio API.
-    It stands once ``async with`` has been entered, or ``add`` has returned. Otherwise it is like
+    It begins once ``async with`` has been entered, or ``add`` has returned. Otherwise it is like
     ``Subscription``. A call that is cancelled loses no message."""
 
     async def add(self, *channels: Key) -> None:

@@ -9,8 +9,8 @@ Rules:
       overtaken. It is dropped.
     - Listeners get a ``GAP`` wherever messages may be missing: where the member says so, where the
       chain of a publisher's numbers is broken, and where a new session begins.
-    - The chain of a publisher that has not been heard yet is broken if its previous message went
-      to another owner, and is younger than the subscription.
+    - The first message that arrives from a publisher has nothing to be compared with. It follows a
+      gap if the publisher's previous message went to another owner after this subscription began.
 """
 
 from __future__ import annotations

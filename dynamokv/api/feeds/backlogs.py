@@ -1,7 +1,8 @@
 """Measures the backlogs of feeds: the changes that no follower has acknowledged yet.
 
-The first page of each queue is counted. A longer queue is estimated from its samples, so the cost
-hardly grows with the backlog.
+A backlog may have millions of records, too many to list. So only the first page of each queue is
+counted. The rest is estimated from *samples*: writers note a few records, drawn by their size, in a
+second, short list. The cost therefore hardly grows with the backlog.
 """
 
 from __future__ import annotations
@@ -55,7 +56,8 @@ class FeedInfo(NamedTuple):
 
 
 class _Amount(NamedTuple):
-    """Of one kind of records in one queue. ``oldest`` is a stamp, or 0."""
+    """The backlog of one queue, either of changes or of copies of existing items. ``oldest`` is the
+    hybrid time of its first record, or 0."""
 
     is_copy: bool
     size_bytes: int
@@ -113,7 +115,7 @@ def sampled_bytes(feed: Feed) -> Call[int]:
 
 
 def _amounts_in(feed: Feed, queue: FeedQueue) -> Call[list[_Amount]]:
-    """Those of the changes and of the copies in one queue."""
+    """The amount of the changes, and that of the copies, in one queue."""
     position = yield from feed.position_of(queue)
     pages = RecordPages(queue.records, position.start, size=COUNTED_RECORDS)
     done = {*position.done}
@@ -121,14 +123,14 @@ def _amounts_in(feed: Feed, queue: FeedQueue) -> Call[list[_Amount]]:
     while not pages.over and len(listed) < COUNTED_RECORDS:
         listed += [it for it in (yield from pages.names()) if it not in done]
     amounts = []
-    for is_copy, samples in enumerate((queue.samples, queue.copy_samples)):
+    for is_copy, samples in (False, queue.samples), (True, queue.copy_samples):
         counted = [it for it in listed if it.is_copy == is_copy]
         rest = [] if pages.over else (yield from _samples(samples, listed[-1].stamp))
         rest = [it for it in rest if it > listed[-1]]
         size = sum(it.weight for it in counted) + sum(it.sample_weight for it in rest)
         changes = sum(it.changes * it.sample_weight / it.weight for it in rest)
         changes += sum(it.changes for it in counted)
-        amounts.append(_Amount(bool(is_copy), size, changes, counted[0].stamp if counted else 0))
+        amounts.append(_Amount(is_copy, size, changes, counted[0].stamp if counted else 0))
     return amounts
 
 

@@ -11,7 +11,7 @@ Rules:
       room.
     - Copies of existing items do not count towards the bound. ``create_feed`` adds them before a
       follower starts, and the bucket's size bounds them.
-    - No write fails because of a check. The next sample, or the next refusal, repeats it.
+    - No write fails because of a check. A later write checks again.
 """
 
 from __future__ import annotations
@@ -33,43 +33,45 @@ CHECK_MS: Final = 1000
 """The timeout of the requests of a check, for which the caller of a write waits."""
 
 SWEEP_SECONDS: Final = 2.0
-"""How long a write that a full ring has refused deletes records. The rest goes on behind it."""
+"""How long a write that a full ring has refused deletes records, before it tries again. The other
+records are deleted in the background."""
 
 _log = get_logger("dynamokv.feeds")
 
 
-def check(kept: Feed) -> Call[None]:
-    """Give up a feed whose backlog is above its bound, and notice if another writer has."""
+def check(cached: Feed) -> Call[None]:
+    """Give up a feed whose backlog is above its bound. ``cached`` is the writer's own view of the
+    feed. Its ``is_kept`` is cleared if the feed is lost, also through another writer."""
     with suppress(errors.DynamoKVError):
-        feed = yield from _reloaded(kept)
+        feed = yield from _reloaded(cached)
         if feed.is_kept and (yield from sampled_bytes(feed)) > feed.stored.max_backlog:
             yield from _give_up(feed, f"its backlog is above {feed.stored.max_backlog:,} bytes")
-            kept.in_background(_sweep(kept, inf))
-        kept.is_kept = feed.is_kept
+            cached.in_background(_sweep(cached, inf))
+        cached.is_kept = feed.is_kept
 
 
-def give_up_if_forgotten(kept: Feed) -> Call[None]:
+def give_up_if_forgotten(cached: Feed) -> Call[None]:
     """In a full ring, give up a feed that has a backlog, and a queue without a follower."""
     with suppress(errors.DynamoKVError):
-        feed = yield from _reloaded(kept)
+        feed = yield from _reloaded(cached)
         if feed.is_kept:
             readers = assignment((yield from live_followers(feed)), len(feed.queues))
             if all(readers) or (yield from measure(feed)).size_bytes < BACKLOG_BYTES_MIN:
                 return
             yield from _give_up(feed, "the ring is full, and nobody follows the feed")
-        kept.is_kept = False
+        cached.is_kept = False
         try:
-            yield from _sweep(kept, kept.scope.clock.monotonic() + SWEEP_SECONDS)
+            yield from _sweep(cached, cached.scope.clock.monotonic() + SWEEP_SECONDS)
         finally:
-            kept.in_background(_sweep(kept, inf))
+            cached.in_background(_sweep(cached, inf))
 
 
-def _reloaded(kept: Feed) -> Call[Feed]:
+def _reloaded(cached: Feed) -> Call[Feed]:
     """The same feed as the catalog has it now, with a short timeout."""
-    items = kept.items._replace(budget_ms=CHECK_MS)
-    stored = (yield from catalogs.load(items)).same_feed(kept.stored)
+    items = cached.items._replace(budget_ms=CHECK_MS)
+    stored = (yield from catalogs.load(items)).same_feed(cached.stored)
     # A feed that is gone from the catalog has no followers, as after a drop.
-    return Feed(items, stored or kept.stored._replace(state="dropping"))
+    return Feed(items, stored or cached.stored._replace(state="dropping"))
 
 
 def _give_up(feed: Feed, reason: str) -> Call[None]:

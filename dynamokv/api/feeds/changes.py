@@ -21,9 +21,9 @@ class Change(Generic[V]):
             so ignore one whose version is not above the last that you have applied for its key.
         inserted: the key had no value before. That also holds for a copy.
         deleted: the key has no value afterwards.
-        expires: about when the new value expires, in seconds since 1970; None for never. That
-            expiry gives no change.
-        is_copy: no write has made it, but ``create_feed(existing=True)``.
+        expires: about when the new value expires, in seconds since 1970; None for never. The feed
+            gets no further change when it does.
+        is_copy: this is no write, but a copy that ``create_feed(existing=True)`` has added.
     """
 
     key: Key
@@ -34,6 +34,7 @@ class Change(Generic[V]):
         self._scope = scope
         self._item: bytes = scope.prefix + key
         # Writes of a key that share a commit get the numbers just below the version of its hold.
+        self._held_version = held_version
         self._order: tuple[int, int] = held_version, -later_writes
         self.version: int = held_version - later_writes
         self.partition_key, self.key = keys_of(self._item)

@@ -1,5 +1,11 @@
 """A consumer of a feed: all that a follower does, except the waiting between two polls.
 
+A feed has several queues, which its followers share. A poll asks the ``Roster`` which queues are
+this follower's, lets a ``QueueReader`` read each, and merges their changes into one batch.
+
+A feed may be dropped or lost at any time, and then lacks changes: a *gap*. Only the bucket's
+catalog (the definitions of its indexes and feeds) shows that.
+
 Rules:
     - The catalog is read after the records, and before they are delivered. So no change from behind
       a gap arrives, and no empty answer hides a gap.
@@ -79,7 +85,7 @@ class FeedConsumer:
 
     @property
     def has_news(self) -> bool:
-        """Whether a poll has work to do, even if no queue is named."""
+        """Whether a poll has work to do, even without a new message from a writer."""
         return any(self._readers[it].has_news for it in self.roster.assigned)
 
     def open(self) -> Call[None]:
@@ -101,7 +107,7 @@ class FeedConsumer:
         self._readers = [QueueReader(self.feed, it, self.roster.token) for it in self.feed.queues]
 
     def note_record(self, queue: int, name: RecordName) -> None:
-        """Have the next poll read a record that its writer has named."""
+        """Have the next poll read a record that its writer has announced."""
         if queue in self.roster.assigned:
             self._readers[queue].named.add(name)
 
@@ -161,11 +167,11 @@ class FeedConsumer:
         yield from together([it.hand_over() for it in others if it.has_queue])
 
     def _stored_feed(self) -> Call[StoredFeed]:
-        """Its feed in the present catalog. Raises unless that has all changes."""
+        """Its feed in the present catalog. Raises ``FeedGap`` if changes may be missing."""
         catalog = yield from catalogs.load(self._scope)
         feed = catalog.feed(self.name)
         if feed and feed.state == "ready" and feed.id > catalogs.fence_of(self._scope):
-            catalog = yield from load_repaired(self._scope)  # writers may have passed it by
+            catalog = yield from load_repaired(self._scope)  # writers may have ignored the feed
             feed = catalog.feed(self.name)
         if feed is None or not feed.is_kept:
             raise self._missing(catalog, feed)

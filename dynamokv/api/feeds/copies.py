@@ -1,7 +1,11 @@
-"""The initial snapshot of a feed: a copy of each item that was written before the feed's fence.
+"""The initial snapshot of a feed, for ``create_feed(existing=True)``.
+
+Once the bucket's *fence* is raised, owners refuse every write that does not add its change to the
+new feed. Items that were written before then have no change in it. So this file lists them, and
+adds a copy of each to the feed, in transactions, while other writers go on.
 
 Rules:
-    - An item is held while its copy is added, and only if it is still as it was listed. Otherwise
+    - An item is locked while its copy is added, and only if it is still as it was listed. Otherwise
       an old copy could follow a newer change. An item that has changed needs no copy, since its
       writer has added the change.
     - The listing asks all owners (``indexes/settled_items.py``), so no write from before the fence

@@ -1,5 +1,8 @@
 """Followers of the blocking and the asyncio API: a long poll over a ``FeedConsumer``.
 
+A follower sleeps until a writer announces new records on the feed's channel (``wakeups.py``). That
+message may be lost, so it also makes a *full poll* now and then, which lists all its queues.
+
 Rules:
     - An empty batch is returned only after a full poll within the same call. So it says that all
       earlier changes of the follower's queues were delivered, and that the feed has no gap.
@@ -95,7 +98,7 @@ class BaseFollower(BaseReceiver, Generic[V]):
             self._in_use.release()
 
     def _wakeups(self) -> Wakeups:
-        """Those of the present process, which may be a forked child."""
+        """The listener of the present process. A forked child gets a new one."""
         scheduler = self._store._session.scheduler()
         if (wakeups := self._intake) is None or wakeups.scheduler is not scheduler:
             self._set_intake(wakeups := Wakeups(scheduler, self._consumer.feed.channel, self._now))
@@ -139,6 +142,7 @@ class BaseFollower(BaseReceiver, Generic[V]):
                 consumer.note_record(queue, name)
             pause = POLL_SECONDS if wakeups.is_reliable else DEAF_POLL_SECONDS
             began = self._now()
+            # None among the news says that anything may have changed.
             if None in news or (began >= until and not has_polled_all):
                 self._polled_at = -inf
             is_full = began >= self._polled_at + pause

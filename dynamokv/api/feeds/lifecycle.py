@@ -1,4 +1,9 @@
-"""Creates and drops feeds: the order of the steps in the bucket's catalog and at its fence. ::
+"""Creates and drops feeds.
+
+Every writer of a bucket has to add its changes to a new feed, but writers cache the bucket's
+*catalog*, the key that defines its indexes and feeds. So each change of the catalog is followed by
+raising the bucket's *fence*: owners then refuse writes that name an older catalog, and their
+writers read it again. The states of a feed in the catalog, and the steps between them::
 
     create:  building -> raise the fence -> add the fixed keys -> copy the items -> ready
     drop:    dropping -> raise the fence -> delete all keys -> gone -> lift the fence
@@ -31,15 +36,13 @@ from dynamokv.api.atomic.pacing import Persistence
 from dynamokv.api.feeds import backlogs
 from dynamokv.api.feeds.backlogs import FeedInfo
 from dynamokv.api.feeds.copies import FeedCopy, checkpoint_of
-from dynamokv.api.feeds.queues import Feed, QueuePosition, delete_keys, place_of_feeds
+from dynamokv.api.feeds.queues import ID_DIGITS, Feed, QueuePosition, delete_keys, place_of_feeds
 from dynamokv.api.feeds.rosters import encode_roster
 from dynamokv.api.indexes.index_entries import whole_bucket
 from dynamokv.api.listings.listing import Pages
-from dynamokv.api.plumbing.atomic_request import ask
 from dynamokv.api.plumbing.calls import ITEM, Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.api.plumbing.drivers import seconds_to_wait
-from dynamokv.api.plumbing.held_keys import HeldKeys
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.records.key_kinds import split_item
 from dynamokv.ring.record import BASE_LEVEL
@@ -215,7 +218,8 @@ class _FeedChange:
                 raise
 
     def _build(self, feed: Feed) -> Call[BucketCatalog]:
-        """Add the keys that a full ring would refuse later, and the copies."""
+        """Add the floors, the positions and the roster now, because a full ring would refuse them
+        later. Then copy the existing items, and mark the feed as ready."""
         values: dict[bytes, Any] = {it.floor: 0 for it in feed.queues}
         values |= {it.position: QueuePosition().encode() for it in feed.queues}
         values[feed.roster] = encode_roster([])
@@ -264,15 +268,16 @@ class _FeedChange:
         return (yield from self._change(lambda it: it.with_feed_dropped(stored)))
 
     def _delete_keys(self, catalog: BucketCatalog) -> Call[None]:
-        """Delete the keys of all feeds of this name that this catalog has ended. A later feed has
-        an id above its version."""
+        """Delete the keys of all feeds of this name that are dropped according to this catalog. A
+        feed that was created since has an id above the catalog's version, and is spared."""
         rows, stem = place_of_feeds(self._scope, self._name)
         present = catalog.feed(self._name)
         spared = present.id if present and present.state != "dropping" else None
-        raw = HeldKeys(ask, rows, until=0).scope
+        raw = rows.of_all_buckets()
 
         def is_ended(key: bytes) -> bool:
-            id = int(split_item(key)[0][len(stem.encode()) :][:16], 16)
+            partition_key, _ = split_item(key)
+            id = int(partition_key.removeprefix(stem.encode())[:ID_DIGITS], 16)
             return id <= catalog.version and id != spared
 
         pages = Pages(rows, stem, of_items=True)

@@ -1,4 +1,14 @@
-"""Reads one queue of a feed in batches, with at-least-once delivery. ::
+"""Reads one queue of a feed in batches, with at-least-once delivery.
+
+A queue is a sorted range of *records*, each with the changes of one commit. Their names begin with
+a *stamp*, the writer's estimate of the time. A cursor alone cannot read such a range: a slow writer
+may commit a record with stamp 100 after the reader has passed 105. So each queue has two more keys:
+
+    floor       no record with a lower stamp may commit any more; the reader raises it
+    position    the queue's present reader, the stamp at which listings ``start``, and the records
+                that are acknowledged but perhaps not deleted
+
+The steps for one batch::
 
     take the position -> list -> read -> list again -> confirm -> (deliver) -> acknowledge -> delete
 
@@ -8,14 +18,13 @@ Rules:
       versions, so one listing could deliver a later change first.
     - One compare-and-set of the position acknowledges a batch, and the deletes come afterwards.
       Otherwise a follower that dies while deleting could leave an old change without the newer one.
-    - The position is also the fence. A follower that has lost its queue acknowledges nothing, and
-      delivers nothing that it has read since.
-    - A listing begins at ``start``, or it would walk the tombstones of all delivered records. That
-      moves only up to a floor that was raised before the listing. A plain cursor would pass the
-      records of slow writers.
-    - A reader that is not behind skips the first listing for records that their writers have named.
-      The second listing still finds all that came before them. It also deletes in the background,
-      so each poll and acknowledgement costs few round trips.
+    - The position's version is a fencing token. A follower that has lost its queue acknowledges
+      nothing, and delivers nothing that it has read since.
+    - A listing begins at ``start``, or it would walk the tombstones of delivered records. ``start``
+      moves only up to a floor that was raised before the listing, so it passes no slow writer.
+    - Writers announce their new records on a channel. A reader that is not behind reads those
+      without the first listing; the second listing still finds all that came before them. Such a
+      reader also deletes in the background. So each poll costs few round trips.
 """
 
 from __future__ import annotations
@@ -70,7 +79,7 @@ class QueueReader:
     Attributes:
         taken: the records that the application has got, and has not acknowledged.
         is_behind: the queue may have records of which this reader knows nothing.
-        named: those that their writers have named, and that were not read yet.
+        named: the records that their writers have announced, and that were not read yet.
     """
 
     def __init__(self, feed: Feed, queue: FeedQueue, token: bytes) -> None:
@@ -80,11 +89,13 @@ class QueueReader:
         self._token = token
         self._version = 0  # of the position, while this reader has the queue
         self._start = self._floor = 0
-        self._undeleted: set[RecordName] = set()  # the scheduler's thread removes from it
-        self._read: _Records = {}  # those that are not acknowledged
-        self._chosen: list[RecordName] = []
-        self._has_more = False
-        self._tombstones = self._last_stamp = 0
+        # Acknowledged, and still to be deleted. The scheduler's thread removes names from it.
+        self._undeleted: set[RecordName] = set()
+        self._read: _Records = {}  # read, and not acknowledged
+        self._chosen: list[RecordName] = []  # the next batch, until it is delivered
+        self._has_more = False  # the last ``read`` has left records for the next
+        self._tombstones = 0  # records acknowledged since the floor last passed them all
+        self._last_stamp = 0  # the highest that was acknowledged
         self._acknowledged_at = 0.0
         self.taken: list[RecordName] = []
         self.is_behind = True
@@ -220,7 +231,7 @@ class QueueReader:
             self._floor = wanted if (yield from write).applied else self._floor
 
     def _first_records(self) -> Call[_Records]:
-        """Those with the lowest stamps, as many as a batch takes."""
+        """The records with the lowest stamps, as many as a batch takes."""
         pages = RecordPages(self._queue.records, self._start, size=BATCH_RECORDS_MAX)
         listed: list[RecordName] = []
         found: _Records = {}
@@ -235,19 +246,19 @@ class QueueReader:
 
     def _with_earlier(self, chosen: _Records) -> Call[_Records]:
         """These records, and all with an earlier change of a key that one of them changes."""
-        latest: dict[bytes, int] = {}
+        latest: dict[bytes, int] = {}  # by item, the highest version among its chosen changes
         added = chosen
         while added:
             for changes in added.values():
                 for it in changes:
-                    latest[it._item] = max(it._order[0], latest.get(it._item, 0))
+                    latest[it._item] = max(it._held_version, latest.get(it._item, 0))
             stop = max(latest.values()) + 1
             pages = RecordPages(self._queue.records, self._start, stop, size=limits.RANGE_ROWS_MAX)
             others = [it for it in (yield from pages.rest()) if it not in chosen]
             added = {
                 name: changes
                 for name, changes in (yield from self._existing(others)).items()
-                if any(it._order[0] < latest.get(it._item, 0) for it in changes)
+                if any(it._held_version < latest.get(it._item, 0) for it in changes)
             }
             chosen = chosen | added
         return chosen
@@ -272,8 +283,11 @@ class QueueReader:
             }
         for name, parts in unread.items():
             if all(it in rows for it in parts):
-                fields = cbor2.loads(b"".join([rows[it][1] for it in parts]))
-                pairs = zip(fields, rows[parts[0]][0], strict=True)
+                # Each key has a list of versions, which only the first fills, and some of the data.
+                values = [rows[it] for it in parts]
+                versions, *_ = values[0]
+                fields = cbor2.loads(b"".join([data for _, data, *_ in values]))
+                pairs = zip(fields, versions, strict=True)
                 self._read[name] = [Change(self._feed.items, *it, name.is_copy) for it in pairs]
             elif parts[0] in rows:  # it was committed between two reads, or is being deleted
                 raise errors.Overloaded("a record of the feed has changed while it was read")
@@ -297,7 +311,7 @@ def _first_in_order(records: _Records) -> list[RecordName]:
         return [*records]
     earlier: dict[RecordName, set[RecordName]] = {name: set() for name in records}
     last: dict[bytes, RecordName] = {}
-    holds = {(it._order[0], it._item, name) for name, found in records.items() for it in found}
+    holds = {(it._held_version, it._item, name) for name, found in records.items() for it in found}
     for _, item, name in sorted(holds):
         if item in last:
             earlier[name].add(last[item])

@@ -2,10 +2,12 @@
 
 A feed has several *queues*, and all changes of a key go to the same one. A *record* has the changes
 of one transaction for one queue. Its name begins with a time, its *stamp*, so a queue is a range
-of an ordered bucket. Each queue also has two keys for good:
+of an ordered bucket. Each queue also has two permanent keys:
 
     floor       no record with a lower stamp may commit any more
     position    who reads the queue, and what was acknowledged
+
+One more key, the *roster*, lists the followers of the feed.
 
 Rules:
     - All names contain the feed's id. So no slow caller can touch a later feed of the same name.
@@ -35,7 +37,6 @@ from dynamokv.api.ordered.sort_keys import sort_key
 from dynamokv.api.plumbing.atomic_batch import PLAIN, all_done, ask_all
 from dynamokv.api.plumbing.atomic_request import ask
 from dynamokv.api.plumbing.calls import Call, Scope, publish
-from dynamokv.api.plumbing.held_keys import HeldKeys
 from dynamokv.api.plumbing.sessions.scheduler import Task
 from dynamokv.api.serializers.key_names import shown
 from dynamokv.records.keys import FEED_BUCKET, atomic_name, name_of, split_name
@@ -43,7 +44,8 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.atomic import Action
 
 PART_BYTES: Final = 960 * limits.KiB
-"""A longer record has several keys. So it fits two values of the largest size."""
+"""A longer record is split over several keys, so that it can hold an old and a new value of the
+largest size."""
 
 ROW_BYTES: Final = 256
 """About what a record takes in the ring beside its changes."""
@@ -57,6 +59,9 @@ request. A feed with more queues spreads over more members."""
 
 WAKE_SECONDS: Final = 1.0
 """The timeout of a message to the followers. With more, a silent owner would let them pile up."""
+
+ID_DIGITS: Final = 16
+"""The hexadecimal digits of a feed's id, in the partition keys of its queues."""
 
 NOBODY: Final = bytes(8)
 """In place of the token of a follower."""
@@ -168,7 +173,8 @@ class FeedQueue:
     """The keys of one queue.
 
     Attributes:
-        records, samples, copy_samples: the lists of these.
+        records: the list of its records.
+        samples, copy_samples: the samples of its changes, and of its copies of existing items.
         floor, position: storage names.
     """
 
@@ -211,8 +217,8 @@ class Feed:
         self.is_kept = stored.is_kept
         self.stamps = StampClock(items.clock)
         rows, stem = place_of_feeds(items, stored.name)
-        stem += f"{stored.id:016x}"
-        self.scope = HeldKeys(ask, rows, until=0).scope
+        stem += f"{stored.id:0{ID_DIGITS}x}"
+        self.scope = rows.of_all_buckets()
         self.queues = [
             FeedQueue(rows.ordered(f"{stem}{number // QUEUES_TOGETHER}"), number)
             for number in range(stored.queues)
@@ -233,7 +239,7 @@ class Feed:
         return delete_keys(self.scope, [key for it in records for key in queue.keys_of(it)])
 
     def wake_followers(self, records: Iterable[tuple[int, RecordName]] = ()) -> None:
-        """Name new records to the followers, each with its queue. Without any, they look at
+        """Announce new records to the followers, each with its queue. Without any, they look at
         everything. Nobody waits for that, since a lost message only causes a delay."""
         news = [[number, name.encode()] for number, name in records]
         self.in_background(publish(self.scope, self.channel, news, WAKE_SECONDS))
@@ -252,8 +258,8 @@ class Feed:
 
 
 def place_of_feeds(items: Scope, name: str) -> tuple[Scope, str]:
-    """The settings of the bucket of all queues, and what the partition keys begin with that belong
-    to feeds of this name. The id follows, as 16 hexadecimal digits."""
+    """The settings of the bucket of all queues, and the prefix of the partition keys of all feeds
+    with this name. A feed's id follows that prefix."""
     rows = catalogs_of(items)._replace(prefix=atomic_name(FEED_BUCKET, b""))
     return rows, sort_key(shown(split_name(items.prefix)[0]), name)
 

@@ -1,4 +1,11 @@
-"""The transactional outbox: how a commit adds its changes to the feeds of its buckets. ::
+"""The transactional outbox: how a commit adds its changes to the feeds of its buckets.
+
+If a writer added its change after the commit, a crash in between would lose the change. So the
+changes are written by the same transaction as the items. A *record* has the changes of one commit
+for one queue of a feed, and its name begins with a time, its *stamp*. A queue's *floor* is the
+least stamp that may still commit; followers raise it behind what they have read.
+
+A commit *holds* (locks) its keys before it decides. Its steps, with the methods of this file::
 
     hold the items -> fill -> hold the records -> are_above_floors -> commit -> announce
 
@@ -30,7 +37,8 @@ from dynamokv.util import gil
 from dynamokv.wire.messages.atomic import VALUE, Action, integer_in
 
 SAMPLES_MIN: Final = 256
-"""Samples in a backlog at its bound, and at most twice as many. They give its size to about 6 %."""
+"""A few records are also noted in a second list, as *samples* from which a backlog's size is
+estimated. A full backlog has this many, up to twice as many, which gives its size to about 6 %."""
 
 
 class _NewRecord:
@@ -54,7 +62,9 @@ class _NewRecord:
         """Name the record, and return the storage names of its keys."""
         self.data = cbor2.dumps(self.changes)
         stamp = self.feed.stamps.stamp()
-        name = RecordName(stamp, gil.urandom(8), len(self.data), len(self.changes), 0, is_copy)
+        size, count = len(self.data), len(self.changes)
+        name = RecordName(stamp, gil.urandom(8), size, count, sample_bits=0, is_copy=is_copy)
+        # One sample is drawn for each 2 ** bits bytes, on average.
         bits = (self.feed.stored.max_backlog // SAMPLES_MIN).bit_length() - 1
         has_sample = int.from_bytes(name.random) % (1 << bits) < name.weight
         self.name = name._replace(sample_bits=bits) if has_sample else name
@@ -62,7 +72,8 @@ class _NewRecord:
         return self.keys
 
     def contents(self, versions: list[int]) -> dict[bytes, KeyCopy]:
-        """What its keys get. The first has the versions, and a sample has no data."""
+        """The value of each of its keys. Only the first key has the versions. The key of a sample
+        comes after all parts of the data, and so gets none."""
         mark = [True] if self.has_only_deletes else []
         contents = {}
         for at, key in enumerate(self.keys):
@@ -113,7 +124,8 @@ class CommitRecords:
         ]
 
     def fill(self) -> bool:
-        """Give the records their contents, once all items are held. False if a stamp is unfit."""
+        """Give the records their contents, once all items are held. Returns False if a stamp is
+        above the versions of its changes, or far below them. The attempt then has to lose."""
         for it in self._records:
             versions = [self._space.versions[item] for item in it.items]
             it.lowest_version = min(versions)
@@ -141,8 +153,8 @@ class CommitRecords:
                 yield from bounds.check(feed)
 
     def make_room(self) -> Call[bool]:
-        """After a full ring has refused the attempt, give up its forgotten feeds. Returns whether
-        there was one, so that another attempt may pass."""
+        """After a full ring has refused the attempt, give up those of its feeds that nobody
+        follows. Returns whether there was one, so that another attempt may pass."""
         for it in self._feeds.values():
             yield from bounds.give_up_if_forgotten(it)
         return not all(it.is_kept for it in self._feeds.values())

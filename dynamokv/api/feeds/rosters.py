@@ -5,8 +5,8 @@ the live entries. A follower hands over a queue that is assigned to another, and
 one once its last reader has let go, or has no live entry.
 
 Rules:
-    - The roster only spreads the work. A queue's position fences its readers, so a wrong clock or
-      an outdated roster causes repeats, and loses nothing.
+    - The roster only spreads the work. A queue's reader acknowledges by compare-and-set, so a
+      wrong clock or an outdated roster causes repeats, and loses nothing.
     - A lease ends by the wall clock, or when another follower has seen no renewal for its length.
       So a dead follower whose clock was ahead blocks its queues no longer than any other.
 """
@@ -26,7 +26,7 @@ from dynamokv.util import gil
 from dynamokv.util.classes import NamedTuple
 
 FOLLOWERS_MAX: Final = 32
-"""Entries of a roster: two for each of the most queues. Further followers stand by."""
+"""Entries of a roster: twice the most queues of a feed. Further followers stand by."""
 
 RENEWALS: Final = 4
 """How often a lease is renewed in its length."""
@@ -63,7 +63,8 @@ def live_followers(feed: Feed) -> Call[list[RosterEntry]]:
 
 
 def assignment(entries: list[RosterEntry], queues: int) -> list[bytes | None]:
-    """For each queue, the token of its reader: the oldest of those that have the fewest so far."""
+    """For each queue, the token of its reader: the follower with the fewest queues so far, and
+    among equals the oldest."""
     counts = Counter[bytes | None]()
     readers = []
     for number in range(queues):
@@ -129,14 +130,15 @@ class Roster:
                 self._has_entered = False
 
     def _living(self, entries: list[RosterEntry], now: float) -> list[RosterEntry]:
+        """The entries whose leases have not ended. A lease's end is fixed when its entry is first
+        seen, and is at most one lease length away."""
         wall_ms = self._clock.wall_ms()
-        self._ends = {
-            it: end
+        ends = {
+            it: self._ends.get(it, now + min(it.until_ms - wall_ms, it.lease_ms) / 1000)
             for it in entries
             if it.token != self.token
-            and (end := self._ends.get(it, now + min(it.until_ms - wall_ms, it.lease_ms) / 1000))
-            > now
         }
+        self._ends = {it: end for it, end in ends.items() if end > now}
         return [it for it in entries if it.token == self.token or it in self._ends]
 
     def _replace(

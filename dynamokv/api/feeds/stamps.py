@@ -1,16 +1,18 @@
 """A writer's estimate of the ring's hybrid clock, from which its records get their stamps.
 
-A record needs its name before any key is held, but only the holds give the versions of its changes.
-It may commit only if ``floor <= stamp <= versions``. So a writer with a wrong clock loses one
-attempt, and learns from it.
+A feed's queue is sorted by *stamp*, the time with which the name of each record begins. The stamp
+should be the version of the record's changes. But a commit needs the name before it locks any key,
+and only those locks give it the versions. So the writer estimates the stamp, and checks it before
+it commits: ``floor <= stamp <= versions`` must hold, where the *floor* is the stamp up to which a
+follower has finished the queue. A writer with a wrong clock loses one attempt, and learns from it.
 
 Rules:
     - A stamp may not exceed the versions. A follower lists a queue up to a version to find all
       earlier changes, and would miss those of a writer whose clock is ahead.
     - A stamp may not lie far below the versions either. The follower would have to read all records
       in between at once.
-    - After a refusal, stamps are for a while a version that was seen. A hybrid clock stands almost
-      still while it is ahead of the wall clock, so any offset would soon be wrong again.
+    - For a while after a refusal, the stamp is fixed at a version that was seen. A hybrid clock
+      stands almost still while it is ahead of the wall clock, so any offset would soon be wrong.
 """
 
 from __future__ import annotations

@@ -63,7 +63,7 @@ class Wakeups:
         self.scheduler.post_if_open(self._close)
 
     def on_state(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
-        """A message has arrived, or the subscription stands, or it has a gap."""
+        """A message has arrived, or the subscription is confirmed, or messages were lost."""
         self._subscription = subscription
         news = _news_in(record) if len(self._news) < NEWS_MAX else []
         self._news.update(news or [None])
@@ -110,6 +110,9 @@ class Wakeups:
 def _news_in(record: bytes) -> list[News]:
     """The records that a message names. Anyone can publish, so it may be anything."""
     with suppress(DynamoKVError, TypeError, ValueError, struct.error):
-        named = decode_value(decode_message(record)[3], CBOR) if is_message(record) else ()
+        if not is_message(record):
+            return []
+        *_, value = decode_message(record)
+        named = decode_value(value, CBOR)
         return [(index(number), RecordName.decode(name)) for number, name in named]
     return []

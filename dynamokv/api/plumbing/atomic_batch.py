@@ -37,7 +37,7 @@ Options: TypeAlias = tuple[bytes, int, int]
 """The content, the expected version and the ``ttl_ms`` of a call."""
 
 PLAIN: Options = b"", ANY_VERSION, 0
-"""Those of a read, or of a delete without a condition."""
+"""The options of a read, or of a delete without a condition."""
 
 
 def ask_all(
@@ -52,16 +52,17 @@ def ask_all(
 ) -> Call[list[Answer]]:
     """Make one call for each storage name. Returns their outcomes or errors, in the same order.
 
-    Without ``seconds``, it has the default timeout once for each ``CALLS_AT_ONCE`` keys, so that it
-    succeeds wherever so many single calls do. ``waits`` is as for ``ask``, which is passed
-    in because its module uses this one. ``reserved`` has the links of these writes, if they exist.
+    Args:
+        ask: ``atomic_request.ask``, which is passed in because its module uses this one.
+        seconds: the timeout. Without one, each ``CALLS_AT_ONCE`` keys add a default timeout, so
+            that a batch succeeds wherever that many single calls would.
+        waits: as for ``ask``.
+        reserved: the ``PendingWrite`` of each key, if the caller has made them already.
     """
 
-    def alone(name: bytes, seconds: float | None, *options: Any, **more: Any) -> Call[Answer]:
+    def alone(name: bytes, seconds: float | None, **options: Any) -> Call[Answer]:
         key = name[len(scope.prefix) :]
-        return answer_of(
-            ask(scope, key, seconds, action, *calls[name], *options, waits=waits, **more)
-        )
+        return answer_of(ask(scope, key, seconds, action, *calls[name], waits=waits, **options))
 
     names = [*calls]
     if scope.intercept is not None and names:
@@ -86,7 +87,7 @@ def ask_all(
     try:
         request = _batch_of(calls, action, tokens, scope.budget_of(timeout))
         outcomes = yield from _outcomes_of(request)
-        # A read of large values is answered in several steps.
+        # An answer may not have room for all values. The keys that it leaves out are read again.
         while rest := [at for at, outcome in enumerate(outcomes) if not outcome]:
             until = now() + timeout if seconds is None else until
             budget_ms = max(1, round((until - now()) * 1000))
@@ -101,9 +102,7 @@ def ask_all(
                     links.pop(name).end(latest, name)
             else:
                 left = max(0.001, until - now())
-                failed[at] = alone(
-                    name, left, False, tokens[at], resumed=(outcome, links.get(name))
-                )
+                failed[at] = alone(name, left, token=tokens[at], resumed=(outcome, links.get(name)))
         for at, answer in zip(failed, (yield from together([*failed.values()])), strict=True):
             outcomes[at] = answer
         return outcomes

@@ -9,19 +9,23 @@ What ``ask`` does depends on the key, and on why the ring refuses:
     refused as ``HELD``             waits for the transaction that holds the key, and goes on
     ``REGROUP`` or ``REPEAT``       sends it again, with the same token
 
-So no caller has to know of indexes. Writes with indexes take turns in a queue of their key, and a
-later write must not overtake them. So a ``PendingWrite`` links each write to the ``earlier`` one of
-its key that is under way. A write also goes through ``indexed_write`` if that one does. Its
-``run`` returns None if the bucket has no indexes after all. The write is then sent as a plain one,
-with the deadline that its wait in the queue may have moved. The steps of a transaction have no
-``PendingWrite``, and raise ``FenceRefusal`` if they are refused as ``INDEXED``.
+So no caller has to know of indexes.
+
+Writes with indexes wait in a queue of their key, and a later write must not overtake them. So each
+write has a ``PendingWrite``, which links it to the ``earlier`` write of its key that is under way.
+If the earlier write has gone through ``indexed_write``, this one does too. The bucket may turn out
+to have no indexes. Then ``IndexedWrite.run`` returns None, and the write is sent as a plain one,
+with the deadline that its wait in the queue may have moved.
+
+The requests of a transaction's commit have no ``PendingWrite``. If one is refused as ``INDEXED``,
+it raises ``FenceRefusal``.
 
 Most arguments of ``ask`` are fields of the request, except:
 
     ``request``     the application's id for a write, or a ``RetryToken``; its hash is the token
     ``again``       an earlier attempt may have been applied. A read then skips local memory
     ``waits``       if a transaction holds the key, wait for it, and do not fail
-    ``resumed``     within a batch: its failure there, if it was sent, and its link to other writes
+    ``resumed``     for a key of a batch: its failure in the batch, and its ``PendingWrite``
 
 Every atomic write passes ``ask``, so it makes few calls: it builds its message by position.
 """
@@ -45,7 +49,8 @@ from dynamokv.wire.messages.atomic import ANY_VERSION, CHANGES, HARMLESS, NO_TOK
 _REPEAT: Final = m.FailedCode.REPEAT
 
 TO_PREFIX_BYTES: Final = 127
-"""The first byte of an atomic name, less this, is the length of its bucket's prefix."""
+"""``name[: name[0] - TO_PREFIX_BYTES]`` is the bucket's prefix of an atomic storage name. The first
+byte is 128 plus the length of the bucket's name, and belongs to the prefix itself."""
 
 _UNCERTAIN: Final = (m.FailedCode.REPEAT, m.FailedCode.INDETERMINATE)
 """The failures after which a write may have been applied. A read gets them if it has shared a batch
@@ -53,8 +58,8 @@ with writes."""
 
 
 class FenceRefusal(errors.UsageError):
-    """A hold was refused, because its transaction does not keep the stored indexes of a bucket.
-    That transaction has changed nothing. ``name`` is the storage name of the key."""
+    """A transaction could not lock a key, because it did not know the present stored indexes of the
+    key's bucket. The transaction has changed nothing. ``name`` is the storage name of the key."""
 
     name = b""
     cause = m.Cause.INDEXED
@@ -97,11 +102,12 @@ def ask(
                 pending.earlier = latest[name] if name in latest else None  # noqa: SIM401
                 latest[name] = pending
             earlier = pending.ahead if resumed else pending.earlier
-            is_known = scope.catalogs and name[: name[0] - TO_PREFIX_BYTES] in scope.catalogs
+            has_catalog = scope.catalogs and name[: name[0] - TO_PREFIX_BYTES] in scope.catalogs
             has_id = request is not None and type(request) is not RetryToken
-            if has_id or scope.indexes or is_known or (earlier and earlier.is_indexed):
+            if has_id or scope.indexes or has_catalog or (earlier and earlier.is_indexed):
                 indexed = scope.indexed_write(scope, name, pending, timeout, until, has_id)
         while True:
+            # The zeros are ``id`` and ``version``, which are filled in when the request is sent.
             fields = 0, 0, budget_ms, names, action, content, expected, ttl_ms, keeps_expiry
             message = tuple.__new__(m.AtomicRequest, fields + (token, again))  # noqa: RUF005
             if scope.intercept is not None:

@@ -5,6 +5,10 @@ A call is a generator, which ``drivers`` runs. It yields requests, and receives 
 return value is the result. So the blocking and the asyncio API differ only in how they wait.
 ``get`` and ``put`` are also available as two halves, one before the request and one after the
 reply, because a generator would cost these frequent calls as much as a message.
+
+Every call takes a ``Scope``, the settings of its bucket. A *name* is a key behind the prefix of its
+bucket, and a *record* is the encoded siblings of a key. A *seal* is the keyed checksum by which the
+ring recognises a context as its own; a read returns one only if it asks with ``sealed=True``.
 """
 
 from __future__ import annotations
@@ -121,13 +125,13 @@ class CallingProcess(Protocol):
 
 
 class Copies(Protocol):
-    """The local copies of one handle."""
+    """The local copies that one handle keeps for its buckets with ``max_stale``."""
 
     def note_writes(self, names: list[bytes]) -> None:
         """This process has written these keys, or may have. Any thread may call."""
 
 
-PROCESS_COPIES: Final[dict[ref[Copies], None]] = {}
+PROCESS_COPIES: Final[dict[ref[Copies], None]] = {}  # an ordered set: see ``Scope.copies``
 forks.in_child(PROCESS_COPIES.clear)
 
 
@@ -157,10 +161,10 @@ class Scope(NamedTuple):
         chose_resolver: the application has named its resolver, even if that is ``latest``.
         kind: of its keys; None for tools that take the stored keys of all kinds.
         key_bytes_max: what the prefix leaves of a key's length.
-        copies: the local copies of all handles of the process, which its writes must not leave
-            behind. Empty until a bucket with ``max_stale`` is read. Not a ``WeakSet``, whose
-            test for emptiness would cost every put a call.
-        copy_limits: the most copies of one handle, and their most bytes.
+        copies: the ``max_stale`` caches of all handles of the process, which must learn of each
+            write. Empty until such a bucket is read. It is no ``WeakSet``, whose test for emptiness
+            would cost every put a function call.
+        copy_limits: how many copies, and how many bytes, the cache of one handle may hold.
         lookups: shared by all handles of the process, because adapters open handles of their own.
         cluster: the name of the ring in the settings, which is known before the handle is open.
         intercept: within a transaction, returns the call that answers an atomic request, or a
@@ -498,8 +502,8 @@ def entry_of(
 
 
 def shown_versions(scope: Scope, versions: list[Version], wall_ms: int) -> list[Version]:
-    """Those of a key's versions, newest first, from which a read makes its value. Under ``latest``
-    only the newest counts, also if it is a tombstone or has expired."""
+    """The versions from which a read makes its value. ``versions`` are newest first. Under
+    ``latest`` only the newest counts, also if it is a tombstone or has expired."""
     candidates = versions[:1] if scope.resolver is latest else versions
     return [version for version in candidates if version.alive(wall_ms)]
 
@@ -562,8 +566,13 @@ def is_shown_at(scope: Scope, record: bytes, wall_ms: int) -> bool:
 
 
 class Writing(NamedTuple):
-    """The checked options of a write. ``expires_ms`` replaces ``ttl_ms``: the expiry time that an
-    earlier write has set. With ``keeps_expiry``, an extension of that counts too."""
+    """The checked options of a write.
+
+    Attributes:
+        expires_ms: an absolute expiry time, in place of ``ttl_ms``. With it, an update keeps the
+            expiry of the value that it replaces.
+        keeps_expiry: if that value has been extended meanwhile, the later expiry is kept.
+    """
 
     scope: Scope
     ttl_ms: int

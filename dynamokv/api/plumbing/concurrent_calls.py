@@ -1,7 +1,9 @@
 """Runs many calls as one, so that their requests are sent together.
 
 A call is a generator. It yields a request, a list of requests, seconds to pause, ``IN_GROUPS``, or
-its wait for a turn at a key. It receives the replies to its requests.
+its wait for a turn at a key. It receives the replies to its requests. A driver runs only one call
+at a time, so 100 calls would take 100 round trips. ``together`` is a single call that advances them
+all by one step, and yields their requests as one list.
 """
 
 from __future__ import annotations
@@ -53,7 +55,7 @@ def together(calls: Sequence[Call[T]]) -> Call[list[T]]:
             replies = dict.fromkeys(sorted(pauses))
             pauses = {}
         requests: list[Any] = []
-        places: dict[int, int | slice] = {}  # where each call has its own among the requests
+        places: dict[int, int | slice] = {}  # where in ``requests`` those of each call are
         for at, reply in replies.items():
             try:
                 step = calls[at].send(reply)

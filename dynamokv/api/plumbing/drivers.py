@@ -77,9 +77,11 @@ def pause(seconds: float) -> Call[None]:
 
 
 async def run_async(session: Access, call: Call[T], *, has_turn: bool = False) -> T:
-    """The result of a call, in this task. The session is opened first, with its own timeout. Tasks
-    wait for that in its *turnstile*, a queue that keeps their order. ``has_turn``: the caller has a
-    place there, or has passed it already."""
+    """The result of a call, in this task. The session is opened first, with its own timeout.
+
+    Tasks wait for the opening in the session's ``turnstile``, a queue that keeps their order. A
+    caller that has a place in that queue, or has passed it already, sets ``has_turn``.
+    """
     # A turnstile is true while tasks wait in it, and this call must not overtake them.
     if not has_turn and (not session.opened or session.turnstile):
         await session.turnstile.wait(None if session.opened else session.connect)
@@ -122,7 +124,8 @@ def settle(future: Future, result: object) -> None:
 
 
 class Wait:
-    """A wait for something other than a reply. No ``ABC``, whose ``isinstance`` is slow."""
+    """A wait for something other than a reply. Subclasses define both methods. This is no ``ABC``,
+    because that would slow the drivers' ``isinstance``."""
 
     def wait(self) -> Any:
         """The result, on this thread."""
@@ -134,7 +137,8 @@ class Wait:
 
 
 class Until(Wait):
-    """A wait for work on the scheduler. If it ends early, the call has to give up that work.
+    """A wait for work on the scheduler. A timeout or an interrupt does not cancel the work: the
+    call has to do that.
 
     Args:
         begin: begins the work, which sets the future that it is given.

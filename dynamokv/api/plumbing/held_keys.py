@@ -1,8 +1,10 @@
 """What any call does when a transaction holds its key: it waits, and then ends that transaction.
 
-A transaction holds a key by storing an *intent* in it, with the old and the new value. The intent
-of one key, the *primary*, records whether the transaction has committed. To *release* a key is to
-apply or undo its intent.
+While a transaction commits, it holds (locks) each of its keys by storing an *intent* there, with
+the old and the new value. To *release* a key is to apply or undo its intent. The transaction's
+process may die in between, so waiting alone could last forever. Therefore the intent of one key,
+the *primary*, records whether the transaction has committed. Any caller can read it there, and
+release the key accordingly. This is the design of Percolator (Peng and Dabek, 2010).
 
 Rules:
     - Only the primary's intent says whether a transaction has committed. It is released last. So an
@@ -43,16 +45,16 @@ HELP_SECONDS: Final = 0.1
 """A caller that meets an intent of this age asks its primary."""
 
 REQUEST_SECONDS_MIN: Final = 0.5
-"""A request of the last moment may end late. Otherwise its error would blame healthy owners."""
+"""The least timeout of a request, even just before the call's deadline. With less, the request
+would time out, and its error would blame healthy owners."""
 
 SEEN_MAX: Final = 1024
-"""Attempts that a process remembers, so that the waits of short calls add up. With more, all are
-forgotten."""
+"""Entries of a table in ``_seen``. A full table is emptied."""
 
 
 _seen: Final[WeakKeyDictionary[Clock, dict[bytes, float]]] = WeakKeyDictionary()
-"""When this process first met each attempt, by its id. There is a table for each clock, because
-each simulated process has its own."""
+"""When this process first met each attempt of a transaction, by its id. So the waits of several
+short calls add up. There is a table for each clock, because each simulated process has its own."""
 
 
 def is_held(error: errors.DynamoKVError) -> bool:
@@ -68,7 +70,8 @@ class HeldKeys:
         until: the deadline, on the monotonic clock.
 
     Attributes:
-        waits_for_rate: if this is cleared, a rate limit may refuse any request.
+        waits_for_rate: after its first request, the call waits for a rate limit. A caller that
+            clears this gets ``RateLimited`` for any request.
     """
 
     waits_for_rate = True
@@ -146,8 +149,8 @@ class HeldKeys:
         """A state without an intent that the key has had during this call; with ``until_free``, its
         latest state. Raises ``Overloaded`` at the deadline."""
         backoff = Backoff(PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX)
-        id = b""
-        since = 0.0
+        id = b""  # of the attempt that this call waits for
+        since = 0.0  # when this process first met that attempt
         cause = ""
         while (left := self.until - self.now()) > 0:
             # Seeded by the clock, so that a run in virtual time can be repeated.
@@ -175,8 +178,8 @@ class HeldKeys:
         )
 
     def _resolve(self, name: bytes, intent: WriteIntent, since: float) -> Call[None]:
-        """Give an intent, first seen at ``since``, the outcome of its transaction, if that has one
-        or is late."""
+        """Apply or undo an intent, if its transaction has committed or aborted. Abort the
+        transaction if it is overdue. This process first saw the intent at ``since``."""
         # The primary's coordinator aborts the transaction if it is late. In any case, the answer
         # has what the primary holds afterwards.
         found = yield from self.release(intent.primary, intent.id, Release.UNDO_IF_LATE)
@@ -192,7 +195,8 @@ class HeldKeys:
 
 
 def _rounded(seconds: float) -> float:
-    """The timeout of a request. Only requests with equal ones share a message."""
+    """The timeout of a request. It is rounded, because only requests with equal timeouts can share
+    a message."""
     return max(round(seconds, 0 if seconds > 4 else 1), REQUEST_SECONDS_MIN)
 
 

@@ -26,7 +26,7 @@ class Catalogs(dict[bytes, Any]):
     only weakly, and is pickled or copied as an empty one.
 
     Attributes:
-        topology: the one under which the catalogs were read. They count in no other.
+        topology: the one under which the catalogs were read. They are valid only under that one.
         session: a weak reference to the handle's session, for any thread. It returns None at first.
         trials: what the handle's classes may do with each index (``indexes/index_trials.py``), and
             until when that counts. They outlast a topology.
@@ -39,8 +39,8 @@ class Catalogs(dict[bytes, Any]):
         self.trials: dict[Any, tuple[Any, float]] = {}
 
     def follow(self, session: object) -> None:
-        """Use the ring of this session. That of ``kv.blocking`` or ``kv.asyncio`` stands for its
-        ``target``, the session of ``kv``."""
+        """Use the ring of this session. For the session of ``kv.blocking`` or ``kv.asyncio``, take
+        its ``target``, the session of ``kv``, which lives longer."""
         self.session = ref(getattr(session, "target", session))
 
     def ring(self) -> Any:

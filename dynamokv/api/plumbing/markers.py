@@ -10,8 +10,9 @@ this module guesses:
 
 Rules:
     - What cannot be changed is a marker, and so is an object without attributes.
-    - So is an object whose attributes are only names and flags, its *labels*. But it is a value if
-      the bucket would read it back as an equal one, as a typed bucket does with its dataclass.
+    - An object whose attributes are only names and flags (its *labels*) is a marker too. But it is
+      a value if the bucket would read it back as an equal object, as a typed bucket does with its
+      dataclass.
     - If the function of an update changes such an object after all, the change moves to a copy.
     - An update refuses a default that would be stored as another class (``lost_classes.py``). A
       marker is exempt, unless it is text, a number or a container, and so may well be a value.

@@ -1,11 +1,14 @@
 """The atomic writes that one thread has under way, linked by key in the order of their calls.
 
-Plain writes keep their order by being sent in it, and writes with indexes by taking turns. When a
-bucket gets its first index, or loses its last, a key may have writes of both kinds under way. These
-links let ``indexes/indexed_writes.py`` put them all into one queue.
+Writes of one key must be applied in the order of their calls. A plain write is sent at once, which
+keeps that order. A write with indexes is a transaction, and waits for its turn in the key's queue.
+When a bucket gets its first index, or loses its last, a key may have both kinds under way, and a
+plain write could overtake a queued one. So each write links to the one before it. By these links,
+``indexes/indexed_writes.py`` puts them all into one queue.
 
-A batch that is sent in parts *reserves* the keys of its later parts when it begins. Each gets its
-link then, and later writes of the key queue behind that link, with or without indexes.
+A large batch is sent in parts, which later writes could overtake too. So the batch *reserves* the
+keys of its later parts when it begins: each gets its link at once, and later writes of the key
+queue behind that link, with or without indexes.
 
 Every atomic write passes here, so ``atomic_request.ask`` makes its link without a function call.
 Calls of different threads have no order, and so no lock is needed.
@@ -23,7 +26,8 @@ class PendingWrite:
 
     Attributes:
         earlier: the write of the same key that was under way when this one began.
-        is_indexed: it takes turns, or is about to. Later writes must not be sent past it.
+        is_indexed: it waits in its key's queue, or is about to. This is also true of a reserved
+            write in a bucket without indexes. Later writes must not be sent past it.
         is_patient: it is reserved, or queued behind a reserved write. So it waits for its turn
             until its timeout, however long the writes ahead take.
         is_over: its call has ended, with whatever outcome.
@@ -43,7 +47,7 @@ class PendingWrite:
         return write
 
     def end(self, latest: dict[bytes, PendingWrite], name: bytes) -> None:
-        """The call has ended. ``latest`` is that of its ``PendingWrites``."""
+        """The call has ended. ``latest`` is ``PendingWrites.latest``, and ``name`` the key."""
         # A write that was cancelled or has timed out may end before earlier ones.
         self.earlier = ahead = self.earlier and self.ahead
         self.is_over = True
@@ -66,7 +70,7 @@ class PendingWrite:
 
 
 class PendingWrites(threading.local):
-    """Those of one handle. ``latest`` has the last one of each storage name."""
+    """The writes of one handle and thread. ``latest`` has the last write of each storage name."""
 
     def __init__(self) -> None:
         self.latest: dict[bytes, PendingWrite] = {}
@@ -88,5 +92,6 @@ class PendingWrites(threading.local):
         return links
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """A result keeps the settings of its call, and may be pickled. Its copy writes nothing."""
+        """Pickle as an empty object. A result refers to this one through its ``Scope``, and an
+        unpickled result never writes."""
         return PendingWrites, ()

@@ -20,8 +20,11 @@ def read_records(
     sealed: bool = False,
     partly: bool = False,
 ) -> Call[dict[bytes, tuple[bytes, bytes]]]:
-    """The record of each name, ``b""`` for none, and if requested the checksum of its context.
-    ``partly``: only those that fit into the first answers, which bounds their size.
+    """For each storage name, its record (``b""`` for none) and the checksum of its context.
+
+    Args:
+        sealed: ask for the checksums. Otherwise they are empty.
+        partly: return only the records that fit into the first answers, which bounds their size.
 
     Raises:
         ReadFailed, Unavailable: not enough owners answered.

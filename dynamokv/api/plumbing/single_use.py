@@ -65,8 +65,8 @@ def _is_single_use(thing: Any) -> bool:
     """It asks the class, and not the object, which may be lazy and load itself when asked."""
     kind = type(thing)
     if hasattr(kind, "__neg__"):
-        # A number; or a mock, or a proxy like Flask's ``request``. Their classes have all special
-        # methods, and so pass for iterators.
+        # No iterator can be negated. This is a number, a mock, or a proxy like Flask's ``request``.
+        # Mocks and proxies define all special methods, and would pass for iterators below.
         return False
     if issubclass(kind, IOBase):
         with suppress(OSError, ValueError):  # it is closed

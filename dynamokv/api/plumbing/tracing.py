@@ -22,7 +22,8 @@ Function: TypeAlias = Callable[..., Any]
 
 
 class TracedCall(Protocol):
-    """The tracer's object for one call. A task inherits it, so it may be told after its end."""
+    """The tracer's object for one call. A task that the call starts inherits this object, so
+    its methods may be called after the call has ended."""
 
     def note_wait(self) -> None:
         """The call waits for a reply or for another process: local memory has not answered it."""

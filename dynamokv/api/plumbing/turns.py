@@ -1,8 +1,9 @@
 """Per-key queues: the callers of one handle read and then write a key one at a time.
 
-Of many concurrent attempts only one can win, so the others would be wasted. Turns only save that
-work: each write still names the version that it replaces. So a race in this file costs an attempt
-and never an update, and no lock is needed that a signal handler or a fork could find taken.
+If 100 tasks update one key by compare-and-set, only one can win each round, and 99 attempts are
+wasted. So they queue, and take turns. Turns only save that work: each write still names the version
+that it replaces. A race in this file therefore costs an attempt, and never loses an update. So the
+queues need no lock, which a signal handler or a forked child could find taken.
 
 A call that takes turns yields ``ForTurn``. It leaves its queue in a ``finally``, which ``drivers``
 runs at once after a cancellation or Ctrl-C.
@@ -12,9 +13,9 @@ Rules:
       after its own call began. Otherwise the value could be stale.
     - A caller that keeps the others waiting for ``TURN_SECONDS`` loses its turn, and continues
       concurrently. Its function may be waiting for another caller, or its loop may have stopped.
-    - Only the next in line wakes that often, or thousands of callers would fill the event loop. A
-      caller further back sleeps until it is next, until its deadline, or until all callers ahead
-      should have lost their turns. The last covers a next in line whose loop has stopped too.
+    - Only the next in line wakes after ``TURN_SECONDS``, or thousands of callers would fill the
+      event loop. A caller further back sleeps until it is next, or until its deadline. It also
+      wakes when all callers ahead should have lost their turns, in case their loops have stopped.
     - A forked child has no queues, because it does not inherit the waiting threads.
     - In a simulated ring, a pause advances virtual time, but the wait for a turn does not.
       Otherwise the waiting callers would use up the timeout of the caller ahead.
@@ -51,7 +52,7 @@ class Seen(NamedTuple):
     """What a key held when a request was decided.
 
     Attributes:
-        number: of the request, taken before it was sent.
+        number: from ``next_number``, taken before the request was sent.
         version, content: 0 and empty if there was no value.
         seconds: how long the request took.
         streak: writes in a row since the key was last read.
@@ -72,7 +73,7 @@ class QueuePlace(NamedTuple):
 
 
 class _Queue(list["Turn"]):
-    """The callers of one key. It is the turn of the first."""
+    """The callers of one key. The first one has the turn."""
 
     seen: Seen | None = None
     answered_at = -inf
@@ -167,7 +168,7 @@ class Turn:
 
     @property
     def seen(self) -> Seen | None:
-        """What this caller may start from instead of a read."""
+        """What an earlier caller has seen of the key, if that is recent enough to save a read."""
         seen = self._queue.seen
         return seen if seen is not None and seen.number > self._number else None
 

@@ -14,13 +14,15 @@ from dynamokv.api.serializers.values import PLAIN
 from dynamokv.util import forks
 
 _running: Final[ContextVar[list[bool] | None]] = ContextVar("dynamokv_update", default=None)
-"""Emptied when the function returns, because a task that it has started keeps the variable."""
+"""A list that is not empty while the function runs. A plain flag would stay true in a task that the
+function has started, because the task gets a copy of the context."""
 
 forks.in_child(lambda: _running.set(None))  # a forked child never sees that function return
 
 
 def apply(function: Callable[[Any], Any], found: Any, default: Any) -> tuple[Any, Any]:
-    """Call the function of an update with the value that was found. Returns both values."""
+    """Call the function of an update with the value that was found. Returns the function's
+    argument and its result."""
     running: list[bool] = []  # still empty if a signal handler raises before the ``try``
     outside = _running.set(running)
     try:

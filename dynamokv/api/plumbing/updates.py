@@ -1,6 +1,8 @@
 """``update``, an optimistic read-modify-write, and ``extend``, which delays the expiry of a value.
 
-The write of an update carries the context of its read.
+An update reads an ordinary key, calls the application's function, and writes the result with the
+context of that read. Nothing locks the key in between, so concurrent updates become siblings, which
+the bucket's resolver has to merge.
 
 Rules:
     - The write replaces only the versions that the read has seen. A concurrent write is kept as a
@@ -9,8 +11,8 @@ Rules:
       makes of the resolver's value, so the default, ``latest``, would lose acknowledged updates.
     - A write that would exceed the key's ``sibling_cap`` is not applied, and the update is
       repeated. The refused callers of a handle take turns, or most would be refused again.
-    - A request that a busy member sheds is repeated in the same way: these very callers may be its
-      load.
+    - A request that an overloaded member refuses is repeated in the same way, because these very
+      callers may have caused the load.
     - A ``timeout`` covers the wait for that turn. The default timeout begins with the turn, so that
       there may be any number of callers.
     - An expiry that is kept is the exact time of the old one. A remaining duration would grow or
@@ -96,6 +98,7 @@ def update(
         return outcome
 
     def capped(wait: float) -> float:
+        """Shorten a wait to the deadline. Raises ``Overloaded`` if that has passed."""
         if (left := deadline - now()) <= 0:
             if isinstance(outcome, errors.Overloaded):
                 raise outcome
@@ -150,7 +153,8 @@ def _attempt(
             return entry.receipt
         refuse_change_in_place(found, before, scope.serializer)
     # Unless the write sets a new expiry, it keeps the old one, for which 0 means never.
-    if entry.exists and not (options.ttl_ms if renew is None else renew):
+    sets_expiry = bool(options.ttl_ms) if renew is None else renew
+    if entry.exists and not sets_expiry:
         if 0 < expires_ms <= scope.clock.wall_ms():
             # The value has expired meanwhile, unless an ``extend`` has kept this very version.
             again, expires_ms = yield from calls.read_expiring(scope, key, default, None, None)
@@ -203,7 +207,8 @@ def put_revised(options: Writing, key: Key, value: Any, context: bytes) -> Call[
 
 
 def revision(options: Writing, key: Key, value: Any, token: bytes) -> Call[Any]:
-    """What to encode for a value that is put with this checked context."""
+    """What to encode for a put with the context ``token``: the value, and in a typed bucket also
+    the stored fields that its class lacks."""
     scope = options.scope._replace(level=options.level, budget_ms=options.budget_ms)
     typed = scope.serializer
     if not may_lack_fields(typed) or token in (b"", NOTHING_SEEN):
@@ -220,7 +225,7 @@ def revision(options: Writing, key: Key, value: Any, token: bytes) -> Call[Any]:
 def extend(
     scope: Scope, key: Key, ttl: Duration, consistency: Level | None, timeout: Duration | None
 ) -> Call[bool]:
-    """Whether there is a value, whose expiry is extended."""
+    """Delay the expiry of a key's value. Returns whether the key has a value."""
     level = scope.level_of(consistency)
     budget_ms = scope.budget_of(timeout)
     ttl_ms = calls.milliseconds("ttl", ttl)

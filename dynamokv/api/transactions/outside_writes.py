@@ -7,9 +7,10 @@ the timeout.
 Rules:
     - Such a write raises before it is sent. One that would change nothing passes, and so does one
       with a ``request`` id, which is applied only once.
-    - Through another handle of the ring, it raises only if an earlier attempt has made it too.
-      Tests cause a conflict in this way.
-    - The function is known by a context variable. So its tasks count, and a pool's threads do not.
+    - A write through another handle of the same ring raises only if an earlier attempt has made it
+      too. The first one passes, because an application's tests cause a conflict in this way.
+    - A context variable marks the calls of the function. So the calls of its tasks are checked, and
+      those of a thread pool are not.
 """
 
 from __future__ import annotations

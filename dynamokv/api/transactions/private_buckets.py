@@ -1,8 +1,9 @@
 """``tx[bucket]``: an atomic bucket whose requests are answered by the workspace of one attempt.
 
-It is an ordinary atomic bucket whose scope has an ``intercept``, so that no request is sent as it
-is. There are four classes: blocking or awaited, and plain or ordered. Their write methods are
-wrapped at the end of this file, to note which writes are still under way.
+It is an ordinary atomic bucket, except that its scope has an ``intercept``. That function gets each
+request in place of the ring, and answers from the transaction's private copies (``workspace.py``).
+There are four classes: blocking or awaited, and plain or ordered. Their write methods are wrapped
+at the end of this file, to note which writes are still under way.
 
 Rule: a function that returns must have seen the outcome of each of its writes, and of each key of
 its batches. Otherwise the rest would commit without them.
@@ -92,7 +93,7 @@ class PrivateSession(Access):
         return (ordered if scope.kind is ITEM else plain)(store._run, scope, self, store._session)
 
     def unseen_failure(self, *, has_raised: bool) -> Exception | None:
-        """What has to stop the commit, once the function has ended."""
+        """An error if the function has returned while one of its writes was still under way."""
         # A coroutine has a frame until it has ended.
         if has_raised or not [it for it in self.writes[:] if it is None or it.cr_frame]:
             return None
@@ -162,6 +163,7 @@ class PrivateSession(Access):
             "it the keys"
         )
 
+    # Listings, queries and watches need one of these methods of ``Access``.
     running = scheduler = call_all = admit_thread = _refuse
 
 

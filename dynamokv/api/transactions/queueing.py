@@ -1,8 +1,9 @@
 """Per-key queues for the transactions of one handle, so that they do not compete for a key.
 
-The queues themselves are those of ``plumbing/turns.py``. Only the first caller in one has its
-*turn*. Shared commits have further queues of this kind (``indexes/shared_commits.py``). For those,
-a waiting caller may *offer* its write to the others.
+The queues themselves are those of ``plumbing/turns.py``. Only the first caller in a queue has its
+*turn*. The writes of an indexed bucket also queue here, to share one commit
+(``indexes/shared_commits.py``). A waiting caller then *offers* its write, and the caller that has
+the turn commits it together with its own.
 
 Rules:
     - A transaction queues at the first key at which it loses. Otherwise a hundred callers would
@@ -23,8 +24,8 @@ from dynamokv.api.plumbing.turns import Turn
 from dynamokv.util.durations import Duration
 
 TURN_SECONDS_MAX: Final = 2.0
-"""The caller ahead loses its turn after this time, in which it can outlast a dead holder and
-commit, or after half of a waiting caller's time."""
+"""The caller ahead loses its turn after this time, or after half of a waiting caller's timeout. It
+is long enough to outwait a dead transaction that holds the key, and to commit."""
 
 
 class _OfferingTurn(Turn):
@@ -70,8 +71,8 @@ class TransactionTurn:
         return not self._turn.enter()
 
     def enter_to_finish(self, work: object) -> None:
-        """Join the queue of the callers that may finish some work. That has begun, so no spike
-        refuses them, and none loses its turn."""
+        """Join the queue of the callers that may finish some work which has begun already. They are
+        admitted even if too many tasks wait, and none loses its turn."""
         self.patience = inf
         self._turn = _OfferingTurn(work, b"", self._now)
         self._turn.admit()
@@ -92,7 +93,7 @@ class TransactionTurn:
         self._turn.offer = write
 
     def offers(self) -> list[Any]:
-        """Those at the front of its queue, in their order. None stands for a caller without one."""
+        """The offers at the front of its queue, in order; None for a caller that has made none."""
         assert self._turn is not None
         return [it.offer for it in self._turn.front]
 

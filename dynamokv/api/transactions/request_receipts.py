@@ -8,11 +8,11 @@ Rules:
     - A call with another digest is refused. As a "repeat", it would silently do nothing.
     - A write whose condition does not hold leaves a receipt too, or its repeat might be applied. A
       write that raises leaves none.
-    - The write's key also remembers the id's *token*, which the commit carries. That is all that a
-      client of 0.9.0 stores and looks for.
+    - The written key also remembers the *token*, a hash of the id, which the commit carries. A
+      client of the previous release writes no receipts, and stores and looks for only the token.
     - The receipt of a delete is marked, so that a full ring takes it (``records/receipts.py``).
-    - The token is asked for before the receipt is read. So a token without a receipt never belongs
-      to a write that has one, whose digest would go unchecked.
+    - The token is looked up before the receipt. In the other order, a write could commit between
+      the two reads. Its token would be found without its receipt, and its digest go unchecked.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ REMEMBERED_MS: Final = 600_000
 """How long an id is remembered: as long as DynamoDB remembers a ``ClientRequestToken``."""
 
 _TTL_MS: Final = REMEMBERED_MS + limits.CLOCK_DRIFT_MAX_MS
-"""Of a receipt. The clock that ends it may be ahead of the one that has dated it."""
+"""The lifetime of a receipt. The clock that judges its expiry may be ahead of its writer's."""
 
 _HASH_BYTES: Final = 16
 

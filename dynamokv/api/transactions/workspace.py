@@ -1,7 +1,9 @@
 """The workspace of one attempt of a transaction: private copies of the keys that it has used.
 
-Writes are applied to these copies by ``decide``, the function with which owners apply them, so no
-call is written twice. Nothing expires in a copy: only the ring decides that.
+The function of a transaction must see its own writes, but nobody else may see them before the
+commit. So it writes to copies. Its requests are applied by ``decide``, the same function that the
+owners use, so each kind of write is implemented once. A copy never expires: only the ring decides
+on expiry.
 
 A *step* is a plain function that uses ``workspace[name]``. If that key is not read yet, the step is
 aborted, the key is read, and the step runs again. Threads and tasks may share a workspace, because
@@ -116,8 +118,8 @@ class Workspace:
         return self.versions[name] - (self.writes[name].version - provisional)
 
     def run(self, step: Callable[[], T]) -> Call[T]:
-        """Repeat a step until all keys that it asks for are read. It must write last, and is then
-        atomic among the concurrent calls of the transaction."""
+        """Repeat a step until all keys that it asks for are read. The step must do all its reads
+        before its first write. It is then atomic among the concurrent calls of the transaction."""
         name = b""
         found = None
         while True:
@@ -191,8 +193,10 @@ class Workspace:
     def note_catalog(self, bucket: bytes, version: int) -> None:
         """A write has used this version of the bucket's catalog, or 0 if it knows of no fence.
 
-        The commit names the oldest version. A fence refuses 0, and a bucket without one refuses all
-        others. So if the writes have used both, one is outdated, and it names 1, which both refuse.
+        The commit names the oldest version, and the owners compare it with the bucket's *fence*,
+        the least version that they accept. A bucket with a fence refuses 0, and a bucket without
+        one refuses all other versions. If the writes have used both 0 and another version, some of
+        them are outdated. The commit then names 1, which is refused in either case.
         """
         noted = self.catalog_versions.setdefault(bucket, version)
         if noted != version:

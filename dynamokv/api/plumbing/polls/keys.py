@@ -1,18 +1,16 @@
 """Fan-out within a process: all listeners of one key or channel share a subscription.
 
-A listener is in one of three groups, and moves up when a subscription has its first record::
+A new listener must get a state that is no older than its arrival, and the running subscription may
+lag. So a new subscription is made for the listener, and replaces the old one when it has its first
+record. Listeners that arrive meanwhile wait, and share the subscription after that::
 
-    queued  ->  starting            ->  served
-    waits       ``_next`` is asked      ``_present`` reports
+    _queued    ->  _starting                      ->  _served
+    waiting        ``_next`` has no record yet        ``_present`` reports to them
 
 Everything here runs on the scheduler of the process.
 
-Rules:
-    - A new listener must get a state that is no older than its arrival. So a new subscription is
-      made for it, which replaces the old one with its first record. Listeners that arrive meanwhile
-      share the one after that.
-    - The arrival of a listener takes the same work, however many others there are. They hear of
-      that first record only if it is news to them.
+Rule: the arrival of a listener takes the same work, however many others there are. So the others
+are told of a new subscription's first record only if it differs from the last one.
 """
 
 from __future__ import annotations

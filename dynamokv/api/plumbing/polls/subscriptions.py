@@ -1,10 +1,12 @@
-"""Long polling: the subscriptions of one process to one *kind*, watched keys or channels.
+"""Long polling: the subscriptions of one process to watched keys, or to channels.
 
-They share one session with a member, and one poll, which the member keeps waiting for up to the
-*hold* time. Each subscription has a number in the session, its ``handle``. An answer brings new
-records, and *confirms* a time: nothing that was acknowledged before then is missing. That time
-holds for all subscriptions except those that are *behind*: the new ones, and those that the answer
-names.
+A process may follow 100,000 names, so it cannot keep a request open for each. Instead, all
+subscriptions of one kind share a session with a member, and one poll. The member answers when it
+has news, or after the *hold* time. Each subscription has a number in the session, its ``handle``.
+
+Silence could mean "no change" or "cut off". So each answer also *confirms* a time: no write that
+was acknowledged before then is missing. That time holds for all subscriptions except those that are
+*behind*: the new ones, and those that the answer lists in ``behind``.
 
 Everything here runs on the scheduler of the process, except ``PollSubscription.confirmed``.
 
@@ -82,14 +84,16 @@ class PollSubscription:
         silence: for how many seconds it has been overdue for a confirmation; 0 if it is not.
     """
 
-    def __init__(self, every: Subscriptions, handle: int, hold: float, to: Subscriber) -> None:
+    def __init__(
+        self, subscriptions: Subscriptions, handle: int, hold: float, subscriber: Subscriber
+    ) -> None:
         self.handle = handle
         self.hold = hold
-        self.subscriber = to
+        self.subscriber = subscriber
         self.started = False
         self.silence = 0.0
-        self._subscriptions = every
-        # Its own time, while the time of the session does not hold for it.
+        self._subscriptions = subscriptions
+        # While it is behind, the last time that was confirmed for it; otherwise None.
         self._confirmed: float | None = -inf
 
     @property
@@ -137,7 +141,7 @@ class Subscriptions:
         self._behind: dict[int, PollSubscription] = {}
         # The handles that have had no record in this session.
         self._unreported: set[int] = set()
-        # Those that the last answer has named as behind.
+        # The handles that the last answer has named as behind.
         self._lagging: set[int] = set()
         self._silent: list[PollSubscription] = []
         self._answers: deque[tuple[m.Poll, m.News | m.Failed]] = deque()
@@ -188,7 +192,7 @@ class Subscriptions:
 
     def renew(self, subscription: PollSubscription, successor: PollSubscription) -> None:
         """Let a subscription continue in place of a later one for the same name, which has just had
-        its first record. So those who keep the earlier one need not be told."""
+        its first record. So listeners can keep their reference to the earlier one."""
         self.drop(subscription)
         subscription.handle = handle = successor.handle
         subscription.hold = successor.hold
@@ -206,8 +210,8 @@ class Subscriptions:
             self._scheduler.poll(poll, _Answer(partial(self._queue_answer, poll)))
 
     def _queue_answer(self, poll: m.Poll, answer: m.News | m.Failed) -> None:
-        """Handle an answer later, because the core is in mid-step. Timers of one moment have no
-        order, and answers that changed theirs would end the session."""
+        """Handle an answer later, because the core is in the middle of a step. Timers of one moment
+        may run in any order, and answers out of order would end the session: hence the queue."""
         self._answers.append((poll, answer))
         self._scheduler.call_later(0.0, lambda: self._on_answer(*self._answers.popleft()))
 
@@ -258,7 +262,6 @@ class Subscriptions:
                     self._end(subscription, error)
             if any(handle in self._all for handle in poll.handles):
                 is_limited = isinstance(error, RateLimited)
-                # The text of a rate limit's refusal is the seconds to wait.
                 self._poll_after(failed.retry_after_seconds if is_limited else BACKOFF_SECONDS[1])
             else:
                 self._poll_after(0.0)

@@ -40,8 +40,8 @@ class Access(abc.ABC):
     """A session. The default methods suit one that is open from its start.
 
     Attributes:
-        must_yield: local reads never wait, and so many were made in this round of the event loop
-            that they might starve the member. So a task lets the loop run before its next read.
+        must_yield: a task has to let the event loop run before its next read. Local reads never
+            wait, and too many of them in one round of the loop would starve the member.
         turnstile: the tasks that wait for the session to open, which no write may overtake.
     """
 
@@ -70,8 +70,8 @@ class Access(abc.ABC):
         ``kv.asyncio`` pass ``for_view`` to skip that check."""
 
     def parts(self) -> dict[type[Any], Any]:
-        """What the process has one of, such as its watched keys, by class. Empty while it is not
-        open. Any thread may call."""
+        """The singletons of the process, such as its ``WatchedKeys``, by class. Empty while it is
+        not open. Any thread may call."""
         return self.scheduler().parts
 
     def own_latencies(self) -> Latencies | None:

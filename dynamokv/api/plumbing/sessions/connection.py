@@ -99,7 +99,8 @@ class RingConnection(Access):
     Args:
         open_runtime: opens the runtime.
         hint: the error message for a call that comes before it is opened.
-        again: opens it again after it has lost its place in the ring. None: it stays as it is.
+        again: opens a new runtime for a member that has lost its place in the ring. With None, such
+            a member is not replaced.
         switch_interval: Python's switch interval is lowered to this while the connection is open.
         hands_over: its member may have to pass its data to others when the web server stops.
 
@@ -143,9 +144,10 @@ class RingConnection(Access):
         self._closing_task: asyncio.Task[None] | None = None
         self.users = 0
         self._shares_thread = True  # its callers are tasks or greenlets on the loop's thread
-        self._hits = self._streaks = 0  # the reads of this streak, and the streaks of this round
-        self._polls = 0  # of the disk, in this round
-        self._frames_seen = 0  # received before the last round that had a streak
+        self._hits = 0  # local reads in the present streak
+        self._streaks = 0  # in this round of the loop
+        self._polls = 0  # busy polls of the disk, in this round of the loop
+        self._frames_seen = 0  # the count of received frames, before the last round with a streak
 
     # --- its state, for any thread ----------------------------------------------------------------
 
@@ -211,7 +213,7 @@ class RingConnection(Access):
             or self._origin.is_parent
             or not (self.thread or for_view or runtime.calls.runs_here())
         ):
-            _ = self.running() if self.thread or for_view else self.here()
+            _ = self.running() if self.thread or for_view else self.here()  # raises the reason
         assert self._scheduler is not None
         return self._scheduler
 
@@ -219,7 +221,7 @@ class RingConnection(Access):
         return runtime.latencies if (runtime := self._runtime) else None
 
     def parts(self) -> dict[type[Any], Any]:
-        """What the process has one of, such as its watched keys, by class."""
+        """The singletons of the process, such as its ``WatchedKeys``, by class."""
         return {} if self._scheduler is None else self._scheduler.parts
 
     # --- opening and closing ----------------------------------------------------------------------
@@ -268,11 +270,11 @@ class RingConnection(Access):
         """Close what ``begin`` has opened. A forked child has nothing to close."""
         thread = self.thread
         if thread is not None and thread.alive:
-            first = runtime.before_close if (runtime := self._runtime) else None
+            hand_over = runtime.before_close if (runtime := self._runtime) else None
 
             # A member that hands its data over to the others may exceed the time limit of a close.
             def takes_long() -> bool:
-                return stopping.has_begun(thread.loop) or bool(first and first.takes_long())
+                return stopping.has_begun(thread.loop) or bool(hand_over and hand_over.takes_long())
 
             thread.end(self.close, patient=takes_long)
         if thread is None or not thread.alive:
@@ -285,7 +287,7 @@ class RingConnection(Access):
             self.note_loop()
 
     def note_loop(self) -> None:
-        """Take the running loop for the one that will open this connection, unless that is open."""
+        """Note the running loop as the one on which this connection will open, unless it has."""
         if self._runtime is None and (loop := running_loop()) is not None:
             self.loop = ApplicationLoop(loop)
 
@@ -493,8 +495,8 @@ class RingConnection(Access):
         self._streaks += count
 
     def on_yield(self) -> None:
-        """A task obeys ``must_yield``. The next one need not, if this round has streaks left and no
-        frames have arrived."""
+        """A task is yielding because of ``must_yield``. Clear that flag for the next task, if this
+        round of the loop has streaks left, and no frames have arrived."""
         if self._streaks < QUIET_STREAKS_MAX and (runtime := self._runtime) is not None:
             self.must_yield = runtime.executor.frames_received != self._frames_seen
 
@@ -582,7 +584,8 @@ class RingConnection(Access):
         return await manage(self.here(), *change, **options)
 
     def view(self, function: Callable[..., T], *arguments: Any) -> T:
-        """Call a function with the runtime on its loop, and wait for the result."""
+        """Call a function with the runtime on its loop, and wait for the result. This is for
+        reports such as ``status``, and has nothing to do with ``kv.blocking``."""
         return self._view(function, self.running(), *arguments)
 
     def view_join(self, function: Callable[..., T], *arguments: Any) -> T | None:

@@ -45,7 +45,7 @@ class LazySession(Access):
         await self.policy.connect()
 
     def end(self) -> None:
-        """Close the handle, and stop its *receivers*: its watches and subscriptions."""
+        """Close the handle, and stop its watches and subscriptions."""
         stays_open = self.policy.release()  # for other handles
         if not stays_open:
             return  # they have ended with the connection
@@ -54,10 +54,10 @@ class LazySession(Access):
                 receiver._stop()
 
     def tie(self, receiver: Stoppable) -> None:
-        """Let ``end`` stop this receiver."""
-        self._receivers[id(receiver)] = (
-            receiver  # first, so that either ``end`` or this check sees the other
-        )
+        """Let ``end`` stop this watch or subscription."""
+        # Register first, and check then. So a concurrent ``end`` either finds the receiver, or has
+        # closed the policy before the check.
+        self._receivers[id(receiver)] = receiver
         if self.policy.is_closed:
             receiver._stop()
             raise ClosedError(CLOSED)

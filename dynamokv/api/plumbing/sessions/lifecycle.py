@@ -130,7 +130,7 @@ class ConnectionState:
 
     @property
     def is_over(self) -> bool:
-        """Whether it has ended before it has started."""
+        """Whether the connection has failed or was closed without ever having started."""
         return self.life in (Life.FAILED, Life.CLOSED) and not self.has_started
 
     def wait(self, seconds: float | None = None) -> bool:

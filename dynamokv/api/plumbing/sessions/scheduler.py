@@ -81,7 +81,7 @@ class Scheduler(abc.ABC):
         on_close: what to call when the handle closes, in order of registration.
         on_ring_lost: what to call when the process follows a ring that was founded again.
         tasks: the running tasks.
-        parts: what a process has one of, such as its watched keys, by class.
+        parts: the singletons of the process, such as its ``WatchedKeys``, by class.
     """
 
     def __init__(self, rng: Rng) -> None:

@@ -8,8 +8,8 @@ Rules:
     - Each task itself awaits the *opening*, the call that connects the handle. So it keeps its own
       timeout and error.
     - Each event loop has its own line, because a loop may stop at any time.
-    - All tasks that may go on are woken at once. With one in each round of the loop, the line of a
-      busy server would only grow.
+    - All tasks that may go on are woken at once. If each round of the loop woke only one, the line
+      of a busy server would keep growing.
 """
 
 from __future__ import annotations
@@ -25,7 +25,8 @@ _Line: TypeAlias = OrderedDict[asyncio.Future[None], bool]
 
 
 class Turnstile(dict[asyncio.AbstractEventLoop, _Line]):
-    """The lines of one connection. It is a ``dict``, so that a call tests it at no cost."""
+    """The lines of one connection. It is a ``dict``, so that ``if turnstile:`` tells without a
+    function call whether any task waits."""
 
     async def wait(self, opening: Callable[[], Awaitable[object]] | None) -> None:
         """Await the opening, if there is one, and then the earlier tasks."""

@@ -51,7 +51,7 @@ ANSWER_GRACE_SECONDS = 2.0
 then reports that the loop is blocked."""
 
 VIEW_SECONDS = 5.0
-"""The same for status, metrics and ring, which the loop answers at once."""
+"""How long a thread waits for ``status``, ``metrics`` and ``ring``. The loop answers at once."""
 
 STUCK = "this process's event loop did not answer: is other code blocking it, or holding the GIL?"
 
@@ -95,7 +95,7 @@ def block_thread(
 
 
 def _unclaim(runtime: Runtime, names: list[bytes], loop: LoopThread | ApplicationLoop) -> None:
-    """Let the writes go that have waited for this thread's."""
+    """This thread's write of these keys has ended. Start the writes that have waited for it."""
     if runtime.calls.put_order.unclaim(names):
         with contextlib.suppress(ClosedError):
             loop.post(runtime.calls.put_order.advance, names)

@@ -32,11 +32,12 @@ from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.util import forks
 
 WATCHED_FROM: Final = 4096
-"""So many waiting tasks are a backlog. One round of a spike multiplies them by less than ten, so
-the backlog is noticed before the limit is reached."""
+"""From this number on, the waiting tasks count as a backlog. One round of the loop multiplies them
+by less than ten, even in a spike. So a backlog is noticed before the limit is reached."""
 
 REFUSALS_IN_A_ROW: Final = 8
-"""A single call may ask a few times: a get first for the next round, and then for its request."""
+"""After this many refusals, a task has to let the loop run. It is more than 1, because a single
+call may ask several times: a get asks before it yields to the loop, and again for its request."""
 
 TOO_MANY_TASKS: Final = Refusal(
     "overloaded_calls",
@@ -45,7 +46,7 @@ TOO_MANY_TASKS: Final = Refusal(
 
 
 class WaitingTasks:
-    """Those of one thread, over all its handles."""
+    """The waiting tasks of one thread, over all its handles. Callers change ``count`` directly."""
 
     __slots__ = ("_has_calls", "_last_refused", "_limit", "_refusals", "_watched", "count")
 
