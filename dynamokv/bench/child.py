@@ -1,9 +1,10 @@
 """Child processes that run functions for a workload.
 
-This module is the only child program. A child opens one object, its *subject*: a member, a client,
-a storage engine. Then it runs *jobs*: functions that take the subject as their first argument.
-Functions, arguments and results travel as in ``multiprocessing``, so a job must be defined at the
-top level of a module or class.
+A benchmark needs its members and its load in separate processes, or they would share one GIL. This
+module is the program of all those children, and the parent's handle for them. A child opens one
+object, its *subject*: a member, a client, a storage engine. Then it runs *jobs*: functions that
+take the subject as their first argument. Functions, arguments and results travel as in
+``multiprocessing``, so a job must be defined at the top level of a module or class.
 
 Rules:
     - A child exits when its connection to the parent closes, so it never outlives the parent.
@@ -171,7 +172,8 @@ def _main() -> None:
     pipe = Connection(int(sys.argv[1]))
     # A grandchild that held the pipe open would hide this process's exit from the parent.
     os.set_inheritable(pipe.fileno(), False)
-    context = pipe.recv()()
+    open_subject = pipe.recv()
+    context = open_subject()
     if isinstance(context, contextlib.AbstractAsyncContextManager):
         asyncio.run(_serve_async(pipe, context))
     else:

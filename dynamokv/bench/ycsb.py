@@ -42,6 +42,8 @@ P99_TARGETS_MS: Final = {
     "insert": 50,
     "read-modify-write": 50,
 }
+"""The latency that 99 % of each operation's calls should stay within."""
+
 RECORD_BYTES: Final = 1000
 CHECKSUM_BYTES: Final = 4
 
@@ -144,9 +146,9 @@ class YcsbLoad(Load):
             "scan": self._scan,
             "read-modify-write": self._modify,
         }
-        # ``Load`` makes the calls in the order of ``mix``, each with a key from the second
-        # argument. It counts the results in ``_outcomes``.
-        super().__init__(calls, self._recent_key if workload == "D" else self._popular_key, mix)
+        choose_key = self._recent_key if workload == "D" else self._popular_key
+        # ``Load`` makes the calls in the order of ``mix``, and counts results in ``_outcomes``.
+        super().__init__(calls, among=choose_key, mix=mix)
 
     def _popular_key(self) -> str:
         return _key(self._popular_number())
@@ -278,4 +280,5 @@ def _has_only_gaps(numbers: range, limit: int, keys: list[str]) -> bool:
     """Whether a scan's keys are distinct, in order, and within its range and its limit."""
     first = _post_key(numbers[0])
     last = _post_key(numbers[-1])
-    return keys == sorted({it for it in keys if first <= it.partition(INSERTED)[0] <= last})[:limit]
+    within = {key for key in keys if first <= key.partition(INSERTED)[0] <= last}
+    return keys == sorted(within)[:limit]
