@@ -305,7 +305,7 @@ class EngineConformance:
                 walked = dict(walk(store, b"9", END, reverse=bool(reader)))
                 always.append(walked.get(b"always"))
                 assert None not in always, "a row was missing while a batch replaced it"
-                for key, value in [*rows.items(), *((b"always", it) for it in always)]:
+                for key, value in [*rows.items(), *((b"always", seen) for seen in always)]:
                     assert int(value or 0) >= newest.get(key, 0), f"{key!r} has an older value"
                     newest[key] = int(value or 0)
                 assert _number(store, "rows") >= 0
@@ -316,7 +316,9 @@ class EngineConformance:
             readers = [pool.submit(read, reader) for reader in range(len(rounds))]
             try:
                 batches = 1
-                while (min(rounds) < 10 or batches < 60) and not any(it.done() for it in readers):
+                while min(rounds) < 10 or batches < 60:
+                    if any(reader.done() for reader in readers):  # one of them has failed
+                        break
                     batches += 1
                     keys = [b"always", *(b"%d" % (n * batches % 300) for n in range(40))]
                     batch: list[Row] = [(key, b"%d" % batches) for key in keys]
@@ -576,7 +578,8 @@ def _check_heads(store: StorageEngine, rows: dict[bytes, bytes | None]) -> None:
     for call, found in reads.items():
         assert [key for key, head in found if head is not None] == live, f"{call} has other keys"
         for key, head in found:
-            cut = (value := rows[key]) and value[: limits.ROW_HEAD_BYTES]
+            value = rows[key]
+            cut = None if value is None else value[: limits.ROW_HEAD_BYTES]
             assert head in (value, cut), f"{call} may cut only to {limits.ROW_HEAD_BYTES} bytes"
     assert {key: store.get(key) for key in rows} == rows, "get must return whole values after head"
 
@@ -610,8 +613,13 @@ def _check_one_of(
     rows: dict[bytes, bytes], allowed: Sequence[dict[bytes, bytes]], when: str
 ) -> None:
     if rows not in allowed:
-        found, *wanted = ({key: it[key][:8] for key in sorted(it)[:8]} for it in (rows, *allowed))
-        raise AssertionError(f"{when}, the store has {found}, and not one of {wanted}")
+        wanted = [_shortened(state) for state in allowed]
+        raise AssertionError(f"{when}, the store has {_shortened(rows)}, and not one of {wanted}")
+
+
+def _shortened(rows: dict[bytes, bytes]) -> dict[bytes, bytes]:
+    """The first bytes of the first rows, for a message."""
+    return {key: rows[key][:8] for key in sorted(rows)[:8]}
 
 
 def _number(store: StorageEngine, name: str) -> int | float:

@@ -8,8 +8,8 @@ chosen call, and then shows which data a restart may find.
     for loss, found in disk.survivors(10):
         ...  # open the store again, and check it
 
-``disk_image`` has the durable changes, ``disk_loss`` the data that survives,
-``disk_faults`` the calls that fail.
+``disk_image`` holds the files, and knows which of their changes are synced. ``disk_loss`` decides
+what survives a crash, and ``disk_faults`` describes the calls that fail.
 
 Rules:
 
@@ -85,7 +85,7 @@ class SimulatedDisk:
         # synced or not. ``step`` changes names atomically, and ``sync_dir`` makes that durable.
         self.image = Image() if image is None else image
         self.open_files: weakref.WeakSet[_File] = weakref.WeakSet()
-        self._turn = threading.RLock()
+        self._turn = threading.RLock()  # held during each call
 
     # The port.
 
@@ -247,9 +247,14 @@ class SimulatedDisk:
 
 
 class _TrackedCall:
-    """Context of every call: it counts the call, and raises its fault. The body does the call's
-    work. It is skipped if the whole call fails, and gets the fault if the call fails halfway.
-    ``what``: the fields of a ``Call`` without its number."""
+    """The context manager around every call of the disk. It counts the call, and raises its fault.
+
+    The ``with`` body does the call's work. It is skipped if the whole call fails. If the call fails
+    halfway, the body gets the fault, does that part of the work, and the error is raised after it.
+
+    Args:
+        what: the operation, the path, and perhaps size and offset, as for ``Call``.
+    """
 
     __slots__ = ("_call", "_disk", "_fault", "_what")
 
@@ -331,7 +336,7 @@ class SimulatedReadFile(_File):
     def read_at(self, offset: int, size_bytes: int) -> bytes:
         """Read ``size_bytes`` bytes at ``offset``, or fewer at the end of the file."""
         self._check()
-        if not self._disk.is_watched:  # two of three calls are these
+        if not self._disk.is_watched:  # a fast path: two of three calls are such reads
             self._disk.calls += 1
             return bytes(self.inode.visible[offset : offset + size_bytes])
         with _TrackedCall(self._disk, Operation.READ_AT, self.path, size_bytes, offset):

@@ -50,8 +50,8 @@ WRITES: Final = frozenset(
         Operation.LINK,
     }
 )
-"""Calls that change what a later process may find. A crash at any call between two of them is
-equivalent to a crash just before the second."""
+"""Calls that change what a later process may find. Other calls leave the disk as it is, so a
+test needs to try a crash only at these."""
 
 
 class Call(NamedTuple):

@@ -142,10 +142,11 @@ def scattered(inode: Inode, rng: random.Random, sector_bytes: int) -> bytes:
     size = sizes[-1] if rng.random() < 0.5 else rng.choice(sizes)
     content = bytearray(inode.durable[:size])
     content.extend(bytes(size - len(content)))
-    # Sectors are atomic: each has a first part of the changes. Half of them have all changes.
+    # Sectors are atomic: each has the first few of the changes. Half of the sectors have them all.
     total = len(inode.changes)
     starts = range(0, size, sector_bytes)
-    numbers = rng.choices(range(total + 1), [1] * total + [total or 1], k=len(starts))
+    weights = [1] * total + [total or 1]
+    numbers = rng.choices(range(total + 1), weights, k=len(starts))
     for start, number in zip(starts, numbers, strict=True):
         _replay(content, start, min(start + sector_bytes, size), inode.changes[:number])
     return bytes(content)
@@ -166,8 +167,9 @@ def _replay(content: bytearray, start: int, end: int, changes: list[FileWrite | 
 
 def _first_steps(journal: list[Step], share: float) -> list[Step]:
     """The changes of names that survive if each directory has written this share of its own."""
-    left = Counter(id(at) for step in journal for at in _directories(step))
-    left = Counter({at: int(share * number) for at, number in left.items()})
+    totals = Counter(id(at) for step in journal for at in _directories(step))
+    # For each directory, by its ``id``: how many more of its steps survive.
+    left = Counter({at: int(share * number) for at, number in totals.items()})
     kept: list[Step] = []
     for step in journal:
         directories = {id(at) for at in _directories(step)}

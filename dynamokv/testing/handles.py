@@ -103,7 +103,8 @@ class _SimulatedMember(Participant, MemberRole):
 
     def status(self) -> Status:
         """Return this member's state and its view of the ring, as ``Node.status`` does."""
-        return self._status()[0]
+        found, _ = self._status()
+        return found
 
     def _status(self) -> tuple[Status, list[int]]:
         """The status, and the consistency levels that the member can reach now. It always reports

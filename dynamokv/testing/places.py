@@ -1,4 +1,8 @@
-"""The zones, regions and round trips of a simulated ring: the checks of these arguments."""
+"""Checks of the arguments ``zones``, ``regions`` and ``round_trip`` of a simulated ring.
+
+A ``Place`` is the region and the zone of a process. Its ``site``, the region or else the zone,
+decides its distance to other processes.
+"""
 
 from __future__ import annotations
 

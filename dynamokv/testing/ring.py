@@ -33,8 +33,10 @@ from dynamokv.runtime.process.readiness import LINKS_GRACE_SECONDS
 from dynamokv.runtime.startup.client import core_settings
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.testing import places, time_skips
-from dynamokv.testing.handles import Participant, SimulatedClient, SimulatedNode
-from dynamokv.testing.session import LockedCluster, SimulatedSession
+from dynamokv.testing.handles import SimulatedClient, SimulatedNode
+from dynamokv.testing.locked_cluster import LockedCluster
+from dynamokv.testing.participants import Participants, Which
+from dynamokv.testing.session import SimulatedSession
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.network import Place
@@ -95,8 +97,8 @@ class Ring(Closing):
         # ring is closed. ``note`` adds a line to the ``story``. Links that break within
         # ``silently`` send no notice, so peers learn of that only from missing heartbeats.
         self._run = run = LockedCluster(cluster)
-        self._sides: list[list[str]] = []
-        self._home = place_of(configs["n1"])
+        self._sides: list[list[str]] = []  # the names in each group of the present partition
+        self._home = place_of(configs["n1"])  # where a process runs that names no place
         places.set_round_trips(cluster.network, round_trip, map(place_of, configs.values()))
         machines = {name: machine_of(cluster, name, config) for name, config in configs.items()}
         founders = [name for name in configs if configs[name].region == configs["n1"].region]
@@ -230,10 +232,11 @@ class Ring(Closing):
         with self._run.busy():
             network = self.cluster.network
             self._sides = sides
+            addresses = [[self._participants.find(name).address for name in side] for side in sides]
             with self._run.silently():
                 network.cuts.clear()
                 network.isolated.clear()
-                network.partition(*([self._participants.find(n).address for n in s] for s in sides))
+                network.partition(*addresses)
             self._run.note("ring", f"partition {_shown(sides)}")
 
     def cut_off(self, place: str, *, one_way: bool = False) -> None:
@@ -370,8 +373,9 @@ class Ring(Closing):
         """
         with self._run.busy():
             seconds = _checked_seconds(in_seconds(seconds))
-            is_whole = all(node.session.state == "up" and node.session.linked for node in self)
-            exact_seconds = 0.0 if is_whole else self._config.remove_after or 0.0
+            # While a member is away, no time is skipped until ``remove_after`` has passed.
+            all_present = all(node.session.state == "up" and node.session.linked for node in self)
+            exact_seconds = 0.0 if all_present else self._config.remove_after or 0.0
             time_skips.advance(self._run, self._participants.sessions, seconds, exact_seconds)
 
     # --- what it looks like -----------------------------------------------------------------------
@@ -402,7 +406,8 @@ class Ring(Closing):
                 f"kind must be 'ordinary', 'ordered' or 'counter', not {repr_of(kind)}"
             )
         by_id = {node.session.process.state.node_id: node for node in self._participants.started}
-        newest = max((it.session.process.state.ring for it in self.nodes), key=attrgetter("epoch"))
+        views = [node.session.process.state.ring for node in self.nodes]
+        newest = max(views, key=attrgetter("epoch"))
         row, _ = newest.locate(name)
         return [by_id[owner] for owner in newest.owners[partition_of(row)]]
 
@@ -487,130 +492,6 @@ def _shown(sides: list[list[str]]) -> str:
     return " | ".join(", ".join(side) for side in sides)
 
 
-Which: TypeAlias = SimulatedNode | SimulatedClient | str | int
-"""A member or a client, or its name. For a member also its number, from 0."""
-
-
-class Participants:
-    """The members and clients of a ring. All methods raise ``UsageError`` for unknown ones.
-
-    A former member, which has left or was removed, is still found by its name or as an object.
-
-    Attributes:
-        started: the members and former members, in the order of their first start.
-        clients: in the order of their creation.
-    """
-
-    def __init__(self, nodes: Iterable[SimulatedNode]) -> None:
-        self.started = list(nodes)
-        self.clients: list[SimulatedClient] = []
-
-    @property
-    def nodes(self) -> tuple[SimulatedNode, ...]:
-        """The members, including those that are down or still joining."""
-        states = [node.session.process.state for node in self.started]
-        topologies = [state.ring.topology for state in states if state.ring.topology is not None]
-        if not topologies:
-            return tuple(self.started)
-        newest = max(topologies, key=lambda topology: topology.epoch)
-        ids = {member.node_id for member in newest.members}
-        return tuple(
-            node
-            for node, state in zip(self.started, states, strict=True)
-            if state.ring.topology is None or state.node_id in ids
-        )
-
-    @property
-    def members_and_clients(self) -> list[SimulatedNode | SimulatedClient]:
-        """The members, then the clients."""
-        return [*self.nodes, *self.clients]
-
-    @property
-    def everyone(self) -> list[SimulatedNode | SimulatedClient]:
-        """The members and former members, then the clients."""
-        return [*self.started, *self.clients]
-
-    @property
-    def sessions(self) -> list[SimulatedSession]:
-        """The sessions of all members, former members and clients."""
-        return [participant.session for participant in self.everyone]
-
-    def node(self, which: int | str) -> SimulatedNode:
-        """A member by its number or its name."""
-        nodes = self.nodes
-        if isinstance(which, str):
-            for node in self.started:
-                if node.name == which:
-                    return node
-        elif isinstance(which, int) and -len(nodes) <= which < len(nodes):
-            return nodes[which]
-        raise UsageError(f"there is no member {repr_of(which)} in this ring: {self}")
-
-    def find(self, which: Which) -> SimulatedNode | SimulatedClient:
-        """A member or a client."""
-        for participant in self.everyone:
-            if participant is which or participant.name == which:
-                return participant
-        if isinstance(which, Participant):
-            raise UsageError(f"{repr_of(which)} belongs to another ring")
-        return self.node(which)
-
-    def member(self, which: Which) -> SimulatedSession:
-        """The session of a member."""
-        participant = self.find(which)
-        if isinstance(participant, SimulatedClient):
-            raise UsageError(
-                f"{participant.name} is a client, but this call needs a member: {self}"
-            )
-        return participant.session
-
-    def sides(self, groups: tuple[Iterable[Which], ...]) -> list[list[str]]:
-        """The groups of a partition, by names. A single group is separated from all other
-        members."""
-        sides = [self._names(group) for group in groups]
-        if len(sides) == 1:
-            sides.append([node.name for node in self.nodes if node.name not in sides[0]])
-        if not sides or not all(sides):
-            raise UsageError(
-                "partition() needs at least two non-empty sides, such as ['n1'], ['n2', 'n3'], "
-                f"not {sides}"
-            )
-        listed = [name for side in sides for name in side]
-        twice = sorted({name for name in listed if listed.count(name) > 1})
-        if twice:
-            raise UsageError(
-                f"{', '.join(twice)} is listed more than once in the groups of partition(): {sides}"
-            )
-        return sides
-
-    def all_linked(self) -> bool:
-        """Whether every member, and every client that is not closed, is ready and reaches all of
-        its peers."""
-        clients = [one.session for one in self.clients if one.session.state != "down"]
-        return all(one.linked for one in (*(node.session for node in self.nodes), *clients))
-
-    def phase_of(self, participant: SimulatedNode | SimulatedClient) -> dict[str, Any]:
-        """The state of a member or client, as plain data."""
-        session = participant.session
-        state = session.process.state
-        up = state.peers.up - {state.node_id} if session.state == "up" else ()
-        reached = [node.name for node in self.nodes if node.session.process.state.node_id in up]
-        return {"state": session.state, "address": participant.address, "reaches": reached}
-
-    def _names(self, group: Iterable[Which]) -> list[str]:
-        if isinstance(group, (str, bytes, Participant)) or not isinstance(group, Iterable):
-            raise UsageError(
-                "each group of partition() must be a list: "
-                f"ring.partition([{repr_of(group)}], [...])"
-            )
-        return [self.find(which).name for which in group]
-
-    def __str__(self) -> str:
-        return "its members and clients are " + ", ".join(
-            participant.name for participant in self.members_and_clients
-        )
-
-
 LATENCY_NS: Final = (100_000, 5_000_000, 4)
 """Latency of a message, as in a local network: 0.1 ms to 5 ms, and mostly below one. So each seed
 has its own order of events. The three numbers are the arguments of ``Delay.set``."""
@@ -619,8 +500,8 @@ COMMIT_NS: Final = (100_000, 10_000_000, 4)
 """Latency of an fsync, with the same distribution."""
 
 PARTITIONS: Final = 32
-"""The default. Anti-entropy compares every partition each minute, which is most of the work of an
-idle ring. A test has few keys, and may simulate hours."""
+"""Fewer partitions than a real ring has by default. Anti-entropy compares every partition each
+minute, which is most of the work of an idle ring. A test has few keys, and may simulate hours."""
 
 _OURS: Final = frozenset(
     {"address", "advertise", "seeds", "data_dir", "engine", "expect_members", "insecure"}
@@ -641,7 +522,8 @@ def _checked_count(members: object) -> int:
 
 
 def _checked_seed(seed: object) -> int:
-    if isinstance(seed, bool) or not isinstance(seed, int) or abs(seed) >= 10**4300:  # as ``str``
+    # The seed is used as text, and Python's ``str`` refuses an integer of more digits.
+    if isinstance(seed, bool) or not isinstance(seed, int) or abs(seed) >= 10**4300:
         raise UsageError(f"seed must be an integer of up to 4,300 digits, not {repr_of(seed)}")
     return seed
 

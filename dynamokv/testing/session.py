@@ -1,15 +1,19 @@
-"""Sessions of simulated processes: calls, leases and management calls that wait in virtual time.
+"""Sessions of simulated processes: calls, locks and management calls that wait in virtual time.
 
-The API classes use these sessions in place of real ones. So the calls, their checks and their
-errors are those of production, and only the waiting differs.
+A *session* is what a handle of the API, such as a ``Node``, uses to send requests and to wait for
+their replies. A real one waits for an event loop. In a simulation nothing runs by itself, so the
+waiting caller runs the simulation's events, until its reply is there. The calls, their checks and
+their errors are those of production, and only the waiting differs.
 
 Rules:
     - Time passes only while a caller waits, and only one thread at a time lets it pass. Other
       threads are served in no deterministic order, so a repeatable test uses one thread.
     - A call ends with its timeout. The core answers every request by then, unless its process is
       paused.
-    - The timers of a lease belong to its process. They wait while it is paused, and end with it.
-    - ``on_lost`` runs between two events of the simulation, so it may make calls of its own.
+    - The timers that renew a lock's lease belong to its process. They wait while it is paused, and
+      end with it.
+    - A lock's callback ``on_lost`` runs between two events of the simulation, so it may make calls
+      of its own.
     - A caller that waits for a lock lets other threads and tasks run, which may release the lock.
 """
 
@@ -19,10 +23,8 @@ import asyncio
 import math
 import threading
 import time
-from collections import deque
-from collections.abc import Callable, Coroutine, Generator, Iterator, Sequence
-from contextlib import closing, contextmanager
-from threading import RLock
+from collections.abc import Callable, Coroutine, Generator, Sequence
+from contextlib import closing
 from typing import Any, Final, TypeVar
 
 from dynamokv.api.plumbing.drivers import Future
@@ -49,91 +51,19 @@ from dynamokv.runtime.process.rate_limits import changed, limit_core
 from dynamokv.runtime.process.readiness import LINKS_GRACE_SECONDS, all_linked
 from dynamokv.runtime.reports import status
 from dynamokv.runtime.threads.thread import ThreadFuture
-from dynamokv.testing.simulation.cluster import Cluster
-from dynamokv.testing.simulation.network import NOTICE_NS
+from dynamokv.testing.locked_cluster import LockedCluster
 from dynamokv.testing.simulation.process import Process, SimulatedTimer
 from dynamokv.testing.simulation.schedule import SECOND, nanoseconds
 from dynamokv.wire import messages as m
 from dynamokv.wire.schema import is_write
-
-REMEMBERED: Final = 40
-"""Last events that the report of a failed test shows."""
-
-SILENCE_NOTICED_NS: Final = 1 * SECOND
-"""Time in which members notice a silent peer, as in production. (The end of a process is noticed at
-once, because its connections break.)"""
-
-
-class LockedCluster:
-    """A cluster with the lock on its virtual time.
-
-    Attributes:
-        log: the last events, a line each.
-    """
-
-    def __init__(self, cluster: Cluster) -> None:
-        self.cluster = cluster
-        self.lock = RLock()
-        self.closed = False
-        self.log: deque[str] = deque(maxlen=REMEMBERED)
-
-    @contextmanager
-    def busy(self) -> Iterator[None]:
-        """Within it, no other thread lets time pass. Raises ``ClosedError`` if the ring is
-        closed."""
-        with self.lock:
-            self.check_open()
-            yield
-
-    def check_open(self) -> None:
-        """Raises ``ClosedError`` if the ring is closed."""
-        if self.closed:
-            raise ClosedError("this simulated ring was closed: create a new Ring")
-
-    @property
-    def seconds(self) -> float:
-        """Virtual time since the beginning."""
-        return self.cluster.now_ns / SECOND
-
-    def note(self, who: str, what: str) -> None:
-        self.log.append(f"{self.seconds:10.4f}  {who:<4}  {what}")
-
-    def until(self, done: Callable[[], bool], seconds: float) -> bool:
-        """Let time pass until ``done``. Returns False if that takes longer than ``seconds``."""
-        schedule = self.cluster.schedule
-        end_ns = schedule.now_ns + round(seconds * SECOND)
-        while not done():
-            if schedule.now_ns >= end_ns:
-                return False
-            self.step(end_ns)
-        return True
-
-    def step(self, end_ns: int) -> None:
-        """Run the next event, or move the time to ``end_ns`` if none is due before."""
-        schedule = self.cluster.schedule
-        due_ns = schedule.next_due()
-        if due_ns is None or due_ns > end_ns:
-            schedule.run_until(end_ns)
-        else:
-            schedule.once()
-
-    @contextmanager
-    def silently(self) -> Iterator[None]:
-        """Links that break within it send no notice, so that peers notice by missing heartbeats."""
-        network = self.cluster.network
-        network.notice_ns = SILENCE_NOTICED_NS
-        try:
-            yield
-        finally:
-            network.notice_ns = NOTICE_NS
-
 
 WAIT_SECONDS_MAX: Final = 3600.0
 """Virtual time after which a wait without a timeout fails, so that a test with a deadlock ends."""
 
 
 class SimulatedScheduler(Scheduler):
-    """The scheduler of one process, until that process ends."""
+    """Runs the API's background work for one process, such as the renewal of its locks, until that
+    process ends."""
 
     def __init__(self, run: LockedCluster, process: Process) -> None:
         super().__init__(process.machine.random)
@@ -176,7 +106,7 @@ class SimulatedScheduler(Scheduler):
         end_ns = self._end_ns(seconds)
         while self._step(future, end_ns, seconds):
             if threading.active_count() > 1:
-                time.sleep(0)
+                time.sleep(0)  # another thread may be about to release the awaited lock
         return future.wait()
 
     async def wait_async(self, future: asyncio.Future[Any], seconds: float | None) -> Any:
@@ -431,8 +361,8 @@ class RequestsInFlight:
         name = self._session.name
         for message, reply in zip(self._messages, found, strict=True):
             run.note(name, f"{_shown(message)}: {_outcome(reply)}")
-        for first in self._messages[:1]:  # together they are one call
-            self._process.latencies.add(first, run.seconds - self._began)
+        if self._messages:  # together they count as one call, of the first one's kind
+            self._process.latencies.add(self._messages[0], run.seconds - self._began)
         if missing:
             raise self._error()
         return found
@@ -463,7 +393,8 @@ def _shown(message: Any) -> str:
 
 
 def _key(name: bytes) -> str:
-    length = name[0] % 128  # Atomic keys have the highest bit.
+    """``bucket/key``, from a name as it is sent: the bucket's length, the bucket, and the key."""
+    length = name[0] % 128  # The highest bit only marks an atomic key.
     bucket = name[1 : 1 + length]
     key = name[1 + length :]
     text = (bucket + b"/" + key if bucket else key).decode(errors="replace")
@@ -482,7 +413,9 @@ test cannot heal the ring, so the call could wait forever."""
 
 
 class SimulatedCaller:
-    """The ``management.Caller`` of a simulated process."""
+    """Makes the management calls of a simulated process, such as ``leave``. The production code
+    (``management.change``) decides what to send, and this class sends it and waits in virtual time.
+    Implements ``management.Caller``."""
 
     def __init__(self, session: SimulatedSession) -> None:
         self._run = session.run
@@ -516,14 +449,19 @@ class SimulatedCaller:
     ) -> Generator[None, None, dict[str, Any]]:
         """Run a management call. Yields after each event, so that other tasks can run."""
         topology = self.state.ring.topology
-        shown = [getattr(topology and named(topology, name), "address", name) for name in names]
+        members = [None if topology is None else named(topology, name) for name in names]
+        shown = [
+            name if member is None else member.address
+            for name, member in zip(names, members, strict=True)
+        ]
         text = f"{action.name.lower()} {', '.join(shown)}".rstrip()
         seconds = CHANGE_SECONDS if timeout is None else timeout
         try:
             with closing(management.change(self, action, names, seconds, **options)) as steps:
                 wait = next(steps)
                 while True:
-                    wait = steps.send((yield from self._wait(wait)))
+                    reply = yield from self._wait(wait)
+                    wait = steps.send(reply)
         except StopIteration as done:
             self._run.note(self._process.name, f"{text}: done")
             result: dict[str, Any] = done.value

@@ -13,8 +13,9 @@ Rules:
       Other locks expire.
     - Each skip multiplies the time that has passed by ``GROWTH`` at most. So a lock is renewed, or
       fails to be, before a skip could outlast it.
-    - Under ``remove_after``, the absence of a member is simulated in full. A member that has
-      stalled cannot tell who was away, and would begin to count again after each skip.
+    - If the setting ``remove_after`` is on, and a member is away, that whole time is simulated
+      (``exact_seconds``). A member that has stalled cannot tell who was away, and would begin to
+      count again after each skip.
 """
 
 from __future__ import annotations
@@ -23,10 +24,12 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynamokv.api.locks.lease import Lease
-from dynamokv.testing.session import LockedCluster, SimulatedSession
+from dynamokv.testing.locked_cluster import LockedCluster
+from dynamokv.testing.session import SimulatedSession
 
 SIMULATED_SECONDS_MAX: Final = 900.0
-"""It covers the ring's own timeouts, and takes about a second for each member."""
+"""The longest wait that is simulated in full. It covers the ring's own timeouts, and takes about a
+second for each member."""
 
 EDGE_SECONDS: Final = 20.0
 """Simulated before the first skip and after the last, so that members notice faults and recover."""
@@ -39,7 +42,9 @@ PREPARE_SECONDS: Final = 3.0
 ring may have no such moment."""
 
 GROWTH: Final = 4
-"""A holder renews after a twentieth of its ``ttl``, and so at the latest after a fifth here."""
+"""A skip multiplies the time that has passed by this at most. A holder renews its lock after a
+twentieth of the ``ttl``. Skips can delay that renewal to four twentieths, which is still in
+time."""
 
 
 def advance(
@@ -56,7 +61,7 @@ def advance(
     cluster.run(exact_seconds + EDGE_SECONDS)
     while run.seconds + PREPARE_SECONDS < end - EDGE_SECONDS:
         passed = run.seconds - began
-        leases = [it for session in sessions for it in _leases(session)]
+        leases = [lease for session in sessions for lease in _leases(session)]
         # No clock of a ``Ring`` drifts, so the monotonic ones all show ``run.seconds``.
         renewed = [lease for lease in leases if lease.renewed_at >= began]
         _skip_to(run, min(end - EDGE_SECONDS, began + GROWTH * passed), renewed)
@@ -66,7 +71,8 @@ def advance(
 
 def _skip_to(run: LockedCluster, time: float, renewed: list[Lease]) -> None:
     def is_prepared() -> bool:
-        return all(it.renewed_at >= time for it in renewed) and run.cluster.network.is_quiet()
+        are_renewed = all(lease.renewed_at >= time for lease in renewed)
+        return are_renewed and run.cluster.network.is_quiet()
 
     for lease in renewed:
         lease.renew_as_of(time)
@@ -75,7 +81,8 @@ def _skip_to(run: LockedCluster, time: float, renewed: list[Lease]) -> None:
 
 
 def _leases(session: SimulatedSession) -> list[Lease]:
-    """The locks of a running process. Each has registered a method, to hear of a lost ring."""
+    """The leases of the locks that a running process holds. The scheduler has no list of them. But
+    each lease has put one of its bound methods into ``on_ring_lost``, and is found through that."""
     actions = session.scheduler().on_ring_lost if session.state == "up" else ()
     owners = [getattr(action, "__self__", None) for action in actions]
-    return [it for it in owners if isinstance(it, Lease)]
+    return [owner for owner in owners if isinstance(owner, Lease)]

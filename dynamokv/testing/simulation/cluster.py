@@ -51,9 +51,10 @@ HEARTBEAT_NS: Final = 1 * SECOND
 """Time in which its peers notice a frozen process."""
 
 PARTITIONS: Final = 8
-"""The default: enough for partitions with different owners."""
+"""The default number of partitions: enough for partitions with different owners."""
 
 CLIENT_HEDGE_SECONDS: Final = 5.0
+"""The default of a simulated client's ``hedge_after``: its wait before it asks a second member."""
 
 RING_SECONDS: Final = 30.0
 """A ring that is not complete after this long never will be."""
@@ -71,7 +72,8 @@ class Cluster:
     Attributes:
         running: the running processes, by name.
         local: the network of local sockets, between workers and their members.
-        watchers: called with each step of a core, before its effects are carried out.
+        watchers: called with each step of a *core*, the protocol's state machine in a process. They
+            get its event and the effects that it returned, before these are carried out.
         machines: all machines by name, also those without a process.
         random: a random source for the users of the cluster, which does not use it itself.
     """
@@ -132,7 +134,8 @@ class Cluster:
         # ``known`` is what the store remembers of the member, such as its identity and its
         # topology.
         engine, known = machine.open()
-        # Workers may still read the previous member's read table, so that is closed, and replaced.
+        # The read table holds the values that a member's workers may read locally. They may still
+        # use that of the previous process, so it is closed, and replaced.
         machine.table.close()
         machine.table = DictTable(machine.clock)
         process = Process(self, machine, next(self._numbers), engine)
@@ -179,7 +182,7 @@ class Cluster:
         given = {"address": machine.address, "hedge_after": CLIENT_HEDGE_SECONDS, **settings}
         machine.table = DictTable(machine.clock)
         table = machine.table if settings.get("read_loans") else None
-        process = Process(self, machine, next(self._numbers), None)
+        process = Process(self, machine, next(self._numbers), durable=None)
         core = client_core(
             Settings(**given, seeds=seeds), clock=machine.clock, rng=machine.random, table=table
         )
@@ -210,6 +213,7 @@ class Cluster:
         pauses = process.pause()
 
         def notice() -> None:
+            # Only if this same pause has lasted until now.
             if process.paused and process.alive and process.pauses == pauses:
                 self._silence(process, silent=True)
 

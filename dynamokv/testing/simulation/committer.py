@@ -31,7 +31,7 @@ class SimulatedCommitter(CommitQueue):
         later: runs an action after this many nanoseconds, unless the process has ended by then.
 
     Attributes:
-        held: no write is started before ``let_go``.
+        held: a test sets this to hold all writes back, until it calls ``let_go``.
     """
 
     # Acknowledgements go out before the queue's listener, the Merkle trees, learns of a batch. In
@@ -89,11 +89,14 @@ class SimulatedCommitter(CommitQueue):
         self._later(nanoseconds(seconds), work)
 
     def abandon(self) -> Callable[[], str]:
-        """The process has crashed. Returns the job in progress, which may or may not reach the
-        disk."""
+        """The process has crashed. Returns the work of the job in progress, which may or may not
+        reach the disk."""
         job = self._job
         self._job = None
-        return job[0] if job is not None else lambda: ""  # the work, without its callback
+        if job is None:
+            return lambda: ""  # nothing to write, and so no error text
+        work, _on_result = job
+        return work
 
     def _start(self, job: Job) -> None:
         """Run a job of the queue after one latency."""

@@ -1,5 +1,8 @@
-"""A simulated machine: what survives its processes, which is its name, address, disk, clocks and
-store options.
+"""A simulated machine: everything that survives the end of a process.
+
+A restarted member has to find what its crashed predecessor left: the same address, the same wrong
+clock, and a disk that has lost its unsynced writes. The machine keeps these, and opens the store
+for each new process. Tests inject faults by setting its attributes.
 """
 
 from __future__ import annotations
@@ -49,20 +52,22 @@ class Machine:
         address: the address of its next process.
         disk: a ``SimulatedDisk`` or a ``MemoryDisk``. Set its attributes to make it fail. After a
             process that did not stop cleanly, it is a new object.
-        commit_latency: duration of a job of the committer.
-        cold_disk: if set, the reads of its next member may be cold.
-        write_hang, read_hang: hold back the jobs of the committer, and cold reads.
+        commit_latency: the time that the write of one batch takes.
+        cold_disk: if set, the reads of its next member may miss the page cache.
+        write_hang, read_hang: make the disk hang, for writes and for reads that miss that cache.
         loop_lag: by how much the rounds of its event loop are late; None if they are punctual.
         settings: the last settings of its processes (``process_state.Settings``).
         bytes_max: the bound on the store of its next member.
         new_engine: opens a store on files. With ``bytes_max``, it has to give it that bound.
-        other_bytes: if set, that bound is a volume's, of which other programs take this much.
+        other_bytes: if set, the store shares a volume of twice ``bytes_max`` with other programs,
+            which take this much of it.
         describe: returns the status document that its process sends to clients; by default its
             name.
         fsync_interval_seconds: time between two fsyncs at ``Durability.INTERVAL``.
         loss: what its disk loses when the process ends at a disk call (``SimulatedDisk.crash_at``).
         random: source of identities and salts.
-        table: the read table of its last member, which workers go on reading after its end.
+        table: the values that its last member has shared with its workers for local reads. They go
+            on reading this table after that member's end.
     """
 
     cold_disk: ColdDisk | None = None
@@ -92,6 +97,7 @@ class Machine:
         self.read_hang = Hang()
         self.settings: dict[str, Any] = {}
         self.loss: Loss = Kill()
+        # Chooses the disk call at which a crash interrupts a write.
         self._when = Random(f"{seed} interrupted {name}")
         self.describe: Callable[[], bytes] | None = None
         self.fsync_interval_seconds = FSYNC_INTERVAL_SECONDS

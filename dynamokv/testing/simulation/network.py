@@ -3,8 +3,9 @@ demand.
 
 Rules:
 
-- A process keeps a link to each address that it connects to, which reconnects forever. A frame
-  leaves on the link of that name, or else on the connection that the peer's own frames use. Without
+- A process keeps a *link* to each address that it connects to, which reconnects forever. The other
+  end knows that connection by a *route*, as a ROUTER socket of ZeroMQ does. A frame for a peer
+  leaves on the own link to it, or else on the route by which the peer's frames arrive. Without
   either, ``send`` returns False.
 - Frames in one direction of a connection arrive in order, or not at all. Only faults make a frame
   late or repeat it, out of order. Such frames stand for those in the queue of a broken connection.
@@ -31,6 +32,11 @@ LATENCY_NS: Final = MILLISECOND // 2
 CONNECT_NS: Final = 1 * MILLISECOND
 NOTICE_NS: Final = 1 * MILLISECOND
 LATE_NS: Final = 10 * SECOND
+"""The defaults of a ``Network``'s ``latency``, ``connect_ns``, ``notice_ns`` and ``lateness``."""
+
+FROM_OWNER: Final = 0
+TO_OWNER: Final = 1
+"""The two directions of a link. They are indexes into its ``under_way`` and ``arrives_ns``."""
 
 CONNECT_ROUND_TRIPS: Final = 3
 """The handshake of TCP, and the greeting and the handshake of ZeroMQ."""
@@ -68,8 +74,8 @@ class SimulatedLink:
         to: the other end, while connected.
         route: the name of this connection at the other end.
         made_ns: when it was connected.
-        under_way: number of frames in flight, for each *way*: 0 from the owner, and 1 to it.
-        arrives_ns: for each way, when its last frame arrives. The next one comes later.
+        under_way: number of frames in flight, for each direction.
+        arrives_ns: for each direction, when its last frame arrives. The next one comes later.
     """
 
     __slots__ = ("address", "arrives_ns", "made_ns", "name", "owner", "route", "to", "under_way")
@@ -117,10 +123,10 @@ class Endpoint:
             return False
         link = self.links.get(peer)
         if link is not None and link.to is not None:
-            return self.network.carry(link, way=0, source=self, target=link.to, frame=frame)
+            return self.network.carry(link, FROM_OWNER, source=self, target=link.to, frame=frame)
         link = self.routes.get(self._remembered.get(peer, peer))
         return link is not None and self.network.carry(
-            link, way=1, source=self, target=link.owner, frame=frame
+            link, TO_OWNER, source=self, target=link.owner, frame=frame
         )
 
     def remember(self, peer: bytes, route: bytes) -> None:
@@ -182,8 +188,8 @@ class Network:
         self.isolated: dict[str, bool] = {}
         self.bytes_between: Counter[tuple[str, str]] = Counter()
         self.on_send: Callable[[Endpoint, bytes], None] = lambda _endpoint, _frame: None
-        self._at: dict[str, Endpoint] = {}
-        self._made = 0
+        self._at: dict[str, Endpoint] = {}  # the running processes, by address
+        self._made = 0  # counts the connections, to give each a new route
 
     # --- processes --------------------------------------------------------------------------------
 
@@ -311,7 +317,7 @@ class Network:
     def carry(
         self, link: SimulatedLink, way: int, source: Endpoint, target: Endpoint, frame: bytes
     ) -> bool:
-        """Send a frame over a working connection. ``way``: 0 from its owner, 1 to it."""
+        """Send a frame over a working connection. ``way``: ``FROM_OWNER`` or ``TO_OWNER``."""
         full = link.under_way[way] >= SEND_QUEUE_FRAMES
         if full or (self.refuse.share and self.refuse.strikes()):
             self.refused += 1
@@ -330,7 +336,8 @@ class Network:
 
     def is_quiet(self) -> bool:
         """Whether no frame is in flight."""
-        return not any(any(it.under_way) for end in self._at.values() for it in end.links.values())
+        links = (link for endpoint in self._at.values() for link in endpoint.links.values())
+        return not any(any(link.under_way) for link in links)
 
     def _carry(
         self, link: SimulatedLink, way: int, source: Endpoint, target: Endpoint, frame: bytes
@@ -356,11 +363,11 @@ class Network:
             link.under_way[way] -= 1
             # Each connection has a new route, so an equal one shows that the link has not broken
             # since. A late frame arrives even if it has.
-            stands = late or link.route == route
-            if not stands or pair in self.cuts or self._at.get(target.address) is not target:
+            survives = late or link.route == route
+            if not survives or pair in self.cuts or self._at.get(target.address) is not target:
                 self.lost += 1
                 return
-            target.listener.on_frame(link.name if way else route, frame)
+            target.listener.on_frame(link.name if way == TO_OWNER else route, frame)
 
         self.schedule.after(due_ns - now_ns, arrive)
 
@@ -396,6 +403,7 @@ class Network:
         return self.notice_ns
 
     def _flip(self, link: SimulatedLink) -> None:
+        """Connect a link or break it, if that is still needed after the delay."""
         reached = self._reached(link)
         if link.to is reached or link.owner.links.get(link.name) is not link:
             return

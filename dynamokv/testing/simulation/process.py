@@ -1,5 +1,9 @@
-"""A simulated process: one run of a member, a client or a worker. It has the real core and the
-production executor, over a simulated transport and a simulated disk.
+"""A simulated process: one run of a member, a client or a worker.
+
+A simulation can only find the bugs of the code that it runs. So a process has the real *core*, the
+protocol's state machine, and the real *executor*, which carries out the effects that the core
+returns. Only the transport, the disk and the event loop are simulated, the loop by this module. A
+*round* is one pass of that loop. A *ticket* is the number that matches a reply to its request.
 
 Rules:
 
@@ -90,18 +94,21 @@ class Lines(EndpointListener, Protocol):
 
 
 class Process:
-    """A process, from ``start`` to the cluster's ``stop``, ``kill`` or ``power_cut``.
+    """A process, from the cluster's ``start`` to its ``stop``, ``kill`` or ``power_cut``.
+
+    Args:
+        durable: the store of a member; None for a client or a worker.
 
     Attributes:
         number: identifies the process in this simulation.
         core: ``MemberNode``, ``ClientNode`` or ``WorkerNode``.
-        committer: None for a client or a worker.
+        committer: writes a member's batches to its store; None for a client or a worker.
         bounded: the bound on a member's store, if it has one.
         direct: if a simulation sets it, single requests are first tried as direct calls.
         local_endpoint: where a shared member serves its workers.
         host: the machine of a worker's member.
-        table: the read table of a member or a client. A worker has the one that its member had
-            when the worker last connected.
+        table: the *read table*, with the values that may be read locally under a lease. A worker
+            has the one that its member had when the worker last connected.
         alive: False once the process has ended.
         paused: whether it is suspended.
         pauses: counts its pauses, so that a timer can tell whether the same one still lasts.
@@ -115,7 +122,7 @@ class Process:
         reports: log lines for operators.
         core, state, endpoint, executor, calls: exist after ``live``.
         member_state: the same ``state``, of a member only.
-        watched: the core, whose steps are reported.
+        watched: a wrapper of the core, which reports each step to the simulation.
     """
 
     def __init__(
@@ -157,14 +164,14 @@ class Process:
         self.on_ring_lost: Callable[[], None] = lambda: None
         self.refused: list[str] = []
         self.reports: list[str] = []
-        self._tickets = 0
+        self._tickets = 0  # the last ticket of a request that bypassed the queue
         self._deadline = math.inf  # when the core next wants a tick, by the process's own clock
         self._timer_at = 0  # when the timer fires, in virtual time
         self._timer_for = math.inf  # the deadline for which that timer was set
         self.service_ns = 0
-        self._busy = False
+        self._busy = False  # during the ``service_ns`` of an action
         self.waiting: deque[Action] = deque()
-        self._next_round: list[Action] = []
+        self._next_round: list[Action] = []  # what has arrived while the event loop is late
 
     def live(self, core: Core, endpoint: Endpoint) -> None:
         """Start the core."""
@@ -261,7 +268,7 @@ class Process:
         self.world.schedule.after(delay_ns, lambda: self._do_soon(action))
 
     def after_disk(self, hang: Hang, delay_ns: int, action: Action) -> None:
-        """``later`` for the end of a job of the disk, which also waits while that hangs."""
+        """Like ``later``, for the end of a disk job. The action also waits while the disk hangs."""
         self.world.schedule.after(delay_ns, partial(hang.finish, partial(self._do_soon, action)))
 
     def shut_down(self) -> None:
@@ -346,9 +353,8 @@ class Process:
 
     def _on_full(self, bound: Bound | None) -> None:
         """Tell the core that the store has reached this bound, or with None that it has room."""
-        cast("ExtendedState", self.state).health.on_bound(
-            bound and memory_full(self.address, bound)
-        )
+        refusal = None if bound is None else memory_full(self.address, bound)
+        cast("ExtendedState", self.state).health.on_bound(refusal)
 
     def _release(self, released: list[After]) -> None:
         """A batch is written: carry out the effects that have waited for it."""
@@ -497,15 +503,15 @@ class SimulatedCalls(Calls):
         )
         self.last_ticket = TICKETS
         self._process = process
-        self._ends = False
-        self._hand_over = answer
+        self._is_end_due = False  # the end of the present round is scheduled
+        self._answer_call = answer
 
     def begin(self, request: Message) -> int:
         """Submit a call. Returns its ticket."""
         ticket = self.last_ticket + 1
 
         def submit() -> None:
-            waiter = _Waiter(partial(self._hand_over, ticket))
+            waiter = _Waiter(partial(self._answer_call, ticket))
             if type(request) is ManageRequest:
                 self.manage(request, waiter)
             elif type(request) is Poll:
@@ -517,12 +523,13 @@ class SimulatedCalls(Calls):
         return ticket
 
     def _end_soon(self) -> None:
-        if not self._ends:
-            self._ends = True
+        """End the round after all calls of this moment, so that they share batches."""
+        if not self._is_end_due:
+            self._is_end_due = True
             self._process.later(0, self._end)
 
     def _end(self) -> None:
-        self._ends = False
+        self._is_end_due = False
         self.end_round()
 
 

@@ -36,6 +36,7 @@ class Schedule:
         self.now_ns = 0
         self._tie = ties.random if ties is not None else _in_order
         self._sequence = 0
+        # For each event: its time, two numbers that order events of the same time, and its action.
         self._heap: list[tuple[int, float, int, Action]] = []
 
     def after(self, delay_ns: int, action: Action) -> None:
@@ -68,6 +69,7 @@ class Schedule:
         """Move the time on without running any event. Those that are due by then are late, and
         keep their order."""
         self.now_ns = now_ns = self.now_ns + duration_ns
+        # A late event gets a negative tie, the lower the earlier it was due. That keeps its order.
         self._heap[:] = [
             (max(due_ns, now_ns), tie if due_ns >= now_ns else due_ns - now_ns, sequence, action)
             for due_ns, tie, sequence, action in self._heap

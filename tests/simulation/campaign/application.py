@@ -20,7 +20,7 @@ from dynamokv.api.plumbing.calls import Call, Lookups, Scope
 from dynamokv.api.plumbing.sessions.scheduler import Task
 from dynamokv.api.scopes import keeping_indexes
 from dynamokv.errors import DynamoKVError
-from dynamokv.testing.session import LockedCluster
+from dynamokv.testing.locked_cluster import LockedCluster
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND, nanoseconds

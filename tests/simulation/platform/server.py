@@ -18,7 +18,8 @@ from dynamokv.runtime.process.member import DRAIN_POLL_SECONDS, DRAIN_POLLS
 from dynamokv.runtime.process.readiness import LINKS_GRACE_SECONDS, all_linked
 from dynamokv.runtime.shared import host, server
 from dynamokv.runtime.shutdown import hand_over, leaving
-from dynamokv.testing.session import LockedCluster, SimulatedScheduler
+from dynamokv.testing.locked_cluster import LockedCluster
+from dynamokv.testing.session import SimulatedScheduler
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds

@@ -16,8 +16,9 @@ from typing import Final
 from dynamokv import ClientConfig, NodeConfig, QuorumError
 from dynamokv.api.scopes import scope_of
 from dynamokv.testing.handles import SimulatedClient, SimulatedNode
+from dynamokv.testing.locked_cluster import LockedCluster
 from dynamokv.testing.ring import client_settings, member_settings
-from dynamokv.testing.session import LockedCluster, SimulatedSession
+from dynamokv.testing.session import SimulatedSession
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire.messages import Management
 

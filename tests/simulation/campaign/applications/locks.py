@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 from dynamokv.api.locks.lease import Candidacy, Lease, terms_of
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.runtime.threads.thread import ThreadFuture
-from dynamokv.testing.session import LockedCluster, SimulatedScheduler
+from dynamokv.testing.locked_cluster import LockedCluster
+from dynamokv.testing.session import SimulatedScheduler
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from tests.simulation.campaign.application import Application

@@ -21,7 +21,8 @@ from dynamokv.api.plumbing import calls
 from dynamokv.api.plumbing.sessions.scheduler import Task
 from dynamokv.errors import DynamoKVError
 from dynamokv.records.keys import is_data_row
-from dynamokv.testing.session import LockedCluster, SimulatedScheduler
+from dynamokv.testing.locked_cluster import LockedCluster
+from dynamokv.testing.session import SimulatedScheduler
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from tests.simulation.campaign.applications.locks import Visit
