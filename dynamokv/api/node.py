@@ -138,14 +138,15 @@ class RealMember(MemberRole):
 
         Its entry ``"read_leases"`` has these fields:
 
-        - ``local_share``, ``why_not``, ``why_no_loans``: as ``share`` and ``why_not`` of the entry
-          ``"local_reads"``.
-        - ``held_from``, ``without``: owners whose leases it holds; absent owners that it goes
-          without.
-        - ``settled_share``, ``unsettled_keys``: share of its store that answers first reads
-          locally; recently written keys that still need a quorum.
-        - ``granted_to``, ``borrowers``, ``lent_keys``, ``borrowed_keys``: who holds its leases, and
-          the size of its loans.
+        - ``local_share``, ``why_not``, ``why_no_loans``: the share of reads that need no request,
+          and what prevents more, as ``share`` and ``why_not`` of the entry ``"local_reads"``.
+        - ``held_from``: the owners from which this member holds a read lease.
+        - ``without``: the owners that are absent, and whose lease it therefore does not need.
+        - ``settled_share``: the share of its store in which even a key's first read is local.
+        - ``unsettled_keys``: recently written keys, whose reads still need a quorum.
+        - ``granted_to``, ``borrowers``: who holds a lease from this member, and who has borrowed
+          keys from it for local reads.
+        - ``lent_keys``, ``borrowed_keys``: how many keys it has lent and borrowed.
         - ``paused``, ``paused_borrowers``: holders and borrowers that it refuses, because they
           delayed writes.
         - ``mean_wait``: the mean delay of those answers that waited for a holder.

@@ -2,8 +2,8 @@
 
 Rules:
     - A name loads only its own module. So a client never imports a member's core and store.
-    - A name of a member, such as ``join``, loads all others too. A service may lose sight of its
-      code before it joins, as by ``chroot``.
+    - A name of a member, such as ``join``, loads all others too. A service may call ``chroot``
+      before it joins, and could not import anything afterwards.
 """
 
 from __future__ import annotations

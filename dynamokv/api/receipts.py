@@ -15,8 +15,9 @@ from dynamokv.util.interrupts import ignoring
 ERRORS_SHOWN: Final = 3
 """The failed keys that a batch's ``repr`` and error name. Thousands may fail for one reason."""
 
-# The token ``NOTHING_SEEN`` is sent in its place. The two differ so that ``delete`` can refuse this
-# one. It has to accept that token, which a put returns if a later put has replaced it unsent.
+# On the wire, this becomes the token ``NOTHING_SEEN``. The two are different values so that
+# ``delete`` can refuse this constant, and still accept that token. A put returns that token as its
+# context if a later put has replaced it before it was sent.
 REPLACE_NOTHING: Final = b"replace nothing"
 """The ``context`` of a put that keeps all values of its key, and adds its own as a sibling. It
 needs no read, and is valid for every ordinary key. Only a merging resolver, ``"keep_all"`` and
@@ -42,8 +43,8 @@ class Receipt:
     is True, they may include fallback members."""
 
     sloppy: bool = False
-    """Whether the request did without a strict quorum of owners. The next read may miss such a
-    write. Such a read may have missed writes that only unreachable members have."""
+    """Whether the request succeeded without a strict quorum of owners. If it was a write, the next
+    read may miss it. If it was a read, it may have missed writes that unreachable members have."""
 
     hinted: tuple[str, ...] = ()
     """Node ids of the unreachable owners for which a hint of this write is stored."""
@@ -144,6 +145,8 @@ def complete(result: BatchResult[V], partial: bool) -> BatchResult[V]:
         return result
     failures = [*result.errors.values()]
     first = failures[0]
+    # The error also derives from the most specific class that all failures share, so that
+    # ``except Unavailable`` catches a batch in which every failed key was unavailable.
     classes = {*map(type, failures)}
     shared = (it for it in type(first).__mro__ if all(issubclass(one, it) for one in classes))
     kind = next((it for it in shared if issubclass(it, DynamoKVError)), DynamoKVError)
@@ -154,7 +157,7 @@ def complete(result: BatchResult[V], partial: bool) -> BatchResult[V]:
         "key; partial=True returns it instead",
     )
     if kind is not DynamoKVError:
-        vars(error).update(it for it in vars(first).items() if it[0] != "__notes__")
+        vars(error).update({name: it for name, it in vars(first).items() if name != "__notes__"})
     error.no_room = all(isinstance(it, DynamoKVError) and it.no_room for it in failures)
     error.result = result
     raise error from first

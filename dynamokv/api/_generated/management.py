@@ -94,8 +94,8 @@ class BlockingManagementMethods(BlockingStore):
         Calls then cost less, because keys with the same owners share requests. Regrouping waits
         while a member is down, full or in doubt. ``plan`` shows what it would move.
 
-        A ring also regroups by itself, once its members have been stable for ten minutes. One that
-        was founded before regrouping existed does so only after the first call of this method.
+        A ring also regroups by itself, once its members have been stable for ten minutes. A ring
+        from a release without regrouping does so only after the first call of this method.
 
         Args:
             timeout: seconds to wait; None waits until the data has moved.
@@ -111,8 +111,8 @@ class BlockingManagementMethods(BlockingStore):
         owners, or all members if they are fewer. The ring serves meanwhile. ``plan(n=...)`` shows
         what would move. To call a change off, change ``n`` back.
 
-        A call with the present ``n`` has the voters confirm it, and waits for copies that are still
-        to come or go.
+        With the present ``n``, the call changes nothing. It waits until an earlier change has
+        finished adding or dropping copies.
 
         Args:
             n: copies in each region, 1 to 9 in all. With fewer than 3, calls fail while an owner is
@@ -146,16 +146,19 @@ class BlockingManagementMethods(BlockingStore):
                 process, or else of a member that it connects to.
 
         Returns:
-            A dict: ``copies`` maps each member's address to the number of partition replicas that
-                it would receive, ``moving`` is their sum, ``dropped`` counts the replicas that
-                would be deleted, and ``of`` all present ones. ``bytes`` estimates the size of what
-                moves; it is None if no store has a limit. ``fits`` is False if ``lacking_bytes``
-                names members without enough room. ``assumes`` has the ``n``, the ``region``,
-                ``zone`` and ``weight`` of new members, and in ``up`` the members that count as up
-                although they are down. If regrouping would move more afterwards, ``regrouping``
-                has ``copies``, ``moving`` and ``of`` for that, and the ``owner_sets`` at its end.
-                ``caveats`` has a text for each region in which copies would be left out, or would
-                make one zone indispensable.
+            A dict with these entries:
+
+                - ``copies``: by address, how many partition replicas each member would receive.
+                - ``moving``, ``dropped``, ``of``: how many replicas would be copied, how many would
+                  be deleted, and how many exist now.
+                - ``bytes``: about how much data would move; None if no store has a size limit.
+                - ``fits``: False if ``lacking_bytes`` names members without enough room.
+                - ``assumes``: the ``n``, and the ``region``, ``zone`` and ``weight`` of new
+                  members. Its ``up`` lists the members that count as up although they are down.
+                - ``regrouping``: if regrouping would move more data afterwards, its ``copies``,
+                  ``moving`` and ``of``, and the ``owner_sets`` at its end.
+                - ``caveats``: a text for each region in which copies would be left out, or in which
+                  one zone would become indispensable.
 
         Raises:
             ChangeRefused: ``leaving`` names an unknown member, or all members of the ring or of a

@@ -163,9 +163,10 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         missing key is not an error. Arguments and errors are those of ``put``, but the context
         ``REPLACE_NOTHING`` raises ``InvalidContext``.
 
-        At ``SLOPPY_QUORUM`` and ``ANY``, a delete without a ``context`` raises ``Unavailable`` if
-        the value could show again: it needs an owner, and a strict quorum unless the bucket's
-        resolver is ``latest``. One whose context has seen only hints needs an owner too.
+        At ``SLOPPY_QUORUM`` and ``ANY``, a delete raises ``Unavailable`` if the value could come
+        back later. Without a ``context``, it needs one owner of the key, or a strict quorum if the
+        bucket's resolver is not ``latest``. With the ``context`` of a read that has reached no
+        owner, it needs one owner too.
         """
         options = calls.writing(self._scope, None, consistency, sloppy, timeout)
         return self._run(calls.delete(options, key, context))
@@ -434,9 +435,10 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         counter. Atomic keys have no local copies, so ``max_stale`` raises ``UsageError``.
 
         In a bucket with indexes, each write is a transaction that also changes the index entries,
-        and ``query`` finds items by them. An index exists once ``create_index`` has stored it.
-        ``indexes`` only supplies functions. While one of them is not stored, its queries raise
-        ``IndexNotReady``. So do writes if it is unique or has entries, unless it is ``staged``."""
+        and ``query`` finds items by them. An index exists only once ``create_index`` has stored it;
+        ``indexes`` just supplies its function. Until then, its queries raise ``IndexNotReady``. If
+        the index is unique or already has entries, writes raise that too, unless the index is
+        marked as ``staged``."""
         # Imported at the first use, because every application waits for its imports.
         from dynamokv.api.atomic.blocking import AtomicBucket
 
@@ -564,7 +566,8 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         ``function.invalidate_all()`` all of them.
 
         Args:
-            ttl: seconds until a result expires; None uses the bucket's default, or keeps it.
+            ttl: seconds until a result expires. None uses the bucket's default; without one,
+                results never expire.
             key: takes the function's arguments, and returns what identifies the result. By default,
                 all arguments do.
             name: identifies the function in all processes. By default, its module and name do.
@@ -625,16 +628,16 @@ class OrderedBucketMethods(BlockingStoreMethods[V]):
         consistency: Level | None = None,
         timeout: Duration | None = None,
     ) -> Iterator[Key]:
-        """Iterate over the keys in the order of their bytes. A range is no snapshot. If the levels
-        of reads and writes overlap, it has each key that exists throughout exactly once, and none
-        that was deleted before.
+        """Iterate over the keys in the order of their bytes. A range is no snapshot. If the quorums
+        of reads and writes overlap, a key that exists for the whole time comes exactly once, and a
+        key that was deleted before the call never comes.
 
         Args:
             prefix: only keys that start with it. If it is bytes, all keys are yielded as bytes.
             start, stop: only keys with ``start <= key < stop``, in either direction.
             through: an included end, in place of ``stop``. If it comes from ``sort_key``, the keys
                 that begin with its parts are included too.
-            after: the last key of the previous page; this one goes on behind it.
+            after: the last key of the previous page; the range continues after it.
             limit: the most keys. You get fewer only at the end of the range.
             reverse: begin with the greatest key.
             consistency, timeout: as for ``get``. The timeout applies to each request.

@@ -134,7 +134,8 @@ def _setting_aside(
     seal: bytes,
     key: Key,
 ) -> Any:
-    """``value_of``, but the usual small value goes into ``small``, for ``_decode_together``."""
+    """``value_of``, except that a small value is only put into ``small``. ``_decode_together``
+    later decodes many of those in one call, which is quicker."""
     if 0 < len(record) <= LOOKUP_BYTES and (stored := lasting_value(record)) is not None:
         small[key] = stored
         return None
@@ -262,7 +263,8 @@ def _collect_copies(
     level: int,
     value_of: ValueOf,
 ) -> Call[list[Key]]:
-    """Put the keys that the read table has into the result. Returns the others."""
+    """Put the keys into the result that the *read table* has: the records in local memory that read
+    leases keep current. Returns the other keys."""
     # The read table serves ``ONE`` and ``QUORUM``, and regional or sloppy levels only in some
     # rings.
     if level not in calls.LEASED_LEVELS and not (
@@ -473,7 +475,7 @@ def _send_parts(
         written = [names[key] for key in keys]
         groups = session.group(written, sizes, options.level)
         if options.delete and options.level in SLOPPY:
-            groups = _apart(groups, [bool(contexts[key]) for key in keys])
+            groups = _split_by_context(groups, [bool(contexts[key]) for key in keys])
         replies: list[tuple[list[int], m.Message]] = []
         # Set once a group was refused for its size, and is written key by key.
         is_split = False
@@ -535,11 +537,11 @@ def _is_cut(group: list[int], reply: m.Message) -> bool:
 
 
 def _is_shed(reply: m.Message) -> bool:
-    """Whether a request was refused for a passing load."""
+    """Whether a request was refused because a member is busy, and not because it is full."""
     return type(reply) is m.Failed and reply.code == m.FailedCode.OVERLOADED and not reply.no_room
 
 
-def _apart(groups: list[list[int]], has_context: list[bool]) -> list[list[int]]:
+def _split_by_context(groups: list[list[int]], has_context: list[bool]) -> list[list[int]]:
     """Separate the deletes with a context from those without one, which need more owners."""
     kinds = (True, False)
     parts = [[at for at in group if has_context[at] is kind] for group in groups for kind in kinds]

@@ -1,5 +1,7 @@
-"""What adapters need for a store that may be a member. They import it also for a client, so it does
-not import the member.
+"""Helpers for an adapter whose store may be a member or a client.
+
+An application that is only a client should not pay for importing a member's code. So these helpers
+are apart from ``host.py`` and ``background.py``, which import it.
 """
 
 from __future__ import annotations
@@ -29,7 +31,8 @@ def join_error(store: object) -> Exception | None:
 
 
 class MayBeGuest:
-    """A member's handle that may be a client of the seeds instead (``host.py``)."""
+    """A member's handle that acts as a client of the seeds while its host's member does not run, as
+    in a management command. ``host.py`` has the subclass, and calls such a process a *guest*."""
 
     def _actual(self) -> BlockingStore:
         raise NotImplementedError

@@ -1,8 +1,10 @@
 """How an adapter uses the shared member of its host: as a server, or as a guest.
 
-The processes of a host share one member, which one of them runs. A handle begins as a guest, and
-``contrib/boot.py`` makes it a server by ``keep_open``. Each ``HostState`` has a connection of its
-own::
+The processes of a host share one member, which one of them runs. Web workers and short commands,
+such as ``manage.py migrate``, load the same settings. If a command started the member, the ring
+would gain a member that vanishes seconds later. So a handle begins as a *guest*, which only uses
+the member, and ``contrib/boot.py`` makes it a *server* by ``keep_open`` once it knows that the
+process is a web server. Each ``HostState`` has a connection of its own::
 
     GUEST ── the member to which it was attached stops ──> DETOUR
       │                                                      │
@@ -165,16 +167,22 @@ class HostPolicy(SharingPolicy):
         self._config = config
         self._timeout = timeout
         self._last_resort = last_resort
-        self._brief = min(GUEST_SECONDS, timeout / 2)
+        self._guest_seconds = min(GUEST_SECONDS, timeout / 2)
         self._fallback = Fallback.SEEDS if config.seeds else Fallback.NONE
         if config.shared is True and _is_alone(config):
             self._fallback = Fallback.OWN_MEMBER
-        super().__init__(*self._way(HostState.SERVER, partial(open_shared, config, JOIN_SECONDS)))
+        super().__init__(
+            *self._policy_arguments(HostState.SERVER, partial(open_shared, config, JOIN_SECONDS))
+        )
         # The session takes local reads from ``interim`` until the server has a connection.
-        self._guest = self.interim = SharingPolicy(*self._way(HostState.GUEST, self._open_as_guest))
-        self._detour = SharingPolicy(*self._way(HostState.DETOUR, self._open_without_member))
+        self._guest = self.interim = SharingPolicy(
+            *self._policy_arguments(HostState.GUEST, self._open_as_guest)
+        )
+        self._detour = SharingPolicy(
+            *self._policy_arguments(HostState.DETOUR, self._open_without_member)
+        )
 
-    def _way(
+    def _policy_arguments(
         self, state: HostState, open_runtime: Callable[[Hooks], Coroutine[Any, Any, Runtime]]
     ) -> tuple[Callable[[], RingConnection], str, Hashable]:
         """The arguments of the ``SharingPolicy`` for the connection of this state: a function that
@@ -231,7 +239,9 @@ class HostPolicy(SharingPolicy):
         must_attach = self._fallback is Fallback.NONE
         try:
             if must_attach or _directory(config).is_taken():
-                return await open_shared(replace(config, shared="attach"), self._brief, hooks)
+                return await open_shared(
+                    replace(config, shared="attach"), self._guest_seconds, hooks
+                )
         except DynamoKVError as error:
             if isinstance(error, UsageError) or must_attach:
                 raise
@@ -242,9 +252,9 @@ class HostPolicy(SharingPolicy):
         if self._fallback is Fallback.SEEDS:
             # This raises if a member of another data directory has this address, as when a staging
             # site has copied the URL of production.
-            await check_command(config, _directory(config).is_taken, self._brief / 2)
+            await check_command(config, _directory(config).is_taken, self._guest_seconds / 2)
             try:
-                return await open_client(client_of(config), self._brief, hooks)
+                return await open_client(client_of(config), self._guest_seconds, hooks)
             except JoinTimeout as error:
                 if not self._last_resort:
                     raise JoinTimeout(
@@ -280,7 +290,7 @@ class HostPolicy(SharingPolicy):
         return (guest := self._of_guest()) is not None and guest.opened
 
     def peek(self) -> tuple[Life, Runtime | None]:
-        """That of the guest's connection, until there is one of the server."""
+        """The state and the runtime of the server's connection, or until then of the guest's."""
         return super().peek() if self.current else self._guest.peek()
 
     def open_soon(self) -> ConnectionState:

@@ -7,8 +7,8 @@ slow calls. Each slow call comes with its *blame*: what it has waited for, and a
 Rules:
     - A question makes a member ask its workers and clients, whose counts are in its next answer. So
       a complete count takes two questions.
-    - A call that waited for a "peer" is followed there: the peer may have waited for its disk. The
-      call of a client, which waited for the "ring", is followed to the owners of its key.
+    - If a call waited for a "peer", that peer is asked in turn: it may have waited for its disk. A
+      client knows only that it waited for the "ring", so the owners of its key are asked.
     - The partition keys with the most items are searched for once, in the time between the
       questions.
 """
@@ -35,7 +35,7 @@ REPORT_SECONDS: Final = 0.1
 
 
 class RingActivity:
-    """One look at a ring. ``limit``: of the rows in each list."""
+    """One run of ``top``. ``limit`` is the most rows in each list of the result."""
 
     def __init__(self, store: BaseStore, limit: int) -> None:
         state = store._session.running().state
@@ -102,7 +102,7 @@ class RingActivity:
             for kind, counts in answer["counts"].items():
                 self._counts[kind].add(*counts)
             self._slow |= {SlowCall(*call): blame for call, blame in answer["slow_calls"]}
-        latest = sorted(self._slow, key=lambda it: -it.since_ms - it.duration_ms)[: self._limit]
+        latest = sorted(self._slow, key=lambda it: -(it.since_ms + it.duration_ms))[: self._limit]
         self._slow = {call: self._slow[call] for call in latest}
 
     def _rates(self, counts: dict[str, KeyCounts], seconds: float) -> dict[str, Any]:

@@ -42,6 +42,8 @@ def explain(store: BaseStore, key: Key, timeout: Duration | None) -> Call[dict[s
         for version in answers[owner]["copy"]["versions"]
         if version["state"] == "held"
     ]
+    # None if the owners that have answered agree, but some have not answered.
+    agree = False if len(set(digests)) > 1 else True if len(digests) == len(owners) else None
     for version in held:
         version["primary"] = key_fields(version["primary"])
     return {
@@ -52,8 +54,7 @@ def explain(store: BaseStore, key: Key, timeout: Duration | None) -> Call[dict[s
             | (answers[it]["copy"] if it in answers else _unknown_copy())
             for it in owners
         ],
-        # None if those that have answered agree, but some have not.
-        "agree": False if len(set(digests)) > 1 else len(digests) == len(owners) or None,
+        "agree": agree,
         "held_by": max(held, key=lambda it: it["written"])["primary"] if held else None,
         "hints": [
             {"at": inquiry.address_of(member), "for": inquiry.address_of(target), "since": since}

@@ -16,7 +16,7 @@ from dynamokv.wire.messages.inspection import InspectTopic
 
 PAUSE_FACTOR: Final = 3
 PAUSE_SECONDS_MAX: Final = 0.1
-"""The pause after a page, as a multiple of the time that the page took, and at most."""
+"""The pause after a page is this multiple of the time that the page took, up to this limit."""
 
 ROW_BYTES: Final = 4096
 SMALL_PAGE_BYTES: Final = 16 * ROW_BYTES

@@ -1,6 +1,8 @@
 """Shadow paging for large entries, the values over 1 MiB: new parts first, and then the head.
 
-An entry is stored in these atomic keys (``docs/formats/large-entries.md``):
+Such a value needs several keys, but must change all at once. So a write stores new parts under
+fresh names, and then switches to them by one write. An entry has these atomic keys
+(``docs/formats/large-entries.md``):
 
     head    under the entry's own key. It names the parts by a random token, and so commits them
     parts   the pieces of the value, in a reserved bucket
@@ -23,15 +25,15 @@ Rules:
     - Parts expire soon until all are written, so most killed writers leave nothing. Before a writer
       extends them, it takes a lease and writes a pending label, by which a sweep finds them.
     - A write that ends before its label is rolled back (``abandoned.py``).
-    - If the head of a cache entry never expires, its parts still do, unless they are read. A small
-      write does not learn that it replaces a head, so perhaps nobody knows that they are garbage.
+    - If the head of a cache entry never expires, its parts still do, unless they are read. A write
+      of a small value does not notice that it replaces a head, so nobody might delete those parts.
     - A label is written after its head, and names the key. So the parts of a label whose key holds
       something else are garbage, whatever the clocks say, and a sweep deletes them. A pending label
       counts only once its lease has expired, because until then its head may still come.
     - A key is swept after each large write, and after a small write or a delete by a process that
       has seen it large. Small entries cost no request.
-    - Parts and labels may be evicted if their head may. A read uses all but the label, whose loss
-      only leaves the parts of a replaced entry to be evicted.
+    - Parts and labels may be evicted if their head may. A read does not touch the label, so that
+      may be evicted first. The only harm is that replaced parts then wait for their own eviction.
     - A sweep that fails does not fail its call, whose write has taken effect.
 """
 
@@ -84,7 +86,8 @@ UNCOMMITTED_SECONDS: Final = 600.0
 """The first time to live of parts, and a writer's lease: far longer than any write takes."""
 
 UNREAD_SECONDS: Final = 7 * 86400.0
-"""How long the parts of a cache entry without an expiry stay after a read, at least half of it."""
+"""The time to live of the parts of a cache entry without an expiry. A read renews them once half of
+it is over."""
 
 MARGIN_SECONDS: Final = 5.0
 """Parts outlast their head by this much, because they are written before it."""
@@ -140,9 +143,12 @@ class LargeEntries:
         *,
         is_lasting: bool = False,
     ) -> Call[T]:
-        """Store an encoded value. ``commit`` writes the head to the key, or finds that it may not.
-        Returns its result. Raises the errors of a write. ``stand_in`` begins the head
-        (``heads.py``). ``is_lasting``: without a ``ttl``, the parts stay even if nobody reads them.
+        """Store an encoded value, and return the result of ``commit``. Raises as a write does.
+
+        Args:
+            commit: writes the head to the key, or finds that it may not.
+            stand_in: the start of the head, which readers that know no parts take for the value.
+            is_lasting: without a ``ttl``, the parts stay even if nobody reads them.
         """
         head, parts = heads.split(data, gil.urandom(heads.TOKEN_BYTES), is_lasting=is_lasting)
         token = sized_token(sum(map(len, parts)), head.token)
@@ -352,7 +358,7 @@ class LargeEntries:
         """Whether a part expires too early for a head with this expiry. 0 is "never"."""
         if not part_expires_ms or (not expires_ms and head.is_lasting):
             return bool(part_expires_ms)
-        half_unread_ms = UNREAD_SECONDS * 500
+        half_unread_ms = UNREAD_SECONDS * 1000 / 2
         return part_expires_ms < (expires_ms or self._scope.clock.wall_ms() + half_unread_ms)
 
     def _write_label(self, key: Key, head: Head, seconds: float | None) -> Call[Any]:

@@ -8,10 +8,11 @@ Rules:
     - If the ring can make no mark, all keys are deleted.
     - A call that has asked for a mark ends with one, or fails. If it deleted the keys instead, the
       mark might still come, and clear what was written after the call.
-    - A call does not rely on the mark of another one, which may not be in force yet. It clears the
-      keys again that such a mark hides.
-    - Without a mark, the parts of large entries go within the call. With one, the members delete
-      those whose heads they sweep, and this process looks for the rest in the background.
+    - A call does not rely on the mark of another call, which may not be in force yet. So it also
+      lists and clears the keys that such a mark hides.
+    - Without a mark, the call deletes the parts of large entries itself. With a mark, the members
+      delete the parts of the keys that they delete, and this process looks for leftover parts in
+      the background.
 """
 
 from __future__ import annotations

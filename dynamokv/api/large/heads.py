@@ -38,7 +38,8 @@ NONE: Final = b"\xf6"
 """The stand-in of adapters: the null of CBOR. It is a miss in cachelib and Celery."""
 
 UNDECODABLE: Final = b"\xff"
-"""The stand-in of cached functions, where None is a result. Earlier ones compute theirs again."""
+"""The stand-in of cached functions, where None is a valid result. It cannot be decoded, so a
+reader that knows no parts computes the result again."""
 
 _SAMPLES: Final = 16
 _SAMPLE_BYTES: Final = 8192

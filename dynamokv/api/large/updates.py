@@ -1,8 +1,9 @@
 """Read-modify-write of an entry that may be large.
 
-It is the compare-and-set loop of ``api/atomic/updates.py``, whose reads follow a head to its parts,
-and whose writes split what is too large. The head is written last, and names the version that was
-read. So a large entry changes as atomically as a small one.
+A value over 1 MiB is stored in parts, and its key holds a *head* that names them. This is the
+compare-and-set loop of ``api/atomic/updates.py``, except that reads follow a head to its parts, and
+writes split what is too large. The head is written last, on the condition that the key still has
+the version that was read. So a large entry changes as atomically as a small one.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """The holder: what locks and elections share in the blocking and the asyncio API.
 
-It checks arguments, and knows which lease a caller means. The subclasses only add the waiting.
+Each acquisition of a lock is a ``Lease``. Several threads or tasks may share one lock object, and
+its ``on_lost`` callback may release it too, so ``release()`` has to find out which lease its caller
+means. This class does that, and checks arguments. The subclasses only add the waiting.
 
 Rules:
     - Any thread or task may release a lock, as with ``threading.Lock``.
@@ -100,7 +102,7 @@ class Holder(Handle, abc.ABC):
         return lease if lease is not None and lease.wanted and not lease.inherited else None
 
     def _way_to_application(self, scheduler: Scheduler) -> Callable[[Callable[[], None]], None]:
-        """What runs a callback of the present caller, when the scheduler has one."""
+        """A function by which the scheduler can later run ``on_lost`` for the present caller."""
         return partial(scheduler.call_application, blocks=self._blocks)
 
     def _new(self, kind: type[L]) -> L:

@@ -112,8 +112,14 @@ def terms_of(scope: Scope, name: Key, ttl: Duration) -> Terms:
 
 
 class _Write(NamedTuple):
-    """A write that takes or renews a lease: its request token, and when it was first sent.
-    ``postdated``: the seconds added to both ``sent`` and the ``ttl`` (``renew_as_of``)."""
+    """A write that takes or renews a lease.
+
+    Attributes:
+        token: by which the ring recognises a repetition of the write.
+        expected: the version that the key must have; 0 for no value.
+        sent: when it was first sent, on the monotonic clock.
+        postdated: in a simulated ring, the seconds added to both ``sent`` and the ``ttl``.
+    """
 
     token: bytes
     expected: int
@@ -160,7 +166,7 @@ class Lease:
         self._releasing: list[Future] = []
         self._timer: Timer | None = None
         self._deadline = math.inf
-        # When it makes its first attempt even if other lock objects of this process are ahead.
+        # At this time it makes its first attempt, even if other waiters of this process are ahead.
         self._out_of_turn = math.inf
         self._next_warning = -math.inf
         self._error: DynamoKVError | None = None
@@ -169,7 +175,7 @@ class Lease:
         self._version = 0
         self._uncertain: _Write | None = None  # a renewal whose outcome is unknown
         self._lost = False
-        self._as_of = -math.inf  # see ``renew_as_of``
+        self._as_of = -math.inf  # only a simulated ring sets it, by ``renew_as_of``
 
     # --- from any thread --------------------------------------------------------------------------
 

@@ -9,8 +9,8 @@ Rules:
       watch reports: an expired lease, and any release while the watch fails.
     - Waiters keep polling for a moment after each release. A process that acquires again at once is
       ahead of any report, and can only be overtaken by chance.
-    - The process nearest to the lock would win every race for it. So after some releases all
-      processes pause for a random time. The version of the release tells them which ones.
+    - The process nearest to the lock would win every race for it. So after one release in
+      eight, all processes pause for a random time. They agree on which by a hash of its version.
 """
 
 from __future__ import annotations

@@ -90,7 +90,7 @@ class LocalCopies:
         self._listeners: dict[Copy, _Listener] = {}
         self._clock_offset = self._wall() - self._now()
         self._trusted_from = -inf  # earlier confirmations do not count
-        self._adds_from = -inf if self._count_max else inf  # no copy is added before this time
+        self._no_adds_until = -inf if self._count_max else inf  # on the monotonic clock
         # The copies of the next batch of watches, with their hold times. None: it may begin now.
         self._batch: dict[Copy, float] | None = None
         # The next copies to evict, the least recently used last: when each was used, and its name.
@@ -101,8 +101,8 @@ class LocalCopies:
 
     @classmethod
     def of(cls, scheduler: Scheduler, scope: Scope) -> LocalCopies:
-        """Those of the handle that this scheduler runs. They are listed under their protocol, so
-        that they can be looked for without loading this module."""
+        """The copies of the handle that this scheduler runs. Their key in ``parts`` is the protocol
+        ``Copies``, so that other code can look for them without loading this module."""
         if calls.Copies not in scheduler.parts:
             scheduler.parts.setdefault(calls.Copies, cls(scheduler, scope))
         copies: LocalCopies = scheduler.parts[calls.Copies]
@@ -154,7 +154,8 @@ class LocalCopies:
         """Ask the ring for the state of a key that ``find`` did not have.
 
         Watches count the owners of all regions together. So a read at a regional level keeps no
-        copy: that could miss its region's writes, and would stop in a cut."""
+        copy: that could miss its region's writes, and would stop while the regions are cut off from
+        each other."""
         if scope.level in calls.RING_DEPENDENT_LEVELS and not session.reads_locally_at(scope.level):
             return self._read_without_copy(scope, key, timeout)
         if scope.level == Consistency.ANY:
@@ -185,9 +186,9 @@ class LocalCopies:
     def read(
         self, scope: Scope, key: Key, max_stale: float, timeout: Duration | None
     ) -> Call[CopyState]:
-        """Ask the ring for the state of a key, and keep a copy from now on. A lower level than
-        ``QUORUM`` could miss a write of any age, so it is not used. So could a sloppy answer, which
-        confirms no copy."""
+        """Ask the ring for the state of a key, and keep a copy from now on. A read below
+        ``QUORUM`` could miss a write of any age, so this reads at least at that level. For the same
+        reason, a sloppy answer starts no copy."""
         level = _COPY_LEVELS.get(scope.level, Consistency.QUORUM)
         request = calls.get_request(scope, key, level, timeout)
         self.misses += 1
@@ -235,7 +236,7 @@ class LocalCopies:
         copy = self._copies.get(name)
         now = self._now()
         has_room = len(self._copies) < self._count_max + WAITING_MAX
-        if copy is None and has_room and now >= self._adds_from:
+        if copy is None and has_room and now >= self._no_adds_until:
             self._registry[self._reference] = None
             copy = self._copies.setdefault(name, Copy(name, now))
         return copy
@@ -278,7 +279,7 @@ class LocalCopies:
     def _begin(self, copy: Copy, hold: float) -> None:
         if self._copies.get(copy.name) is not copy:
             return
-        if hold < copy.hold and self._now() >= self._adds_from:
+        if hold < copy.hold and self._now() >= self._no_adds_until:
             copy.hold = hold
             listener = self._listeners.setdefault(copy, _Listener(self, copy))
             WatchedKeys.of(self._scheduler, self._now).listen(copy.name, listener, hold)
@@ -302,7 +303,7 @@ class LocalCopies:
         if isinstance(error, ClosedError):
             return
         pause = OVERLOADED_SECONDS if isinstance(error, Overloaded) else REFUSED_SECONDS
-        self._adds_from = max(self._adds_from, self._now() + pause)
+        self._no_adds_until = max(self._no_adds_until, self._now() + pause)
         if type(error) not in self._logged:
             self._logged.add(type(error))
             log.warning("gets with max_stale ask the ring until watches are accepted: %s", error)
@@ -326,7 +327,7 @@ class LocalCopies:
             self._evictions_until = now + 1.0
         self._evictions += 1
         if self._evictions >= EVICTIONS_PER_SECOND:
-            self._adds_from = max(self._adds_from, self._evictions_until)
+            self._no_adds_until = max(self._no_adds_until, self._evictions_until)
 
     def _remove(self, copy: Copy) -> None:
         """End a copy and its watch. The state goes first, for callers that have found the copy."""
@@ -339,7 +340,7 @@ class LocalCopies:
             WatchedKeys.of(self._scheduler, self._now).unlisten(copy.name, listener)
 
     def _close(self) -> None:
-        self._adds_from = inf
+        self._no_adds_until = inf
         self._registry.pop(self._reference, None)
         self._clear()
 

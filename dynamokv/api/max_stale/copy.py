@@ -1,13 +1,14 @@
 """The local copy of one key of a bucket with ``max_stale``, and the reasons not to use it yet.
 
 A watch keeps the copy up to date, but lags. A process must still see its own writes, and never an
-older value than it has read. So such calls leave *doubts*::
+older value than it has read. So each write leaves a *doubt*, and a copy with doubts is not used::
 
-    write -> doubt -> a later quorum read -> doubt with its record -> the watch catches up -> none
+    put("k", 2)         adds a doubt; the copy still has 1
+    get("k")            asks a quorum, and finds 2. The doubt now says "needs at least this record"
+    the watch brings 2  the copy includes that record, so the doubt ends, and gets are local again
 
 Rules:
-    - Only the key's watch sets the state. A read or a write of this process never does: it leaves a
-      *doubt*, and a copy with doubts is not used.
+    - Only the key's watch sets the state. A read or a write of this process only adds a doubt.
     - The doubt of a write is replaced by that of a quorum read which began after it. The doubt of a
       read ends when the state includes what the read has returned.
     - Any thread and any signal handler may add or end a doubt, without a lock: each step is one
@@ -82,7 +83,8 @@ class Copy:
     Attributes:
         state: what the watch has reported last; None before that, and after the copy has ended.
         subscription: says up to when the state is confirmed.
-        doubts: for each read, its record without values. None for a write.
+        doubts: each under a unique key. The doubt of a read has the record that it found, without
+            values, and the doubt of a write has None.
         hold: the seconds between two confirmations of its watch; infinite before that has begun.
         used: when a ``get`` has last asked for it, on the monotonic clock.
     """

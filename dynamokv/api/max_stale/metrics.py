@@ -36,8 +36,9 @@ def with_own_metrics(metrics: dict[str, Any], session: Access, scope: Scope) -> 
 
 
 def _latencies(metrics: dict[str, Any], session: Access) -> dict[str, Any]:
-    """The member's latencies under names of their own. A worker or client that has made calls
-    reports how long it has waited, which includes the way to the member and its local reads."""
+    """The latency entries. The member's figures move to ``member_read_latency_p99`` and the like. A
+    worker or client that has made calls reports its own waits under the usual names. Those include
+    the way to the member, and its local reads."""
     found: dict[str, Any] = {f"member_{name}": metrics[name] for name in LATENCIES}
     found["caller_latencies"] = {}
     if (own := session.own_latencies()) is not None:

@@ -1,4 +1,4 @@
-"""Remembers what this process has done once in a bucket, such as a sample or a warning."""
+"""Remembers what this process has done once in a bucket, such as logging a warning."""
 
 from __future__ import annotations
 

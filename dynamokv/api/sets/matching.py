@@ -51,6 +51,7 @@ def _is_integer(number: Any) -> bool:
 
 
 def _without_single_forms(stored: list[bytes]) -> list[bytes]:
+    """The stored items that have to be decoded: all but strings, bytes, integers and UUIDs."""
     if max(stored, default=b"") < _ARRAY:
         return []
     return [data for data in stored if data >= _ARRAY and not data.startswith(_UUID)]

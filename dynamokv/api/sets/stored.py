@@ -1,5 +1,9 @@
 """The stored form of a set, and the set in a record. ``docs/formats/value.md`` has the layout.
 
+A set stores its items under the id of the *add* that brought them. Each add has a *dot*, the actor
+and time of the write that made it. With the dots, a merge of siblings can tell an item that one
+side has removed from an item that it has never seen (``causality/add_wins_set.py``).
+
 Rules:
     - A set is an ordinary value to the members.
     - It begins with a CBOR tag that no other value has, and ends with the mark of the default

@@ -8,8 +8,8 @@ Rules:
       All siblings of that kind are combined, whatever other kinds lie between them.
     - A sequence has each item as often as the sibling that has it most often. So the items do not
       depend on the order of the siblings, and merging a value with itself changes nothing.
-    - ``True`` is no number, and another item than 1. NaN is the same item as NaN, or each merge
-      would double it, and it is less than any other number.
+    - ``True`` does not count as a number, nor as the same item as 1.
+    - NaN is the same item as NaN, or each merge would double it. It is less than any other number.
     - The siblings are never changed, because ``Entry.values`` shows them.
 """
 

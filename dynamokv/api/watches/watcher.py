@@ -1,5 +1,9 @@
 """The watcher of one key: it waits on the scheduler for a state that differs from a seen one.
 
+The process's long poll reports the key's record after each change (``on_state``). A report need not
+be news to a caller: it may repeat what the caller has seen, or be older. So each state has a
+``StateMark``, and a caller passes the mark of the last state that it has got.
+
 Rules:
     - The caller keeps what it has seen. So a call that is cancelled or interrupted loses nothing.
     - A state from before the seen one is skipped, because a read may see a write before a majority
@@ -8,7 +12,7 @@ Rules:
     - Expiry is no write, so a timer notices it. Nor is it a change when the ring frees the expired
       value later, although that raises the context.
     - "No change" is an answer only while the ring confirms the state. Silence is an error. A
-      process that was paused or busy has yet to count its silence, so it waits for either.
+      process that was paused has no recent confirmation, so it waits for one, or for that error.
     - Values are decoded by the caller: its serializer never runs on the scheduler.
 """
 
@@ -40,9 +44,8 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
 
 RECHECK_SECONDS: Final = 0.1
-"""Pause before a doubtful state is checked again: a failed atomic read, an expiry that the
-member's clock has not reached, or one from before the seen state, whose write may be under way.
-Also between two looks for an overdue confirmation."""
+"""The pause before the watcher checks again: after a failed atomic read, an expiry that the
+member's clock has not reached yet, a state from before the seen one, or an overdue confirmation."""
 
 CHECK_LOSS_SECONDS: Final = 1.0
 """The longest wait for the read that decides whether the ring has lost a state, and the pause
@@ -111,8 +114,8 @@ class Watcher(abc.ABC):
     def wait(
         self, seen: StateMark | None, timeout: float | None, future: Future
     ) -> Callable[[], None]:
-        """Give the future the next state, None after the timeout, or an error. Returns what gives
-        up waiting."""
+        """Give the future the next state, None after the timeout, or an error. Returns a function
+        that gives up waiting."""
         caller = _WaitingCaller(future)
         caller.task = Task(self.scheduler, self._serve(caller, seen, timeout))
         self.scheduler.post(caller.task.start)
@@ -238,12 +241,12 @@ class _WaitingCaller:
 
 
 def _differs(mark: StateMark, seen: StateMark) -> bool:
-    """Whether a state is a change. The step from one absence to another is none, and neither is
-    one to a later context without a new version or a lost value."""
+    """Whether a state is a change. A key that was absent and still is has not changed. Nor has one
+    whose context has grown without a new version or a lost value."""
     if mark.dots and mark.values == seen.values and dominates(mark.context, seen.context):
         return bool(mark.values) and not all(covers(seen.context, dot) for dot in mark.dots)
-    # The first three fields are ``values``, ``version`` and ``context``.
-    return mark[:3] != seen[:3] and bool(mark.values or seen.values)
+    is_same = (mark.values, mark.version, mark.context) == (seen.values, seen.version, seen.context)
+    return not is_same and bool(mark.values or seen.values)
 
 
 def _is_earlier(mark: StateMark, seen: StateMark) -> bool:
