@@ -7,7 +7,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.plumbing import calls, drivers
-from dynamokv.api.sets.calls import RETRIES_MAX, SetChange
+from dynamokv.api.sets.changes import RETRIES_MAX, SetChange
 from dynamokv.testing.ring import Ring
 from dynamokv.wire import messages as m
 from tests.advice.following import refusal, said

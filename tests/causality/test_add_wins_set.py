@@ -14,6 +14,7 @@ import pytest
 
 from dynamokv.api.plumbing.calls import NO_SEAL, Scope
 from dynamokv.api.sets import calls
+from dynamokv.api.sets.changes import SetChange
 from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX, Add, SetState, merge
 from dynamokv.causality.vector_clock import EMPTY, Dot, KeyState, Version, join, update
 from dynamokv.records import record as records
@@ -101,7 +102,7 @@ class History:
         items = self.random.sample(ITEMS, self.random.randint(1, 2))
         added, removed = self.random.choices([(items, ()), ((), items), ((), None)], [5, 3, 1])[0]
         ttl = self.random.choice([None, None, 1, 3])
-        call = calls.SetChange(self.scope, "k", added, removed, ttl, None, None).run()
+        call = SetChange(self.scope, "k", added, removed, ttl, None, None).run()
         next(call)
         self.read(Operation(call, set(added), set(ITEMS if removed is None else removed)))
 

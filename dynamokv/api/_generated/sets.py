@@ -12,6 +12,7 @@ from dynamokv.api.plumbing.calls import Key, Level
 from dynamokv.api.plumbing.handles import BaseStore
 from dynamokv.api.receipts import Entry
 from dynamokv.api.sets import calls
+from dynamokv.api.sets.changes import SetChange
 from dynamokv.util.durations import Duration
 
 
@@ -91,7 +92,7 @@ class SetBucketMethods(BaseStore):
             ValueTooLarge: the set would exceed 500 KiB. Nothing was added.
             ReadFailed, Unavailable, Overloaded, UsageError: nothing was added.
         """
-        with calls.SetChange(self._scope, key, items, (), ttl, consistency, timeout) as change:
+        with SetChange(self._scope, key, items, (), ttl, consistency, timeout) as change:
             self._run(change.in_turn(self._session))
 
     def discard(
@@ -108,7 +109,7 @@ class SetBucketMethods(BaseStore):
         At ``SLOPPY_QUORUM`` and ``ANY``, an add that only unreachable members know counts as
         concurrent. Without any owner, an item that ``get`` does not show raises ``Unavailable``.
         """
-        with calls.SetChange(self._scope, key, (), items, ttl, consistency, timeout) as change:
+        with SetChange(self._scope, key, (), items, ttl, consistency, timeout) as change:
             self._run(change.in_turn(self._session))
 
     def delete(
@@ -117,7 +118,7 @@ class SetBucketMethods(BaseStore):
         """Remove all items from the set ``key``. A missing key is not an error, and items that are
         added concurrently stay. Options and errors are those of ``add``, but at every level it
         raises ``Unavailable`` if no owner of the key is reachable."""
-        with calls.SetChange(
+        with SetChange(
             self._scope,
             key,
             added=(),

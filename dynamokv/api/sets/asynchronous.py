@@ -18,6 +18,7 @@ from dynamokv.api.plumbing.tracing import traced
 from dynamokv.api.receipts import Entry
 from dynamokv.api.sets import calls
 from dynamokv.api.sets.blocking import SetBucket
+from dynamokv.api.sets.changes import SetChange
 from dynamokv.util.durations import Duration
 
 
@@ -109,7 +110,7 @@ class AsyncSetBucket(BaseStore):
             ValueTooLarge: the set would exceed 500 KiB. Nothing was added.
             ReadFailed, Unavailable, Overloaded, UsageError: nothing was added.
         """
-        with calls.SetChange(self._scope, key, items, (), ttl, consistency, timeout) as change:
+        with SetChange(self._scope, key, items, (), ttl, consistency, timeout) as change:
             await self._run(change.in_turn(self._session))
 
     async def discard(
@@ -126,7 +127,7 @@ class AsyncSetBucket(BaseStore):
         At ``SLOPPY_QUORUM`` and ``ANY``, an add that only unreachable members know counts as
         concurrent. Without any owner, an item that ``get`` does not show raises ``Unavailable``.
         """
-        with calls.SetChange(self._scope, key, (), items, ttl, consistency, timeout) as change:
+        with SetChange(self._scope, key, (), items, ttl, consistency, timeout) as change:
             await self._run(change.in_turn(self._session))
 
     async def delete(
@@ -135,7 +136,7 @@ class AsyncSetBucket(BaseStore):
         """Remove all items from the set ``key``. A missing key is not an error, and items that are
         added concurrently stay. Options and errors are those of ``add``, but at every level it
         raises ``Unavailable`` if no owner of the key is reachable."""
-        with calls.SetChange(
+        with SetChange(
             self._scope,
             key,
             added=(),

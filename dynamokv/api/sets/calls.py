@@ -1,67 +1,34 @@
-"""The calls of sets, which are observed-remove sets: an add wins over a concurrent discard.
+"""The reads and listings of sets, and the encoding of their items. ``changes.py`` has the writes.
 
-A set is one value of an ordinary key. It keeps its items under the random ids of their adds, and
-also lists the ids of its ``recent`` adds. A change (``add``, ``discard`` or ``delete``) is::
+A set is one value of an ordinary key. Concurrent changes leave siblings, each of which is a whole
+set. So a read fetches the key's whole record, and merges the siblings (``stored.py``). A key whose
+merged set is empty counts as missing.
 
-    wait for its turn -> read and merge the siblings -> put the result with the read's context
-
-The caller whose turn it is also includes the waiting changes in its put, which they then share.
-
-Rules:
-    - Items are equal as in a Python set, whatever their encoding (``matching.py``).
-    - A change is written even if the read shows its result already. That result may come from a
-      write that only one replica has, and an add has to win over a concurrent discard.
-    - An empty set is written as a value that has expired, not as a tombstone. A tombstone cannot
-      say which adds its writer had seen, so a concurrent add would bring all items back.
-    - One deadline covers the whole change, and is at most ``CHANGE_MS_MAX`` away. So its write does
-      not carry items whose removal is so old that it was collected.
-    - The changes of one handle to one key take turns, because each sibling is a whole set. A write
-      includes the changes that wait (group commit).
-    - If that write fails or its caller is cancelled, the next caller reads the set, and looks for
-      the id of the write's add. It sends the same request again only if the id is missing, and
-      would still be among the recent ones had it been applied. Any caller that gives up then raises
-      ``Indeterminate``.
-    - Two callers may send one write, if the first has lost its turn. One that is refused waits for
-      the answer to the other.
-
-At ``SLOPPY_QUORUM`` and ``ANY``:
-    - An add does not need its read. Without one, it writes a sibling that has seen no other add,
-      and so removes none.
-    - A read that no owner has answered may show only a part of the set. A delete is then refused,
-      and so is the discard of an item that it does not show: the owners would bring the item back.
-    - A write without an answer is sent again, because the id of its add makes the copies one add.
-      If the set has dropped that id by the time they meet, the add wins over a discard of one copy.
+Rule: items are equal as in a Python set, whatever their encoding (``matching.py``).
 """
 
 from __future__ import annotations
 
-import os
-import threading
-from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from functools import partial
-from math import ceil
-from typing import Any, Final, Self
+from typing import Any, Final
 
-from dynamokv import errors, limits
+from dynamokv import errors
 from dynamokv.api.listings.listing import Pages
 from dynamokv.api.listings.paged import next_expiry_ms
 from dynamokv.api.plumbing import calls
 from dynamokv.api.plumbing.calls import Call, Key, Level, Scope
 from dynamokv.api.plumbing.record_reads import read_records
-from dynamokv.api.plumbing.replies import error_of, receipt_in
+from dynamokv.api.plumbing.replies import error_of
 from dynamokv.api.plumbing.sessions.access import Access
-from dynamokv.api.plumbing.turns import TURN_SECONDS, Turn
 from dynamokv.api.receipts import Entry
 from dynamokv.api.serializers.value_size import check_repeats
 from dynamokv.api.serializers.values import PLAIN, decode_value, decode_values, encode_value
 from dynamokv.api.sets import stored
 from dynamokv.api.sets.matching import forms_of
-from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX, SetState
+from dynamokv.causality.add_wins_set import SetState
 from dynamokv.ports import Serializer
-from dynamokv.records.context import NOTHING_SEEN, token_of
 from dynamokv.records.record import LONG_AGO_MS, ONE_VERSION, VERSION_COUNT
-from dynamokv.util import forks
-from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
@@ -70,49 +37,7 @@ SET_BYTES_MAX: Final = 500 << 10
 """No add makes a set larger. It is under half of a value's limit, so that the merge of two full
 sets from the sides of a network partition can still be written by a discard."""
 
-CHANGE_MS_MAX: Final = round(limits.TOMBSTONE_GRACE_SECONDS * 1000)
-"""The longest timeout of a change: the time for which a ring remembers a delete by default."""
-
-BUDGET_STEPS: Final = 50
-"""Only requests with equal timeouts share a message, so those of a change fall in steps."""
-
-POLL_SECONDS: Final = 0.005
-"""Between two checks whether another caller has the answer to a shared write, or whether the
-siblings for which a write was refused can be read."""
-
-RETRIES_MAX: Final = 4
-"""Of a write at a sloppy level: enough to lose each of three owners and a fallback member as its
-coordinator. Each attempt may leave a sibling."""
-
 _SEVERAL_ITEMS: Final = "pass several items as add(key, *items) or discard(key, *items)"
-
-_TOO_SLOW: Final = (
-    f"a change of a set may take at most {CHANGE_MS_MAX // 1000} s, or it could bring back items "
-    "whose removal the ring has forgotten: pass a shorter timeout"
-)
-
-_IN_DOUBT: Final = (
-    "the change is part of a write that got no answer, and the set does not show whether that "
-    "write was applied"
-)
-
-_NEEDS_OWNER: Final = (
-    "no owner of the set that this level asks is reachable, and items that only the owners hold "
-    "cannot be removed: retry when an owner is back, or discard only items that get() returns"
-)
-
-_UNAVAILABLE: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.NO_COPY)
-_NOT_APPLIED: Final = (*_UNAVAILABLE, m.FailedCode.OVERLOADED, m.FailedCode.RATE_LIMITED)
-_NOT_READ: Final = (*_UNAVAILABLE, m.FailedCode.READ_FAILED)
-
-_sharing = threading.RLock()
-"""Held while changes become part of a write. Reentrant, for calls of signal handlers."""
-
-
-@forks.in_child
-def _forget_parent() -> None:
-    global _sharing
-    _sharing = threading.RLock()
 
 
 def get(
@@ -141,7 +66,7 @@ def _state(
     )
     if type(reply) is not m.GetDone:
         raise error_of(reply)
-    return _set_of(scope, reply.records[0]).state
+    return set_of(scope, reply.records[0]).state
 
 
 def read(
@@ -158,7 +83,7 @@ def read(
     if type(reply) is not m.GetDone:
         raise error_of(reply)
     wall_ms = scope.clock.wall_ms()
-    found = _set_of(scope, reply.records[0])
+    found = set_of(scope, reply.records[0])
     items = items_of(found.state, scope.serializer)
     return Entry(
         values=[items] if items else [],
@@ -186,14 +111,14 @@ def _page(session: Access, scope: Scope, pages: Pages) -> Call[list[tuple[Key, S
     found = yield from _page_of_records(session, scope, pages)
     wall_ms = scope.clock.wall_ms()
     pages.expiries = {key: next_expiry_ms(record, wall_ms) for key, record in found}
-    states = [(key, _set_of(scope, record).state) for key, record in found]
+    states = [(key, set_of(scope, record).state) for key, record in found]
     return [(key, state) for key, state in states if state.adds]
 
 
 def page_to_clear(session: Access, scope: Scope, pages: Pages) -> Call[list[tuple[Key, SetState]]]:
     """``_page``, with the sets that are empty only because they have expired by this clock."""
     found = yield from _page_of_records(session, scope, pages)
-    states = [(key, record, _set_of(scope, record).state) for key, record in found]
+    states = [(key, record, set_of(scope, record).state) for key, record in found]
     return [
         (key, state)
         for key, record, state in states
@@ -237,340 +162,8 @@ def encode_items(
     return encoded
 
 
-class _SetRead(NamedTuple):
-    """The read that a change builds on. ``has_owner``: an owner of the key has answered it."""
-
-    record: bytes
-    context: bytes
-    has_owner: bool
-
-
-_UNREAD: Final = _SetRead(b"", NOTHING_SEEN, has_owner=False)
-
-
-class _Put:
-    """The put of one or more changes. Each of their callers may send it.
-
-    Attributes:
-        recent: the id of its add and those of the adds before it; empty if it adds nothing.
-        uncertain: how many times it was sent, and may have been applied.
-        senders: the changes whose callers wait for an answer to it.
-        is_done: it was acknowledged.
-        is_refused: the key has too many siblings for it.
-    """
-
-    def __init__(self, request: m.PutRequest, recent: list[bytes]) -> None:
-        self.request = request
-        self.recent = recent
-        self.uncertain = 0
-        self.senders: set[SetChange] = set()
-        self.is_done = self.is_refused = False
-
-
-class _Turn(Turn):
-    """The place of a change in the queue of its key."""
-
-    __slots__ = ("change",)
-
-    def __init__(self, connection: object, name: bytes, change: SetChange) -> None:
-        super().__init__(connection, name)
-        self.change = change
-
-    def others(self) -> list[SetChange]:
-        """The other changes in the queue."""
-        return [it.change for it in self._queue[:] if isinstance(it, _Turn) and it is not self]
-
-    def dismiss_written(self) -> None:
-        """End the waits of the changes that a write has included."""
-        for it in self._queue[:]:
-            if isinstance(it, _Turn) and it.change.is_written:
-                it.dismiss()
-
-
-class SetChange:
-    """One ``add``, ``discard`` or ``delete``, with checked arguments. Run it inside ``with``.
-
-    Args:
-        added: the items to add.
-        removed: the items to remove; None for all.
-    """
-
-    def __init__(
-        self,
-        scope: Scope,
-        key: Key,
-        added: Collection[Any],
-        removed: Collection[Any] | None,
-        ttl: Duration | None,
-        consistency: Level | None,
-        timeout: Duration | None,
-    ) -> None:
-        self._scope = scope
-        self._name = scope.name(key)
-        self._options = calls.writing(scope, ttl, consistency, timeout=timeout)
-        if self._options.budget_ms > CHANGE_MS_MAX:
-            if timeout is not None:
-                raise errors.UsageError(_TOO_SLOW)
-            self._options = self._options._replace(budget_ms=CHANGE_MS_MAX)
-        self._added = encode_items(added, scope.serializer, scope.catalogs.is_upgrading)
-        # Checked like added items, or ``discard(key, generator)`` would silently remove nothing.
-        self._removed = (
-            None
-            if removed is None
-            else encode_items(removed, scope.serializer, scope.catalogs.is_upgrading)
-        )
-        self._deadline: float | None = None
-        self._put: _Put | None = None
-        # ``_was_shared``: a write has included both this change and another caller's.
-        self._was_shared = self._has_ended = False
-        self._retries = 0
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        """End the call, so that no later write includes it. An error must not say that nothing was
-        written if another caller, or an earlier attempt, may have sent this change."""
-        with _sharing:
-            self._has_ended = True
-        if (self._was_shared or self._retries) and isinstance(error, errors.DynamoKVError):
-            detail = f"the change is part of a write that may take effect; its call ended: {error}"
-            if isinstance(error, errors.ClosedError):
-                raise errors.ClosedDuringWrite(1, 0, (), detail) from error
-            if not isinstance(error, errors.Indeterminate):
-                raise errors.Indeterminate(1, 0, (), detail) from error
-
-    def in_turn(self, session: Access) -> Call[None]:
-        """``run``, after the earlier changes of this key through the same connection, or as a part
-        of their write."""
-        turn = _Turn(session.connection, self._name, self)
-        try:
-            if not turn.enter():
-                yield from turn.wait(TURN_SECONDS, lambda it: min(it, self._seconds_left() / 2))
-            if not self.is_written:
-                yield from self.run(turn.others)
-                if self._was_shared:
-                    turn.dismiss_written()
-        finally:
-            turn.leave()
-
-    def run(self, waiting: Callable[[], list[SetChange]] = list) -> Call[None]:
-        """Read and write, again if the key has too many siblings: the next write replaces them.
-        ``waiting`` returns other changes of the key, which the write may include."""
-        if not self._added and self._removed is not None and not self._removed:
-            return
-        while not self.is_written:
-            put = self._put
-            if put is None or put.is_refused:
-                # Before the read, which has to see all that was acknowledged before they began.
-                others = waiting()
-                read = yield from self._read(is_optional=bool(self._added))
-                if read.has_owner and not read.record and not self._added:
-                    return  # the key has no record, so there is nothing to remove
-                if put is not None and not read.record:
-                    # The next write replaces no sibling either, so another caller's has to.
-                    yield min(limits.QUEUE_SECONDS, self._seconds_left())
-                elif put is not None and [read.context] == put.request.contexts:
-                    # The siblings are not durable yet, and no read shows them before that.
-                    yield min(POLL_SECONDS, self._seconds_left())
-                self._prepare(read, others)
-                continue
-            if put.uncertain and put.recent:
-                self._look_up(put, (yield from self._read(is_optional=True)))
-            yield from self._send(put)
-
-    def _read(self, *, is_optional: bool) -> Call[_SetRead]:
-        """Read the key. At a sloppy level, an optional read that fails returns ``_UNREAD``."""
-        reply = yield m.GetRequest(
-            id=0,
-            version=0,
-            budget_ms=self._budget_ms(),
-            level=self._options.level,
-            sealed=True,
-            names=[self._name],
-        )
-        if type(reply) is m.GetDone:
-            record = reply.records[0]
-            return _SetRead(record, token_of(record, reply.seals[0]), reply.has_owner)
-        if is_optional and self._options.sloppy and reply.code in _NOT_READ and self._has_time():
-            return _UNREAD
-        raise error_of(reply)
-
-    def _look_up(self, put: _Put, read: _SetRead) -> None:
-        """Make sure that a put whose outcome is unknown does not add its items a second time."""
-        found = _set_to_change(self._scope, read.record)
-        ids = put.recent
-        recent = found.state.recent
-        if put.is_done or put.is_refused or not ids:
-            return  # another caller has learnt more meanwhile
-        # ``ids[0]`` is the id of the put's own add. If the set knows it, the put was applied.
-        if ids[0] in recent or ids[0] in found.state.adds:
-            # It may be on one replica only, so the set is written as it is now.
-            put.request = self._write(found, read.context, []).request
-            put.recent = []
-        elif self._options.sloppy:
-            return  # the call has not returned, so its add may win over each discard so far
-        # If the list is full, later adds may have pushed the id off it. That is ruled out if all
-        # but the last of the listed ids are those of adds from before the put.
-        elif len(recent) == RECENT_ADDS_MAX and not {*recent[:-1]} <= {*ids}:
-            raise errors.Indeterminate(1, 0, (), _IN_DOUBT)
-
-    def _send(self, put: _Put) -> Call[None]:
-        """Send the put. If it is refused while another attempt may have applied it, wait for the
-        answers that other callers get. Raises ``Indeterminate`` if those do not settle it."""
-        try:
-            put.senders.add(self)
-            yield from self._ask(put)
-        except errors.Indeterminate as error:
-            if not self._may_retry(error):
-                raise
-            self._retries += 1
-            return
-        finally:
-            put.senders.discard(self)
-        while put.senders and not (put.is_refused or put.is_done):
-            yield min(POLL_SECONDS, self._seconds_left())
-        if not (put.is_refused or put.is_done):
-            raise errors.Indeterminate(1, 0, (), _IN_DOUBT)
-
-    def _may_retry(self, error: errors.Indeterminate) -> bool:
-        is_lasting = error.no_room or isinstance(error, errors.ClosedError)
-        has_attempts = self._options.sloppy and self._retries < RETRIES_MAX
-        return has_attempts and not is_lasting and self._has_time()
-
-    def _ask(self, put: _Put) -> Call[None]:
-        """Make one attempt, and note its outcome in ``put``. A refusal for too many siblings counts
-        only if no other attempt may have been applied."""
-        request = put.request._replace(budget_ms=self._budget_ms())
-        with _sharing:
-            if put.is_done or put.is_refused:
-                return
-            put.uncertain += 1
-        reply = yield request
-        is_refused = type(reply) is m.PutDone and reply.errors == [m.PutError.SIBLINGS]
-        with _sharing:
-            if is_refused or (type(reply) is m.Failed and reply.code in _NOT_APPLIED):
-                put.uncertain -= 1
-            put.is_refused = is_refused and not put.uncertain
-        if not is_refused:
-            receipt_in(reply, 0.0, request)  # raises for a failure
-            put.is_done = True
-
-    @property
-    def is_written(self) -> bool:
-        """Whether a write that includes this change was acknowledged."""
-        return self._put is not None and self._put.is_done
-
-    @property
-    def _needs_write(self) -> bool:
-        put = self._put
-        return not self._has_ended and (put is None or (put.is_refused and not put.is_done))
-
-    def _prepare(self, read: _SetRead, others: list[SetChange]) -> None:
-        """Make the write of this change, with as many of the others as possible."""
-        record = read.record if self._removed is not None else stored.without_malformed(read.record)
-        found = _set_to_change(self._scope, record)
-        context = read.context
-        changes = [self, *filter(self._can_include, others)]
-        if not read.has_owner:
-            shown = items_of(found.state, self._scope.serializer)
-            # Those that are left out read for themselves, and fail alone.
-            changes = [change for change in changes if change._removes_only(shown)]
-            if self._needs_write and self not in changes:
-                raise errors.Unavailable(1, 0, (), _NEEDS_OWNER)
-        while self in changes and self._needs_write:
-            changes = [change for change in changes if change._needs_write]
-            try:
-                put = self._write(found, context, changes)
-            except errors.ValueTooLarge:
-                if len(changes) == 1:
-                    raise
-                del changes[len(changes) // 2 :]
-                continue
-            with _sharing:
-                if all(change._needs_write for change in changes):
-                    for change in changes:
-                        change._put = put
-                        change._was_shared |= len(changes) > 1
-
-    def _removes_only(self, items: set[Any]) -> bool:
-        """Whether this change is no delete, and discards nothing but some of these items."""
-        return self._removed is not None and items.issuperset(self._removed)
-
-    def _can_include(self, other: SetChange) -> bool:
-        ours = self._options
-        theirs = other._options
-        is_alike = (ours.ttl_ms, ours.level) == (theirs.ttl_ms, theirs.level)
-        return is_alike and self._scope.serializer is other._scope.serializer
-
-    def _write(self, found: stored.StoredSet, context: bytes, changes: list[SetChange]) -> _Put:
-        after = self._applied(found.state, changes)
-        value = stored.encode(after)
-        options = self._options
-        grows = any(change._added for change in changes)
-        self._check_size(len(value), grows=grows)
-        if not after.adds:
-            options = options._replace(ttl_ms=0, expires_ms=LONG_AGO_MS)
-        elif not options.ttl_ms:
-            options = options._replace(expires_ms=found.expires_ms)
-        recent = after.recent if grows else []
-        return _Put(options.request([self._name], [value], [context]), recent)
-
-    def _applied(self, state: SetState, changes: list[SetChange]) -> SetState:
-        """The state after these changes. They are concurrent, so their adds win."""
-        if any(change._removed is None for change in changes):
-            state = state._replace(adds={})
-        added = {item: data for it in reversed(changes) for item, data in it._added.items()}
-        removed = {item: data for it in changes for item, data in (it._removed or {}).items()}
-        replaced = forms_of(removed | added, state.items, self._scope.serializer)
-        for data, item in reversed(replaced.items()):
-            if item in added:
-                added[item] = data  # as in a Python set, True does not take the place of 1
-        if replaced:
-            state = state.without({*replaced})
-        return state.adding(os.urandom(stored.ID_BYTES), [*added.values()])
-
-    def _check_size(self, size: int, *, grows: bool) -> None:
-        if grows and size > SET_BYTES_MAX:
-            raise errors.ValueTooLarge(
-                f"the set would have {size:,} bytes encoded, the limit is "
-                f"{SET_BYTES_MAX:,}: discard some items, or spread them over several keys"
-            )
-        if size > limits.VALUE_BYTES_MAX:
-            raise errors.ValueTooLarge(
-                f"after concurrent adds, the set would still have {size:,} bytes "
-                f"encoded, and at most {limits.VALUE_BYTES_MAX:,} can be written: discard more "
-                "items in one call, or delete the key"
-            )
-
-    def _seconds_left(self) -> float:
-        """Until the deadline, which the first call of this method sets."""
-        seconds = self._options.budget_ms / 1000
-        now = self._scope.clock.monotonic()
-        if self._deadline is None:
-            self._deadline = now + seconds
-        # A write that is begun in the last moment would end as ``Indeterminate``.
-        if self._deadline - now <= seconds / BUDGET_STEPS:
-            raise errors.Overloaded(
-                f"the timeout of {seconds:g} s passed before the set could be "
-                "changed: nothing was written. Pass a longer timeout, or many items in one call"
-            )
-        return self._deadline - now
-
-    def _has_time(self) -> bool:
-        """Whether another request may begin. If not, the error of the last one says most."""
-        try:
-            return self._seconds_left() > 0
-        except errors.Overloaded:
-            return False
-
-    def _budget_ms(self) -> int:
-        whole_ms = self._options.budget_ms
-        steps = min(BUDGET_STEPS, ceil(self._seconds_left() * 1000 / whole_ms * BUDGET_STEPS))
-        return ceil(whole_ms * steps / BUDGET_STEPS)
-
-
-def _set_of(scope: Scope, record: bytes) -> stored.StoredSet:
+def set_of(scope: Scope, record: bytes) -> stored.StoredSet:
+    """The set in a record now. Raises ``SerializationError`` if it has only an ordinary value."""
     found = stored.set_in(record, scope.clock.wall_ms())
     # For the metrics, count the read if the record has several versions.
     scope.lookups.with_siblings += record[VERSION_COUNT] > ONE_VERSION
@@ -578,17 +171,6 @@ def _set_of(scope: Scope, record: bytes) -> stored.StoredSet:
         raise errors.SerializationError(
             "a key holds an ordinary value, not a set: read or delete it with "
             "kv.bucket(name), and give sets a bucket of their own"
-        )
-    return found
-
-
-def _set_to_change(scope: Scope, record: bytes) -> stored.StoredSet:
-    """``_set_of`` for a change, whose write replaces all siblings."""
-    found = _set_of(scope, record)
-    if found.others:
-        raise errors.SerializationError(
-            "a key holds an ordinary value beside its set, so the set was not changed: move that "
-            "value to a bucket of another name, and delete the key with kv.bucket(name)"
         )
     return found
 

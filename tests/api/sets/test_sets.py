@@ -17,7 +17,8 @@ import dynamokv
 from dynamokv.api.plumbing.turns import Turn
 from dynamokv.api.serializers.values import CBOR, decode_value
 from dynamokv.api.sets import stored
-from dynamokv.api.sets.calls import POLL_SECONDS, SET_BYTES_MAX, SetChange, items_of
+from dynamokv.api.sets.calls import SET_BYTES_MAX, items_of
+from dynamokv.api.sets.changes import POLL_SECONDS, SetChange
 from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX
 from dynamokv.causality.vector_clock import Dot, Version
 from dynamokv.testing.ring import Ring
@@ -273,7 +274,7 @@ def test_more_writers_than_the_sibling_cap_lose_nothing(key):
 @pytest.fixture
 def patient(monkeypatch, never_behind):
     """No caller loses its turn, however busy the machine is."""
-    monkeypatch.setattr("dynamokv.api.sets.calls.TURN_SECONDS", 60)
+    monkeypatch.setattr("dynamokv.api.sets.changes.TURN_SECONDS", 60)
 
 
 def test_fifty_threads_add_to_one_key(node, client, key, patient):

@@ -13,6 +13,7 @@ from unittest.mock import patch
 
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.sets import calls
+from dynamokv.api.sets.changes import SetChange
 from dynamokv.errors import DynamoKVError, Overloaded, QuorumError
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
@@ -108,7 +109,7 @@ class SetUsers(Application):
                 adds = added if change._put.recent else ()
                 self._changes.append((message.values[0], Change(0, saw, adds, removed)))
 
-        change = calls.SetChange(_scope(host.scope), KEY, added, removed, None, level, None)
+        change = SetChange(_scope(host.scope), KEY, added, removed, None, level, None)
         host.run(self._observed(change.run(), on_message), done)
 
     def _get(self, host: Host, level: int) -> None:
