@@ -99,7 +99,8 @@ class RangePages(ExpiringPages):
 
     def keys(self, session: Access) -> Call[list[Key]]:
         """The next page of sort keys. It may be empty. A key is listed as ``doubtful`` if some
-        owner lacks it, or has siblings. Only those keys are read, to learn whether they exist."""
+        owner lacks it, or has siblings. Only those keys are read, to learn whether they exist. The
+        listing has no expiry times, so a key that expires later is still handed out."""
         scope = self._scope
         listed = yield from self._list(scope.clock.wall_ms())
         names = [scope.prefix + key for key in listed.doubtful]
