@@ -79,11 +79,11 @@ async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
     try:
         # ``document`` is the running member's status reply, with its settings as text. Those
         # decide, because without ``leave_on_exit`` it could not join again.
-        for_good = worker.document.get("settings", {}).get("leave_on_exit") == "True"
-        if not worker.needs_hand_over(for_good=for_good):
+        permanently = worker.document.get("settings", {}).get("leave_on_exit") == "True"
+        if not worker.needs_hand_over(permanently=permanently):
             return "not_needed"
-        if await worker.drain(for_good=for_good):
-            return "left" if for_good else "stepped_aside"
+        if await worker.drain(permanently=permanently):
+            return "left" if permanently else "stepped_aside"
         await worker.catch_up()  # fetches the latest topology
         if not worker.state.ring.is_member(worker.node_id):
             return "left"  # a worker that was replaced took the answer with it

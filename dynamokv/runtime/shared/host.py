@@ -130,7 +130,9 @@ class Host:
         self.member = member
         if directory.drained.is_stop_due() and not directory.config.leave_on_exit:
             # It was drained while another process ran it, so it tells the ring again.
-            self._stepping_aside = asyncio.create_task(hand_over.hand_over(member, for_good=False))
+            self._stepping_aside = asyncio.create_task(
+                hand_over.hand_over(member, permanently=False)
+            )
 
     def _make_stop(self, member: MemberRuntime) -> SharedStop | None:
         self._stop = SharedStop(member, self._directory) if self._directory.may_hand_over else None

@@ -40,8 +40,8 @@ class MemberLink(Protocol):
     """What the exit needs of ``WorkerRuntime``."""
 
     async def catch_up(self, *, waits: bool = True) -> None: ...
-    def needs_hand_over(self, *, for_good: bool) -> bool: ...
-    async def drain(self, *, for_good: bool, is_guess: IsGuess) -> bool: ...
+    def needs_hand_over(self, *, permanently: bool) -> bool: ...
+    async def drain(self, *, permanently: bool, is_guess: IsGuess) -> bool: ...
 
 
 class SharedStop(MemberStop):
@@ -83,7 +83,7 @@ class SharedExit:
         self._directory = directory
         self._program = directory.program
         # The member leaves the ring. Otherwise it steps aside, and will return with its disk.
-        self._for_good = directory.config.leave_on_exit
+        self._permanently = directory.config.leave_on_exit
         self._has_begun = False  # ``run`` has found that a hand-over may be needed
 
     def takes_long(self) -> bool:
@@ -93,7 +93,7 @@ class SharedExit:
     async def run(self) -> None:
         """Hand over if the application ends with this process."""
         directory = self._directory
-        self._has_begun = self._for_good or self._is_needed()
+        self._has_begun = self._permanently or self._is_needed()
         if self._program.is_stopping() and not directory.is_used(by_others=True):
             if await self._check_need_again():
                 await self._drain()
@@ -105,7 +105,7 @@ class SharedExit:
             # The file ``drained`` says that the member has handed over before, as for the command
             # ``drain``. Its host is expected to stop within one grace period of that.
             was_drained = directory.drained.is_stop_due()
-            if was_drained and not self._for_good:
+            if was_drained and not self._permanently:
                 await self._drain()
             elif await application_ends(self._program) and not directory.is_used():
                 await self._drain()
@@ -114,10 +114,10 @@ class SharedExit:
 
     async def _drain(self) -> None:
         """Hand over. ``may_go_on`` says whether the end of the application is only a guess."""
-        await self._worker.drain(for_good=self._for_good, is_guess=self._program.may_go_on)
+        await self._worker.drain(permanently=self._permanently, is_guess=self._program.may_go_on)
 
     def _is_needed(self) -> bool:
-        return self._worker.needs_hand_over(for_good=self._for_good)
+        return self._worker.needs_hand_over(permanently=self._permanently)
 
     async def _check_need_again(self) -> bool:
         """Fetch the latest topology, and return whether the ring needs a hand-over."""

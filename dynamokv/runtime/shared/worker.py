@@ -209,16 +209,20 @@ class WorkerRuntime(DirectRuntime):
             async with asyncio.timeout(None if waits else brief_seconds):
                 await self.refresh()  # the member answers in order
 
-    def needs_hand_over(self, *, for_good: bool) -> bool:
+    def needs_hand_over(self, *, permanently: bool) -> bool:
         """Whether ``drain`` has something to do, as far as this process knows."""
-        return hand_over.is_needed(self.host.member or self, for_good=for_good)
+        return hand_over.is_needed(self.host.member or self, permanently=permanently)
 
-    async def drain(self, *, for_good: bool, is_guess: hand_over.IsGuess = lambda: False) -> bool:
+    async def drain(
+        self, *, permanently: bool, is_guess: hand_over.IsGuess = lambda: False
+    ) -> bool:
         """Let the member give its data to the others, in whichever process it runs. Returns whether
-        the ring can go on without it. ``for_good``: the member leaves, and does not only step
+        the ring can go on without it. ``permanently``: the member leaves, and does not only step
         aside. ``is_guess`` says whether the application may go on after all; by default, no."""
         await self.catch_up()
-        call = asyncio.create_task(hand_over.hand_over(self, for_good=for_good, is_guess=is_guess))
+        call = asyncio.create_task(
+            hand_over.hand_over(self, permanently=permanently, is_guess=is_guess)
+        )
         absent_seconds = 0
         try:
             while absent_seconds < ABSENT_SECONDS:

@@ -26,15 +26,15 @@ IsGuess: TypeAlias = Callable[[], bool]
 """Says whether the end of the application is only a guess."""
 
 
-def is_needed(runtime: Runtime, *, for_good: bool) -> bool:
-    """Whether ``hand_over`` may have something to do. ``for_good``: the member leaves, and will
+def is_needed(runtime: Runtime, *, permanently: bool) -> bool:
+    """Whether ``hand_over`` may have something to do. ``permanently``: the member leaves, and will
     not return with its disk. Even the last member of a ring may have to wait: another may have
     left because it mistook the end of a worker for that of its host, and is about to return."""
     state = runtime.state
     record = state.ring.topology
     if record is None or not state.ring.is_member(runtime.node_id):
         return False
-    if for_good:
+    if permanently:
         # A ring that is still in its first epoch has never had another member.
         return len(state.ring.member_ids) > 1 or record.epoch > 1
     # It keeps its place, so it hands over only if the ring is too small for a majority without it.
@@ -42,29 +42,31 @@ def is_needed(runtime: Runtime, *, for_good: bool) -> bool:
     return depends_on(record, runtime.node_id, or_soon=True)
 
 
-async def hand_over(runtime: Runtime, *, for_good: bool, is_guess: IsGuess = lambda: False) -> bool:
+async def hand_over(
+    runtime: Runtime, *, permanently: bool, is_guess: IsGuess = lambda: False
+) -> bool:
     """Let the ring go on without this member, or log why it cannot. Returns whether it can.
 
     Args:
-        for_good: the member leaves; otherwise it will return with its disk.
+        permanently: the member leaves; otherwise it will return with its disk.
         is_guess: whether its application may go on after all. A member that only guesses gives up
             sooner, so it tries again if its host has meanwhile been told to stop.
     """
-    if not is_needed(runtime, for_good=for_good):
+    if not is_needed(runtime, permanently=permanently):
         return True
-    action = Management.HAND_OVER if for_good else Management.STEP_ASIDE
-    if for_good and is_guess():
+    action = Management.HAND_OVER if permanently else Management.STEP_ASIDE
+    if permanently and is_guess():
         action = Management.HAND_OVER_ON_GUESS
     try:
         await manage(runtime, action, [runtime.node_id.hex()], None)
     except ChangeRefused as error:
         if action is Management.HAND_OVER_ON_GUESS and not is_guess():
-            return await hand_over(runtime, for_good=True)
+            return await hand_over(runtime, permanently=True)
         log.info("this member stays in the ring: %s", error)
     except DynamoKVError as error:
         log.warning("this member stops before its hand-over has ended: %s", error)
     else:
-        if not for_good:  # the member itself logs that it has left
+        if not permanently:  # the member itself logs that it has left
             log.info("this member has stepped aside, and the others have its data")
         return True
     return False

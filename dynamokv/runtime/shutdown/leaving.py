@@ -109,7 +109,7 @@ class MemberStop:
         self._config = config
         self._program = program
         self._request = DrainRequest(config.data_dir)
-        self._for_good = config.leave_on_exit
+        self._permanently = config.leave_on_exit
         stored = member.core.life.stored_topology
         # A member is new unless its stored topology shows that it owns partitions, or has stepped
         # aside from them.
@@ -192,7 +192,7 @@ class MemberStop:
         result = "not_needed"
         if self._is_needed():
             if await self._hand_over(is_guess=lambda: False):
-                result = "left" if self._for_good else "stepped_aside"
+                result = "left" if self._permanently else "stepped_aside"
             elif len(self._member.state.ring.member_ids) > 1:
                 result = "failed"
             self._end_wait_for_join()
@@ -250,11 +250,11 @@ class MemberStop:
         member = self._member
         if member.core.life.phase in ENDED:
             return False
-        return hand_over.is_needed(member, for_good=self._leaves_for_good())
+        return hand_over.is_needed(member, permanently=self._leaves_permanently())
 
-    def _leaves_for_good(self) -> bool:
+    def _leaves_permanently(self) -> bool:
         """Whether it leaves: under ``leave_on_exit``, or as a newcomer that joins beside others."""
-        return self._for_good or (self._joins_with_others and not self._member.startup.over)
+        return self._permanently or (self._joins_with_others and not self._member.startup.over)
 
     def _note_other_joins(self, _: frozenset[int]) -> None:
         """Remember that others have joined or left during this member's first join."""
@@ -278,23 +278,23 @@ class MemberStop:
         return await asyncio.shield(self._hand_over_task)
 
     async def _call_member(self, *, is_guess: hand_over.IsGuess) -> bool:
-        if self._leaves_for_good() and not self._for_good:
+        if self._leaves_permanently() and not self._permanently:
             self._call_off_join()
-        self.returns_at = math.inf if self._for_good else None
+        self.returns_at = math.inf if self._permanently else None
         stopping.note_begin(self._member.loop)
         try:
             return await hand_over.hand_over(
-                self._member, for_good=self._for_good, is_guess=is_guess
+                self._member, permanently=self._permanently, is_guess=is_guess
             )
         finally:
-            if self._for_good:
+            if self._permanently:
                 # A platform stops the host within one grace period. If it still runs well after
                 # that, the stop was called off.
                 self.returns_at = monotonic() + GRACE_PERIODS * self._config.grace_period
 
     def _call_off_join(self) -> None:
         """Leave permanently without ``leave_on_exit``, and note that for the next start."""
-        self._for_good = True
+        self._permanently = True
         self._was_called_off = False
         if self._called_off_file is not None:
             with suppress(OSError):  # the next start then asks for an empty directory

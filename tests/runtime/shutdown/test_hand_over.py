@@ -24,6 +24,6 @@ def test_a_guess_that_has_come_true_is_no_reason_to_give_up(stops, monkeypatch):
     monkeypatch.setattr(hand_over, "manage", manage)
     monkeypatch.setattr(hand_over, "is_needed", lambda *_, **__: True)
     runtime = SimpleNamespace(node_id=b"id")
-    call = hand_over.hand_over(runtime, for_good=True, is_guess=lambda: not (stops and asked))
+    call = hand_over.hand_over(runtime, permanently=True, is_guess=lambda: not (stops and asked))
     assert asyncio.run(call) is stops
     assert asked == [Management.HAND_OVER_ON_GUESS, Management.HAND_OVER][: 1 + stops]

@@ -91,11 +91,11 @@ def test_a_close_waits_for_a_long_hand_over(shared, tmp_path, monkeypatch):
     """It gave up after a fixed time, and never handed over without ``leave_on_exit``."""
     ended = []
 
-    async def slowly(runtime, *, for_good, is_guess):
+    async def slowly(runtime, *, permanently, is_guess):
         over = asyncio.Event()
         runtime.loop.call_later(2 * limits.CLOSE_SECONDS_MAX, over.set)
         await over.wait()
-        ended.append(for_good)
+        ended.append(permanently)
 
     monkeypatch.setattr(limits, "CLOSE_SECONDS_MAX", 0.2)
     monkeypatch.setattr(hand_over, "is_needed", lambda *_, **__: True)

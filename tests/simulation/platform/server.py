@@ -150,12 +150,12 @@ class Server:
 
     def _hand_over(self, member: Process) -> Steps:
         yield from self._until(lambda: bool(member.state.ring.topology), leaving.ADMISSION_SECONDS)
-        node_id, for_good = member.state.node_id, self.hosts.plan.leaves
+        node_id, permanently = member.state.node_id, self.hosts.plan.leaves
         runtime: Any = SimpleNamespace(state=member.state, node_id=node_id)
-        action = m.Management.HAND_OVER if for_good else m.Management.STEP_ASIDE
-        if for_good and not self._terminated:
+        action = m.Management.HAND_OVER if permanently else m.Management.STEP_ASIDE
+        if permanently and not self._terminated:
             action = m.Management.HAND_OVER_ON_GUESS
-        if member.refused or not hand_over.is_needed(runtime, for_good=for_good):
+        if member.refused or not hand_over.is_needed(runtime, permanently=permanently):
             return
         self._log(f"asks for {action.name}" + ("" if self._terminated else ", by a wrong guess"))
         while member.state.ring.is_member(node_id):
