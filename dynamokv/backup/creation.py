@@ -1,5 +1,8 @@
-"""Incremental backups: unchanged partitions are taken over from the last backup. A listing of the
-others is merged with its lists, and only records that have changed are copied.
+"""Incremental backups: copies only what has changed since the last backup.
+
+Reading every value of a large ring each night would take hours. So the partitions that have not
+changed are taken over from the last backup unread. The keys of the other partitions are listed and
+compared with the last backup, and only the records that differ are copied.
 
 A backup's *lists* name each of its keys, and say where the record is: in its own data files, or in
 those of an earlier backup. Three objects do the work: ``RingRows`` reads the ring, ``Earlier`` says
@@ -12,12 +15,13 @@ none of its keys has expired since.
 Rules:
     - Each backup lists all its keys, so it can be restored without the lists of other backups.
       Deleted keys are not listed.
-    - Pages come with their values while most keys are new. Otherwise the few new records are read
-      by their keys.
+    - While most listed keys are new, the listing brings their values along. Otherwise the few new
+      records are read by their keys.
     - Only atomic keys in changed partitions need a snapshot. An unchanged partition has stayed as
       it was before this backup began, so it shows the instant of that beginning.
-    - If no snapshot lasts, the backup is made without one, because a full or damaged ring needs it
-      most. It is marked, and unless the caller accepts that, it is an error and deletes no backup.
+    - If every attempt loses its snapshot, the backup is made without one, because a full or damaged
+      ring needs a backup most. Its manifest says so. Without ``accept_no_snapshot``, the call then
+      raises an error, and deletes no older backup.
 """
 
 from __future__ import annotations
@@ -143,8 +147,8 @@ def create_without_snapshot(
 
 
 class _Backup:
-    """The attempts of one backup. Each has a folder, and the next takes it for an interrupted
-    backup, whose values it reuses.
+    """The attempts of one backup. Each attempt writes a folder of its own. To the next attempt,
+    that folder is an interrupted backup, whose values can be reused.
 
     Attributes:
         read, copied: the keys read and the bytes written by the attempts that have ended.
@@ -231,7 +235,8 @@ class _Copier:
         rows.with_values = self._earlier.is_empty
         for page in rows.pages(without=self._earlier.unchanged):
             if page:
-                self._take_over(until=partition_of(page[0][0]))
+                first_key, _ = page[0]
+                self._take_over(until=partition_of(first_key))
                 self._copy(page)
             yield rows.done
         self._take_over(until=rows.partitions)
@@ -245,8 +250,11 @@ class _Copier:
 
     def _take_over(self, until: int) -> None:
         """Add the unchanged partitions below this number, which the listing has skipped."""
-        while self._unchanged and self._unchanged[0][0] < until:
-            number, partition = self._unchanged.popleft()
+        while self._unchanged:
+            number, partition = self._unchanged[0]
+            if number >= until:
+                return
+            self._unchanged.popleft()
             listed = map(self._earlier.frames_at, partition.extents)
             self._writer.take_over(number, partition, listed)
             self._rows.keep_alive()
@@ -258,11 +266,14 @@ class _Copier:
         changed = [row for row, entry in zip(page, entries, strict=True) if entry is None]
         found = self._rows.records(changed)
         self.read += len(found)
-        self._rows.with_values = 2 * len(changed) > len(page)
+        is_mostly_new = 2 * len(changed) > len(page)
+        self._rows.with_values = is_mostly_new
         for (key, listed), entry in zip(page, entries, strict=True):
             if entry is not None:
                 self._writer.keep(entry)
             elif record := found.get(key):
                 is_atomic = is_atomic_name(key[ROW_PREFIX_BYTES:])
-                shown = listed if is_atomic else records.without_values(record)
-                self._writer.add(key, shown, record)
+                # The record of an atomic key is made from a read. The next backup has to compare
+                # listings, so the list gets the row as it was listed.
+                head = listed if is_atomic else records.without_values(record)
+                self._writer.add(key, head, record)

@@ -8,8 +8,9 @@ in a list. The backup's manifest has, for each partition, the extents that list 
 Rules:
     - A partition has not changed if a quorum of its owners confirms the fingerprint that the last
       backup has for it. Every write, delete, touch and collected tombstone changes a fingerprint.
-    - Expiry does not, so a partition is listed again once one of its keys has expired. So are all
-      partitions if the clock has gone back, because the last backup may have left out living keys.
+    - Expiry changes no fingerprint, so a partition is listed again once one of its keys has
+      expired. If the clock has gone back, all partitions are listed again, because the last backup
+      may have left out keys as expired that are alive by the present clock.
     - The dots of a record show whether it has changed, because a dot identifies one write. So a key
       whose expiry was extended is not copied again, and only its list entry is new. Only an
       eviction changes a version under its dot: it becomes a tombstone.
@@ -19,8 +20,8 @@ Rules:
       shows the ring as it was during its own run, not partly as it was days before.
     - A data file of which only a small part is still needed is no longer referred to. Its remaining
       values are copied, so that pruning can free its space.
-    - A backup refers to a bounded number of others, because a restore keeps a frame of each in
-      memory. Beyond the bound, the values of the smaller half of them are copied.
+    - A backup refers to at most ``REFERRED_MAX`` others, because a restore keeps a frame of each in
+      memory. Beyond that, it refers to the half that it needs most of, and copies the other values.
     - What is damaged, gone or unreadable counts as if it had never been copied. So each data file
       is checked before the new backup refers to it.
 """
@@ -58,15 +59,15 @@ _COPIED_AGAIN: Final = "an earlier backup cannot be read, so its keys are copied
 class Earlier:
     """The last backup of a ring, and those that were interrupted since.
 
-    The lists of an interrupted backup reach up to some key. Behind it, those of the backup before
-    it go on.
+    An interrupted backup has listed the keys only up to some point. For the later keys, the lists
+    of the backup before it are used.
 
     Args:
         confirmed: returns the present fingerprints of the ring's partitions.
 
     Attributes:
         unchanged: the partitions that are as the last backup has them, in order.
-        is_empty: there are no other keys to take over.
+        is_empty: outside the ``unchanged`` partitions, no earlier backup has a key.
     """
 
     def __init__(
@@ -92,8 +93,9 @@ class Earlier:
             partitions = manifest.partitions
             if any(it.fingerprint for it in partitions) and wall_ms >= manifest.ended_ms:
                 self.unchanged = self._unchanged(partitions, confirmed(), wall_ms)
-            others = [it for number, it in enumerate(partitions) if number not in self.unchanged]
-            extents += [extent for it in others for extent in it.extents]
+            for number, partition in enumerate(partitions):
+                if number not in self.unchanged:
+                    extents += partition.extents
             if not partitions:  # a manifest of version 1
                 extents += self._whole([name for name, _ in manifest.lists])
         self.is_empty = not extents
@@ -108,7 +110,7 @@ class Earlier:
         entry = self._next
         if entry is None or entry.key != key or not self._may_refer_to(entry.frame.file):
             return None
-        if entry.record == record != UNSETTLED_HEAD:
+        if entry.record == record and record != UNSETTLED_HEAD:
             return entry
         if is_atomic_name(key[ROW_PREFIX_BYTES:]):
             # An atomic key is copied again after any change of its head, even of the expiry alone.
@@ -146,6 +148,7 @@ class Earlier:
         return "", None
 
     def _whole(self, names: list[str]) -> list[Extent]:
+        """For each of these list files that exists, one extent that covers all its frames."""
         sizes = self._catalog.sizes
         start = frames.HEADER_BYTES
         return [Extent(name, start, sizes[name] - start) for name in names if name in sizes]
@@ -153,14 +156,15 @@ class Earlier:
     def _unchanged(
         self, partitions: list[Partition], fingerprints: list[bytes], wall_ms: int
     ) -> dict[int, Partition]:
+        """The saved partitions that can be taken over, given the ring's present fingerprints."""
         return {
-            number: it
-            for number, (it, present) in enumerate(zip(partitions, fingerprints, strict=False))
-            if present
-            and it.fingerprint == present
-            and not 0 < it.expires_ms <= wall_ms
-            and all(map(self._may_refer_to, it.needed))
-            and all(map(self._is_sound, it.extents))
+            number: saved
+            for number, (saved, present) in enumerate(zip(partitions, fingerprints, strict=False))
+            if present  # empty if the owners do not agree
+            and saved.fingerprint == present
+            and not 0 < saved.expires_ms <= wall_ms  # no key has expired
+            and all(map(self._may_refer_to, saved.needed))
+            and all(map(self._is_sound, saved.extents))
         }
 
     def _is_sound(self, extent: Extent) -> bool:
@@ -170,7 +174,8 @@ class Earlier:
             return False  # reported when its keys are looked for
 
     def _merged(self, extents: list[Extent]) -> Iterator[ListedKey]:
-        """The keys of these extents, ascending. Each extent goes on where the last has ended."""
+        """The keys of these extents, ascending. Of each extent, only the keys count that sort after
+        all keys of the extents before it."""
         last = b""
         reported = set[str]()
         for extent in extents:

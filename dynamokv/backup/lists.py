@@ -27,7 +27,7 @@ ALL: Final[tuple[bytes, ...]] = (b"",)
 """The prefixes of all storage names."""
 
 SEARCHES_MAX: Final = 32
-"""Searching a frame for more prefixes than these takes longer than decoding it."""
+"""With more prefixes than this, searching a frame's bytes for each takes longer than decoding."""
 
 
 class Frame(NamedTuple):

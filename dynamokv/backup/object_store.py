@@ -11,8 +11,8 @@ Rules:
       is reported at once.
     - obstore refuses a whole listing for one key that is no valid path, such as ``notes//a``. The
       folders of backups are then listed one by one.
-    - Uploads get a checksum once the store has asked for one, as a bucket with Object Lock does.
-      Some other stores refuse that header.
+    - Uploads get a checksum only after the store has asked for one, as a bucket with Object Lock
+      does. It cannot be sent always, because some other stores refuse that header.
     - Each request runs on a thread of its own. obstore looks for no signals while it waits, so
       Ctrl-C would have no effect on a store that hangs.
 """
@@ -47,10 +47,10 @@ REUSE_DAYS: Final = 7
 an object's upload. Without a bound, a rule for old objects would break even the latest backup."""
 
 TIMEOUT: Final = "5 minutes"
-"""Of one request: 32 MiB at a megabit a second."""
+"""The longest time for one request: enough for a data file of 32 MiB at a megabit a second."""
 
 SILENCE: Final = "30 seconds"
-"""How long a store may send nothing. Uploads are exempt, because it is silent until they end."""
+"""How long a store may send nothing. Uploads are exempt: a store is silent until an upload ends."""
 
 PAUSES_SECONDS: Final = (0.25, 0.5, 1, 2, 4, *[8] * 15)
 """Before each retry of a request: two minutes in all, as for requests to the ring. No retry begins
@@ -58,8 +58,8 @@ later than that after the first failure, however long the attempts take."""
 
 QUICK_RETRIES: Final = 2
 QUICK_RETRY_TIME: Final = timedelta(seconds=10)
-"""Retries that obstore makes itself, and only this soon. They also cover requests for
-credentials."""
+"""The retries that obstore makes itself, and the time within which it makes them. They also cover
+its requests for credentials."""
 
 LOOK_SECONDS: Final = 0.1
 """While a request waits, the time between two looks for an interrupt."""
@@ -88,8 +88,9 @@ class ObjectStoreTarget:
             )
         self._url = url.rstrip("/")
         self._library = _obstore()
-        self._options = store_options(found[1])
-        self._options |= {"bucket": found[1], "prefix": (found[2] or "").strip("/") or None}
+        bucket, path = found.groups(default="")
+        self._options = store_options(bucket)
+        self._options |= {"bucket": bucket, "prefix": path.strip("/") or None}
         self._has_answered = False
         self._interrupted = threading.Event()
         self._store = self._connect({"read_timeout": SILENCE})
@@ -163,7 +164,7 @@ class ObjectStoreTarget:
                 retry_config={"max_retries": QUICK_RETRIES, "retry_timeout": QUICK_RETRY_TIME},
                 disable_bulk_delete=True,
             )
-        except Exception as error:  # as above
+        except Exception as error:  # obstore raises its own errors, and built-in ones
             raise s3_errors.explained(f"{self._url} cannot be used", error) from error
 
     def _below(self, folder: str | None, after: str | None = None) -> list[Any]:
@@ -192,7 +193,8 @@ class ObjectStoreTarget:
             yield from self._by_folder(backup)
 
     def _request(self, failure: str, send: Callable[[], T]) -> T:
-        """The result of a request, which has to be repeatable."""
+        """The result of ``send``, which is retried, and so has to be repeatable. ``failure``
+        follows the URL in the error's message, as in "cannot be listed"."""
         pauses = iter(PAUSES_SECONDS)
         until = inf
         while not self._interrupted.is_set():
@@ -240,8 +242,11 @@ def _obstore() -> Any:
 
 
 async def _has_threads(obstore: Any) -> bool:
-    """obstore starts its threads once, at its first request. Without them, every request waits for
-    ever, because its timers need them too. The application itself may have made that request."""
+    """Whether obstore's threads exist in this process, found out by a write to memory.
+
+    obstore starts its threads once, at its first request, which the application itself may have
+    made before a fork. Without the threads, every request would hang, even one with a timeout.
+    """
     try:
         await asyncio.wait_for(
             obstore.put_async(obstore.store.MemoryStore(), "a", b""), PROBE_SECONDS

@@ -36,10 +36,10 @@ class Partition:
 
     Attributes:
         fingerprint: of the state that its keys show; ``UNKNOWN`` if it changed while it was read.
-        keys: how many.
-        expires_ms: when the first of them expires; 0 if none does.
-        extents: where they are listed, in order.
-        needed: for each data file, how many of its bytes they refer to.
+        keys: the number of its keys.
+        expires_ms: when the first key expires; 0 if none does.
+        extents: where the keys are listed, in order.
+        needed: for each data file, how many of its bytes the keys refer to.
     """
 
     fingerprint: bytes = UNKNOWN
@@ -49,10 +49,10 @@ class Partition:
     needed: dict[str, float] = field(default_factory=dict)
 
     def extend(self, extent: Extent) -> None:
-        """Add frames of a list behind those that it has."""
+        """Append an extent. If it directly follows the last one, the two are joined."""
         if self.extents:
             file, offset, length = self.extents[-1]
-            if (file, offset + length) == extent[:2]:
+            if extent.file == file and extent.offset == offset + length:
                 self.extents[-1] = Extent(file, offset, length + extent.length)
                 return
         self.extents.append(extent)
@@ -91,7 +91,8 @@ def partitions_in(table: Sequence[Any], lists: list[str], data: list[str]) -> li
 
 
 def _reference(fields: Any, names: list[str], count: int) -> list[Any]:
-    """``count`` numbers, with the name of a file in place of the first."""
+    """Check a stored extent or need: a list of ``count`` numbers, of which the first is a position
+    in ``names``. Returns the list with the file's name in place of that position."""
     are_numbers = type(fields) is list and list(map(type, fields)) == [int] * count
     if not are_numbers or min(fields) < 0 or fields[0] >= len(names):
         raise ValueError("a partition in the backup manifest has a malformed reference to a file")

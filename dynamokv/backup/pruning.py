@@ -3,14 +3,14 @@
 Rules:
     - ``keep`` counts only the backups of the ring that was just backed up. Otherwise a ring that
       has lost its data, and started anew, would delete the backups from which to restore it.
-    - A *good* backup has a snapshot and all its files. The last ``keep`` good ones stay too, so
-      that bad ones never displace them.
+    - The last ``keep`` backups stay. So do the last ``keep`` that have a snapshot and all their
+      files, so that faulty backups never displace the good ones.
     - Manifests are deleted first, and then the files that no manifest refers to. So an interrupted
       pruning leaves surplus files, never a backup with a missing file.
     - A file is deleted only if a manifest names it, or it begins with the magic bytes of a backup.
       Other programs also name their folders after the time.
     - A folder that cannot be read may be a backup of another user, and a later unfinished backup
-      may still be running. No older data file is deleted, because they may refer to it.
+      may still be running. Either may refer to any older data file, so none of those is deleted.
 """
 
 from __future__ import annotations
@@ -43,10 +43,12 @@ def prune(catalog: Catalog, newest: str, keep: int | None) -> list[str]:
         except BackupDamaged as error:
             manifests[name] = error
     gone = _surplus(catalog, manifests, newest, keep) if keep else []
-    needed, named = set[str](), set[str]()
+    needed = set[str]()  # the files of the backups that stay
+    named = set[str]()  # the files of the backups that go
     for name, manifest in manifests.items():
         if isinstance(manifest, BackupManifest):
-            (named if name in gone else needed).update(manifest.sizes, [f"{name}/{MANIFEST}"])
+            files = named if name in gone else needed
+            files.update(manifest.sizes, [f"{name}/{MANIFEST}"])
         elif name not in gone:
             raise BackupDamaged(
                 f"the backup {newest} is complete, but old backups were not deleted, because "
@@ -55,7 +57,7 @@ def prune(catalog: Catalog, newest: str, keep: int | None) -> list[str]:
     try:
         _delete_all_but(catalog, needed, named, gone, newest)
     except BackupError as error:
-        # Credentials that may not delete are common. Without ``keep``, nobody has asked for that.
+        # Credentials that may not delete are common. That is an error only if ``keep`` was given.
         if keep or not isinstance(error, AccessDenied):
             raise BackupError(
                 f"the new backup is complete, but older files remain, because {error}"
@@ -72,9 +74,10 @@ def _surplus(
     if newest not in readable:
         return []
     ring = readable[newest].ring
-    own = [it for it in manifests if it not in readable or readable[it].ring == ring]
-    good = [it for it in own if it in readable and _is_good(catalog, readable[it])]
-    return [it for it in own[:-keep] if it not in good[-keep:] and it != newest]
+    own = [name for name in manifests if name not in readable or readable[name].ring == ring]
+    good = [name for name in own if name in readable and _is_good(catalog, readable[name])]
+    staying = {newest, *own[-keep:], *good[-keep:]}  # the names are sorted, oldest first
+    return [name for name in own if name not in staying]
 
 
 def _is_good(catalog: Catalog, manifest: BackupManifest) -> bool:
@@ -85,15 +88,18 @@ def _is_good(catalog: Catalog, manifest: BackupManifest) -> bool:
 def _delete_all_but(
     catalog: Catalog, needed: set[str], named: set[str], gone: list[str], newest: str
 ) -> None:
-    """``named``: the files that the manifests of the backups in ``gone`` name."""
-    running = [it for it in catalog.unfinished if it > newest]
-    unknown = max([*catalog.unreadable, *running], default="")  # names sort by time
+    """Delete the manifests of the backups in ``gone``, and then all files that are not ``needed``.
+    ``named`` has the files that those manifests name, which are known to belong to a backup."""
+    running = [name for name in catalog.unfinished if name > newest]
+    # The latest folder whose needs are unknown. It may refer to any data file that is older, and
+    # names sort by time.
+    unknown = max([*catalog.unreadable, *running], default="")
     manifests = [f"{name}/{MANIFEST}" for name in gone]
-    others = [it for it in catalog.sizes if it not in needed and it not in manifests]
-    withheld = {it for it in others if it.endswith(".data") and it < unknown}
+    others = [name for name in catalog.sizes if name not in needed and name not in manifests]
+    withheld = {name for name in others if name.endswith(".data") and name < unknown}
     for name in (*manifests, *others):
         if name not in withheld and folder_of(name) not in running:
-            with suppress(Archived):  # whose it is cannot be told
+            with suppress(Archived):  # It cannot be read, so it may be another program's file.
                 if name in named or catalog.is_own(name):
                     catalog.target.delete(name)
     if withheld and unknown in catalog.unreadable:

@@ -13,6 +13,10 @@ Rules:
       once, as long as a list refers to fewer backups than the cache has frames.
     - A key comes with all that it needs from other buckets: the definitions of its bucket's
       indexes, and the parts of a large entry.
+
+A *large entry* is a cache value over 1 MiB. Its key holds only a *head* with a random token. The
+value is in *parts*, which are keys of a reserved bucket with that token in their names. A *label*
+in the same bucket says to which key the parts belong.
 """
 
 from __future__ import annotations
@@ -58,7 +62,7 @@ FRAMES_CACHED: Final = 128
 
 
 class StoppedClock(NamedTuple):
-    """The time at which a backup began. By it, the backup's keys have not expired."""
+    """A clock that stands at the beginning of a backup, so that its keys do not expire."""
 
     began_ms: int
 
@@ -108,7 +112,7 @@ class BackupReader:
                 yield name
 
     def check(self, selection: Selection) -> None:
-        """Raise ``UsageError`` if a word of the selection matches no key."""
+        """Raise ``UsageError`` if a selected bucket, key or prefix matches nothing."""
         selection.check(self.names(selection), f"the backup {self.name}")
 
     def stored(
@@ -144,8 +148,11 @@ class BackupReader:
             yield from self._with_parts(large)
 
     def _with_parts(self, large: dict[bytes, Row]) -> Iterator[Row]:
-        """The rows of large entries. A cache entry that had lost a part was a miss, and so is left
-        out."""
+        """For each large entry, the rows of its parts and its label, and then that of its head.
+
+        An entry that lacks a part is left out if it could expire or be evicted, because it was a
+        cache miss already. Any other entry is passed on, so that the restore reports the loss.
+        """
         pieces: dict[bytes, list[ListedKey]] = defaultdict(list)
         for entry in self._entries((PARTS,)):
             if (token := token_in(entry.key[ROW_PREFIX_BYTES:])) in large:
@@ -171,7 +178,8 @@ class BackupReader:
             if not count % KEYS_A_REPORT:
                 # A manifest of version 1 has no partitions, so the progress of a part is unknown.
                 passed = partition_of(entry.key) / partitions if partitions else 0.0
-                progress(Progress(count / self.manifest.keys if is_all else passed, count, 0))
+                done = count / self.manifest.keys if is_all else passed
+                progress(Progress(done, keys=count, copied=0))
         if is_all and count != self.manifest.keys:
             raise BackupDamaged(
                 f"the backup has {count:,} keys instead of {self.manifest.keys:,}: restore "

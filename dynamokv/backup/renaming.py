@@ -1,10 +1,13 @@
 """Gives the rows of one bucket the name of another, for a restore beside the live bucket.
 
 Rules:
-    - The catalog of its indexes is renamed too. Their entries are built from the items. Its feeds
-      stay behind, since their followers have copies of the live bucket.
-    - A large entry gets parts of its own, under a new token. With shared parts, deleting the copy
-      would destroy the live entry.
+    - The bucket's catalog, which defines its indexes, is renamed too. The entries of the indexes
+      are built anew from the items.
+    - The bucket's feeds are left out, because their followers track the live bucket.
+    - A large entry, which is a cache value over 1 MiB, is stored as several keys: a *head* under
+      the entry's own key, with a random token; *parts*, whose names have that token; and a *label*
+      that leads from the parts to the key. The copy gets a new token, and so parts of its own. With
+      shared parts, deleting the copy would destroy the live entry.
     - The new token follows from the old one, so a repeated restore writes the same rows.
 """
 
@@ -47,12 +50,13 @@ def renamed(rows: Iterable[Row], bucket: bytes, store: Internals) -> Iterator[Ro
 
 
 def _token_for(token: bytes, bucket: bytes) -> bytes:
-    """The first half of a token has the size of its entry, and stays."""
+    """The token of the copy. The first half of a token encodes the entry's size, and is kept."""
     half = TOKEN_BYTES // 2
     return token[:half] + blake2b(token + bucket, digest_size=half).digest()
 
 
 def _label_name(items: Internals, record: bytes, token: bytes) -> bytes:
+    """The storage name of a label in the new bucket. ``record`` is that of the old label."""
     key, _, parts = atomic_calls.decode(Scope(), records.decode(record).versions[0].value)
     head = Head(token, parts, is_compressed=False, is_lasting=False, size=0, checksum=b"")
     return PARTS + items.large_entries().label_name(key, head).encode()

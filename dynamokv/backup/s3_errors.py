@@ -1,7 +1,8 @@
 """What an error of obstore means: whether a retry may help, and what to tell the user.
 
-obstore gives the HTTP status and the store's error code only in the text of its errors. That text
-may have headers of the request, so it stays in the cause, and our message has only those parts.
+obstore, the library that talks to S3, gives the HTTP status and the store's error code only in the
+text of its errors. That text may quote secret headers of the request. So our message repeats only
+the status and the code, and the whole text stays in the exception's cause.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ the endpoint, the region, the certificates and the credentials are passed to it 
 
 Rules:
     - A variable counts before the same setting of the profile. An empty variable counts as unset,
-      because Docker Compose and CI systems pass unset ones so.
+      because Docker Compose and CI systems pass unset variables on as empty ones.
     - Blanks around a value are dropped, such as the newline of a Kubernetes secret.
     - Any other malformed value is refused by its name. obstore would panic at the first request.
     - No error shows a value, because it may be a secret.
@@ -41,10 +41,10 @@ _FETCHED: Final = (
 """The settings of a profile whose credentials have to be fetched, which boto3 can do."""
 
 _URL: Final = re.compile(
-    r"https?://([\w-]+(\.[\w-]+)*\.?|\[[0-9a-f:]+\])(:\d+)?(/[\w./~-]*)?", re.I | re.A
+    r"https?://([\w-]+(\.[\w-]+)*\.?|\[[0-9a-f:]+\])(:(?P<port>\d+))?(/[\w./~-]*)?", re.I | re.A
 )
 _REGION: Final = re.compile(r"[\w.-]+", re.ASCII)
-_KEY: Final = re.compile(r"""(?!["'].*["']$)[ -~]+""")
+_KEY: Final = re.compile(r"""(?!["'].*["']$)[ -~]+""")  # printable ASCII that is not in quotes
 _PORT_MAX: Final = 65_535
 
 
@@ -65,7 +65,8 @@ class AwsProfile:
     """The profile that ``AWS_PROFILE`` names, or else the default one, which need not exist.
 
     Attributes:
-        values: from ``~/.aws/config`` and ``~/.aws/credentials``. Those for S3 alone count first.
+        values: its settings in ``~/.aws/config`` and ``~/.aws/credentials``. A setting in a nested
+            ``s3`` block overrides the general one.
     """
 
     def __init__(self) -> None:
@@ -84,7 +85,9 @@ class AwsProfile:
                 "~/.aws/credentials of this user has: correct the name, or unset the variable"
             )
         self.values = {key: it for section in found for key, it in (section or {}).items()}
-        for section in (dict(self.values), config.get(f"services {self.values.get('services')}")):
+        # An ``s3`` block may stand in the profile, and in the ``services`` section that it names.
+        services = config.get(f"services {self.values.get('services')}")
+        for section in (dict(self.values), services):
             for line in (section or {}).get("s3", "").splitlines():
                 key, _, value = line.partition("=")
                 self.values[key.strip()] = value.strip()
@@ -194,7 +197,7 @@ def _role_options(profile: AwsProfile) -> dict[str, Any]:
 
 def _checked_url(name: str, url: str) -> str:
     found = _URL.fullmatch(url)
-    if not found or int((found[3] or ":0")[1:]) > _PORT_MAX:
+    if not found or int(found["port"] or 0) > _PORT_MAX:
         raise UsageError(
             f"{name} must be a URL without blanks or quotes, such as https://HOST:PORT or "
             "http://HOST:PORT"

@@ -165,7 +165,7 @@ def _atomic(reader: BackupReader, scope: Scope, row: Row) -> Any:
 def _joined(reader: BackupReader, head: Head) -> bytes:
     """The content that a large entry would have as one key; empty if it lacks a part."""
     names = [PARTS + it.encode() for it in part_names(head.token, head.parts)]
-    stem = names[0].removesuffix(b"0")
+    stem = names[0].removesuffix(b"0")  # The names of the parts differ only in their last number.
     found = dict(reader.stored((stem,)))
     parts = [
         atomic_calls.decode(reader.scope, _content_of(found[it])) for it in names if it in found

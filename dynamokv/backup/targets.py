@@ -46,8 +46,8 @@ class Target(Protocol):
     reuse_ms: int | None
 
     def names(self) -> dict[str, int]:
-        """The size in bytes of each file in the folders of backups, by name. There may be more.
-        A folder that this user may not list appears as ``BACKUP/``."""
+        """The size in bytes of each file in the folders of backups, by name. Files of other
+        programs may be among them. A folder that this user may not list appears as ``BACKUP/``."""
 
     def read(self, name: str, offset: int = 0, size: int | None = None) -> bytes:
         """Read ``size`` bytes from ``offset``; by default all. Raises ``BackupError``, or its
@@ -60,7 +60,7 @@ class Target(Protocol):
         """Create a file. It is durable on return. Raises ``BackupError``."""
 
     def delete(self, name: str) -> None:
-        """Delete a file, unless it is gone. It does not come back."""
+        """Delete a file, if it exists. The delete is durable on return."""
 
     def interrupt(self) -> None:
         """Let the calls of other threads fail, if they might otherwise wait for long."""
@@ -73,11 +73,11 @@ def open_target(location: str | os.PathLike[str], *, writes: bool = False) -> Ta
     """The target at a directory, or at ``s3://BUCKET/PATH``.
 
     Args:
-        writes: hold the directory alone until ``close``, and create it if it is absent.
+        writes: lock the directory until ``close``, and create it if it is absent.
 
     Raises:
-        UsageError: it is neither.
-        BackupError: it cannot be used.
+        UsageError: the location is empty, or is a URL of another kind.
+        BackupError: the target cannot be used.
     """
     text = os.fspath(location)
     scheme = _SCHEME.match(text)

@@ -32,7 +32,10 @@ from dynamokv.records.keys import is_atomic_name
 def why_torn(reader: BackupReader, selection: Selection) -> str:
     """The reason for a refusal, with its cure; empty if the selected keys are safe to take."""
     consistent = reader.manifest.consistent
-    if consistent or len([*islice(filter(_is_atomic_key, reader.names(selection)), 2)]) < 2:
+    if consistent:
+        return ""
+    first_two = [*islice(filter(_is_atomic_key, reader.names(selection)), 2)]
+    if len(first_two) < 2:
         return ""
     if consistent is None and not _was_written_meanwhile(reader, selection):
         return ""
@@ -49,7 +52,8 @@ def _is_atomic_key(name: bytes) -> bool:
 
 
 def _was_written_meanwhile(reader: BackupReader, selection: Selection) -> bool:
-    """The saved record of an atomic key has one version, whose time is that of its last write."""
+    """Whether a selected atomic key was written after the backup began. The saved record of such a
+    key has one version, whose time is that of its last write."""
     return any(
         wall_ms_of(records.decode(record).versions[0].dot.time) > reader.manifest.began_ms
         for name, record in reader.stored(selection.prefixes)

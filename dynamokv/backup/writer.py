@@ -60,7 +60,7 @@ class BackupWriter:
     """Writes one backup.
 
     Attributes:
-        keys: how many were added.
+        keys: the number of keys that were added.
         copied: bytes of all files written.
     """
 
@@ -147,7 +147,8 @@ class BackupWriter:
             for name, size in partition.needed.items():
                 needed[name] += size
         for name in (*needed, *self._sizes):
-            if name not in known or known[name] != self._sizes.get(name, known[name]):
+            has_other_size = name in self._sizes and known.get(name) != self._sizes[name]
+            if name not in known or has_other_size:
                 raise BackupDamaged(
                     f"backup file {name} was deleted or replaced while this backup used it: run "
                     "one backup at a time"
@@ -202,8 +203,8 @@ class BackupWriter:
         for frame, count in Counter([entry.frame for entry in entries]).items():
             size = count * frame.length / frame.records
             partition.needed[frame.file] = partition.needed.get(frame.file, 0.0) + size
-        # Note when the partition's first key expires; 0 means never. A *passing* record has only
-        # tombstones and values that expire.
+        # Note when the partition's first key expires; 0 means never. ``is_passing`` says that a
+        # record has only tombstones and values that expire.
         ends = [_end_of(entry.record) for entry in entries if records.is_passing(entry.record)]
         partition.expires_ms = min(filter(None, [partition.expires_ms, *ends]), default=0)
         self._add_to_list(number, frames.frame(lists.item_of(entries)))
