@@ -7,9 +7,9 @@ Rules:
     - A key gets a version above its saved one, because ``compare_and_set`` and fencing rely on
       versions that only grow. Versions are hybrid times, so a lower one means that this ring's
       clock is behind. The key is then written again when that clock has caught up.
-    - Unique values may have shifted since the backup: another item, the *holder*, has the saved
-      value of an item. That item is *blocked*, and is written after all others, each after its
-      holder.
+    - A unique index may refuse an item for now. Say that Ada had an address in the backup, and Bob
+      has it today. Ada's item is then *blocked*, and Bob's is the *holder* of the value. Blocked
+      items are written after all others, each after its holder.
     - Blocked items that wait for each other in a cycle are written in one transaction, so no two
       items ever share a value. If they are too many for that, one of them is deleted until the
       others are written. A repeated restore adds it again.
@@ -43,7 +43,8 @@ from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action
 
 FIRST_ATOMIC_KEYS: Final = 16
-"""These go ahead of their batch, to show how large the values are that the ring has."""
+"""This many keys of a batch are written first. The size of their values in the ring then decides
+how many of the other keys are read at once."""
 
 CATCH_UP_SECONDS: Final = 120.0
 """How long a restore waits in all for clocks that are behind the versions of its backup. Beyond
@@ -95,7 +96,7 @@ class AtomicWrites:
         self._indexes = indexes
         self._forecast = forecast
         self._blocked: WrittenNames | None = None
-        self._catch_up_seconds = CATCH_UP_SECONDS  # what is left of them
+        self._catch_up_seconds = CATCH_UP_SECONDS  # how much longer it may wait for clocks
         self._has_warned = False
 
     def write(self, rows: dict[bytes, bytes], replaced: set[bytes]) -> Effects:
@@ -120,10 +121,11 @@ class AtomicWrites:
 
     def finish(self) -> None:
         """Write the blocked items, after all others. This is a depth-first search of who waits for
-        whom. An item whose holder stays as it is, is left out."""
+        whom. An item is left out if its holder keeps the unique value."""
         if (blocked := self._blocked) is None:
             return
         path: dict[bytes, None] = {}  # in their order, each waits for the next
+        # Go on with the end of the path, or else begin a new path with any blocked item.
         while name := next(reversed(path), None) or blocked.first():
             path[name] = None
             record = blocked.record_of(name) or b""
@@ -131,6 +133,7 @@ class AtomicWrites:
             if violation := batch.violations.get(name):
                 holder = self._holder_in(violation)
                 if holder in path:
+                    # The cycle is the holder, and all items that follow it on the path.
                     cycle = [holder, *takewhile(holder.__ne__, reversed(path))]
                     if self._break_cycle(cycle, blocked):
                         continue
@@ -157,6 +160,7 @@ class AtomicWrites:
                 cycle.append(holder)
             else:
                 return True
+        # The cycle is too large for a transaction. A write without content deletes one item.
         self._pace.run(partial(ask_atomic, self._store.scope, cycle[0], Action.WRITE))
         return True
 
@@ -186,9 +190,8 @@ class AtomicWrites:
             self._catch_up_seconds -= lag + CATCH_UP_MARGIN_SECONDS
             self._pace.wait(lag + CATCH_UP_MARGIN_SECONDS)
             written = batch.rows.keys() - batch.violations
-            again = _AtomicBatch(
-                {name: it for name, it in batch.rows.items() if name in written}, ()
-            )
+            rows = {name: record for name, record in batch.rows.items() if name in written}
+            again = _AtomicBatch(rows, replaced=())
             lag = self._pace.run(partial(self._write_keys, again))
         if lag and not self._has_warned:
             self._has_warned = True
@@ -234,17 +237,17 @@ class AtomicWrites:
         try:
             done = yield from write
         except (UsageError, UniqueViolation) as error:
-            # Unless it replaces one, the ring has the value, and only its version stays behind.
+            # Without ``replaces``, the write was only to raise the version, so nothing is missing.
             if replaces and isinstance(error, UniqueViolation):
                 batch.violations[name] = error
             elif replaces:
                 del batch.effects[name]
                 yield from self._indexes.refuse(name, error)
             return 0.0
-        if not done.applied:
+        if not done.applied:  # The application has written the key since the read.
             batch.effects.pop(name, None)
             return 0.0
-        if head_in(found.content) and not has_content:
+        if head_in(found.content) and not has_content:  # A large entry was replaced.
             yield from self._sweep(name)
         if done.version >= saved.dot.time or not saved.value:
             return 0.0

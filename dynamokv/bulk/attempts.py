@@ -30,13 +30,14 @@ from dynamokv.util.logs import get_logger
 T = TypeVar("T")
 
 PAUSES_MS: Final = (250, 500, 1000, 1000, 1000, 1000, 1000, 1000)
-"""For each attempt, the longest pause: what writes wait if this process dies at that moment."""
+"""For each attempt, the longest time for which members pause their writes. A pause lasts that long
+only if this process fails to end it."""
 
 FIRST_WAIT_SECONDS: Final = 0.25
 """Before the second attempt. It doubles, so all waits together outlast a member's restart."""
 
 QUIET_ATTEMPTS: Final = 2
-"""One loss is routine. Later attempts are warned of, or the task would seem to hang."""
+"""One lost snapshot is routine. Later attempts log a warning, or the task would seem to hang."""
 
 RISK: Final = "it may hold half a transaction, or an index that differs from its items"
 
@@ -54,7 +55,7 @@ def read_at_one_instant(
     """``read_snapshot``, or else a read without a snapshot.
 
     Args:
-        task: what the messages name.
+        task: ``"backup"`` or ``"export"``, for messages.
         required: raise ``NoSnapshot`` in place of the fallback.
     """
     try:
@@ -77,13 +78,13 @@ def no_snapshot(task: str, reason: str, outcome: str = "") -> NoSnapshot:
 
 
 def warn_of_no_snapshot(task: str, reason: str) -> None:
-    """For a task whose caller has accepted that."""
+    """Log that a task had no snapshot, after its caller has accepted the risk."""
     _log.warning("this %s had no snapshot (%s), so %s", task, reason, RISK)
 
 
 def read_snapshot(store: BlockingStore, pace: Pacer, read: Callable[[RingRows], T], task: str) -> T:
-    """Call ``read`` with the rows of the ring until it ends without ``SnapshotLost``. Raises that
-    after the last attempt."""
+    """Call ``read`` with the rows of a snapshot, and again with a new snapshot if that is lost.
+    Raises ``SnapshotLost`` after the last attempt."""
     present = RingRows(store, pace)
     # How many snapshots each member has failed to serve. Later attempts prefer other members.
     losses = Counter[NodeId]()

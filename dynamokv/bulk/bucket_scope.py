@@ -1,4 +1,5 @@
-"""The bucket that a tool's options name."""
+"""Turns the options ``bucket`` and ``atomic`` of a command or an import into a ``Scope``, which
+holds the prefix of a bucket's storage names, and its settings."""
 
 from __future__ import annotations
 
@@ -12,5 +13,6 @@ def bucket_scope(scope: Scope, bucket: Key, atomic: bool) -> Scope:
     if atomic:
         scope = scope.atomic(bucket, None, None)
         # Index entries never use the application's serializer.
-        return scope._replace(serializer=CBOR) if scope.prefix[1:] == INDEX_BUCKET else scope
+        stored_name = scope.prefix[1:]  # The first byte of a prefix is the name's length.
+        return scope._replace(serializer=CBOR) if stored_name == INDEX_BUCKET else scope
     return scope.within(bucket, None, None, None, None) if bucket else scope

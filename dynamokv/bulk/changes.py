@@ -48,7 +48,13 @@ class ChangedKey(NamedTuple):
 
 
 def effect_of(*, is_held: bool, is_saved: bool, is_same: bool) -> Effect:
-    """What a replacement does, by whether the ring and the source have a value, and the same."""
+    """What happens to a key that gets its saved state.
+
+    Args:
+        is_held: the ring has a value.
+        is_saved: the backup or the file has a value.
+        is_same: the two values are equal.
+    """
     if not is_saved:
         return Effect.DELETED if is_held else Effect.UNCHANGED
     if not is_held:
@@ -65,7 +71,8 @@ class Tally:
 
     def note(self, effects: Effects) -> None:
         """Count these keys."""
-        if max(effects, default=b"") > PARTS:  # spares batches of ordinary keys the loop
+        # The names of ordinary keys sort before ``PARTS``, so a batch of those needs no filter.
+        if max(effects, default=b"") > PARTS:
             effects = {name: it for name, it in effects.items() if not name.startswith(PARTS)}
         for effect, count in Counter(effects.values()).items():
             if effect is not Effect.UNCHANGED:

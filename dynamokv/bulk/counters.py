@@ -1,10 +1,14 @@
 """Counters in backups and exports.
 
+A counter is stored as several *shares*, each with the increments of one writer, and the ring folds
+old shares into one. Copying the shares could count an increment twice, so only their sum is copied.
+
 Rules:
     - A restore assigns the saved count, and never adds it. So it can be repeated. The saved shares
       mean nothing in another ring, and the same ring may have folded them since.
-    - If the ring has the counter with another count, nothing tells which increments both include.
-      Their sum could count some twice. So the saved one replaces it, or else a warning names both.
+    - If the ring has the counter with another count, nothing tells which increments both counts
+      include, so they cannot be added. With ``overwrite``, the saved count replaces the ring's.
+      Otherwise the ring's count stays, and a warning names both.
 """
 
 from __future__ import annotations
@@ -22,10 +26,10 @@ from dynamokv.types import Consistency
 from dynamokv.util.logs import get_logger
 
 COUNT_BITS: Final = 8 * AMOUNT_BYTES - 1
-"""Of a count, without its sign."""
+"""The most bits that a count may have, without its sign."""
 
 NAMED_MAX: Final = 100
-"""Counters whose two counts are logged. A restore may find millions."""
+"""The most counters for which a differing count is logged. A restore may find millions."""
 
 _log = get_logger("dynamokv.backup")
 

@@ -6,9 +6,9 @@ entry with the definitions alone, which an import turns into such a row::
     {"bucket": "users", "value": [{"name": "email", "field": "email"}], "indexes": true}
 
 Rules:
-    - Only definitions count, and the names of dropped indexes. Other states and the versions mean
-      nothing in another ring, or later.
-    - An export has no form for a drop, so it leaves those names out. It has no feeds either.
+    - A restore uses only the definitions, and the names of dropped indexes. Whether an index was
+      building or ready, and the catalog's version, mean nothing in another ring or at a later time.
+    - An export leaves out dropped indexes and feeds, because its format has no place for them.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _FORM: Final = '{"name": "email", "field": "email", "unique": true}'
 
 
 def living(catalog: BucketCatalog) -> list[StoredIndex]:
-    """The indexes that writers keep."""
+    """The indexes that writers maintain: all that are not being dropped."""
     return [it for it in catalog.indexes if it.state != "dropping"]
 
 
@@ -84,7 +84,7 @@ def imported(value: Any) -> bytes:
                 f"an index may have name, function, {', '.join(_OPTIONS)}, as in {_FORM}"
             )
         options = {name: found[name] for name in _OPTIONS if name in found}
-        # A catalog keeps no function, so any will do.
+        # ``Index`` needs a function, but a catalog stores only that there is one. So any will do.
         key = repr if found.get("function") is True else None
         catalog = catalog.with_index(Index(found.get("name", ""), key, **options))
     return atomic_calls.encode(_SCOPE, catalog.as_value())

@@ -25,6 +25,7 @@ DELIVERY_SECONDS: Final = 30.0
 """The longest wait. Members that answer this process may still not reach each other."""
 
 LOOK_SECONDS: Final = 0.5
+"""The time between two polls of the members."""
 
 _log = get_logger("dynamokv.backup")
 

@@ -48,12 +48,13 @@ class IndexForecast:
 
     @cached_property
     def _written(self) -> WrittenNames:
-        """The noted items, and the unique entries that they need, each with its item."""
+        """Maps each item that would be written to itself, and each entry of a unique index that
+        such an item needs to that item."""
         return WrittenNames()
 
     @cached_property
     def _holders(self) -> WrittenNames:
-        """The items that have the unique value of a noted item, each with that item."""
+        """Maps each item that has a unique value now to the item that would need this value."""
         return WrittenNames()
 
     def load_indexes(self, buckets: set[bytes]) -> None:
@@ -84,6 +85,7 @@ class IndexForecast:
                     yield from self._claim(entries, entry, name)
 
     def _claim(self, entries: IndexEntries, entry: bytes, name: bytes) -> Call[None]:
+        """Note that the item ``name`` needs this entry of a unique index, and who has it now."""
         if (twin := self._written.record_of(entry)) and twin != name:
             self._refuse(name, f"{described(name)} shares a unique value with {described(twin)}")
             return
@@ -114,6 +116,7 @@ class IndexForecast:
         )
 
     def _taken(self) -> Iterator[str]:
+        """A reason for each needed value whose holder would be neither written nor deleted."""
         for holder, name in self._holders.items():
             if not self._written.record_of(holder):
                 yield f"{described(name)} needs a unique value that {described(holder)} has now"

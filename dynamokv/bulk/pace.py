@@ -41,7 +41,7 @@ class Pacer:
     """Runs the calls of one task.
 
     Args:
-        share: of the time, for the task; 1 for a task without pauses.
+        share: the fraction of the time that the task spends on requests; 1 for no pauses.
         sleep: makes the pauses; by default ``wait``.
     """
 
@@ -56,7 +56,7 @@ class Pacer:
         self._store = Internals(store)
         self._rest = 1 / share - 1  # seconds of pause for each second of a request
         self._sleep = sleep or self.wait
-        self._quiet_until = -math.inf
+        self._quiet_until = -math.inf  # until then, no further retry is logged
 
     def wait(self, seconds: float) -> None:
         """Let time pass on the clocks of the ring. For a simulated ring, that is virtual time."""
@@ -72,7 +72,9 @@ class Pacer:
         return future
 
     def run(self, call: Callable[[], Call[T]], *, rests: bool = True) -> T:
-        """The result of a call, which has to be repeatable. ``rests``: a pause follows.
+        """Run the call that ``call`` makes, with retries. So it has to be repeatable.
+
+        With ``rests``, a pause follows the call, as long as ``share`` demands.
 
         Raises:
             QuorumError, Overloaded: it failed for ``RETRY_SECONDS``.
@@ -83,6 +85,7 @@ class Pacer:
         while True:
             began = clock.monotonic()
             try:
+                # ``within_rate`` resends what a rate limit refuses, after the lambda's pause.
                 result = self._store.run(within_rate(call(), lambda seconds, _: [seconds]))
             except (QuorumError, Overloaded) as error:
                 now = clock.monotonic()

@@ -1,7 +1,8 @@
 """Tagged encoding of stored values in the types that JSON or CBOR supports.
 
-What the format has stays as it is: text, numbers, lists and maps in JSON; bytes, dates and sets in
-CBOR as well. Anything else becomes a map with one key that names its type::
+An export must bring a tuple back as a tuple, and bytes as bytes, although JSON has neither. So only
+the types that the format has stay as they are: text, numbers, lists and maps in JSON; bytes, dates
+and sets in CBOR as well. Any other value becomes a map with one key, a *mark* that names its type::
 
     {"$bytes": "AP8="}                    base64
     {"$tuple": [1, 2]}  {"$set": [1, 2]}
@@ -42,14 +43,14 @@ _DECIMAL_BELOW: Final = 10**4300
 
 JSON_TYPES: Final = frozenset({type(None), bool, int, str})
 CBOR_TYPES: Final = JSON_TYPES | {float, bytes, set, datetime, date, Decimal, UUID}
-"""Types that stay as they are, unless they have more than CBOR holds."""
+"""Types that stay as they are, unless CBOR would lose a detail, such as the zone of a time."""
 
 
 def plain(value: Any, types: frozenset[type], *, lenient: bool = False) -> Any:
-    """The value in these types, lists, and maps.
+    """The *plain form* of a value, which consists only of lists, maps and these ``types``.
 
     Raises:
-        TypeError: it has parts of another type than a store keeps.
+        TypeError: a part of the value has a type for which there is no mark.
     """
     kind = type(value)
     if kind is int and abs(value) >= _DECIMAL_BELOW and bytes not in types:  # CBOR has any size
@@ -124,7 +125,7 @@ def stored_in(found: Any) -> bytes | None:
 
 
 def _has_details(value: Any) -> bool:
-    """Whether CBOR would lose something of an atom or a set."""
+    """Whether CBOR would lose a detail of this value, or of an item of this set or tuple."""
     if type(value) in (set, frozenset, tuple):
         return any(map(_has_details, value))
     return bool(_detail(value))

@@ -1,8 +1,11 @@
-"""Selections: the keys that a restore or an export takes, by the words that an operator knows.
+"""Selections: the keys that a restore or an export takes.
+
+The operator names buckets, partition keys, keys or prefixes; each such name is a *word*. The ring
+knows only storage names, which also encode the kind of a key. A ``Selection`` translates.
 
 Rules:
     - A bucket's name stands for all its kinds of key: ordinary and atomic keys, sets, counters and
-      ordered items. So does a key, so the operator need not know how it is stored.
+      ordered items. A key also matches any kind, so the operator need not know how it is stored.
     - With a partition key, only ordered items are selected, and a key or a prefix means their sort
       key. Without one, a key or a prefix selects no ordered item.
     - A key, a prefix or a partition key without a bucket means the keys without a bucket, as in
@@ -74,18 +77,19 @@ class Selection:
 
     @cached_property
     def prefixes(self) -> tuple[bytes, ...]:
-        """Each selected name begins with exactly one of these. Other names may do so too."""
+        """The prefixes of storage names that have to be listed. Each selected name begins with
+        exactly one of them. They may also match names that are not selected."""
         starts = self.keys | self.key_prefixes or {b""}
         if self.partition_keys:
             starts = {item_key(it, start) for it in self.partition_keys for start in starts}
         names = {make(it, start) for make in _MAKERS for it in self.buckets for start in starts}
         if not self.partition_keys:
             names |= {name_of(it, COUNTERS + start) for it in self.buckets for start in starts}
-        if len(names) > PREFIXES_MAX:
+        if len(names) > PREFIXES_MAX:  # list the whole buckets
             names = {make(it, b"") for make in _MAKERS for it in self.buckets}
-        if len(names) > PREFIXES_MAX:
+        if len(names) > PREFIXES_MAX:  # list the whole ring
             names = set()
-        found: list[bytes] = []
+        found: list[bytes] = []  # without the prefixes that a shorter one covers
         for name in sorted(names):
             if not (found and name.startswith(found[-1])):
                 found.append(name)
@@ -149,7 +153,7 @@ class Selection:
 
 
 _NOUNS = ("bucket", "partition key", "key", "prefix")
-_MAKERS = (name_of, atomic_name)
+_MAKERS = (name_of, atomic_name)  # make the storage name of an ordinary and of an atomic key
 
 
 def bucket_name(bucket: Key) -> bytes:

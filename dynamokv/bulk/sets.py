@@ -1,8 +1,11 @@
 """Sets in backups and exports. They need no serializer, because their items stay encoded.
 
+A stored set is an observed-remove set: each add has a unique id, its *dot*, and a discard removes
+the adds whose dots it has seen.
+
 Rules:
     - A restore merges the saved siblings, and writes their items as a new add. The saved dots mean
-      nothing in another ring, and in the same ring a later discard has seen them.
+      nothing in another ring. In the same ring, a later discard would remove those adds again.
     - Concurrent adds may have made a set larger than a value can be. It is then written as several
       siblings.
 """
@@ -66,7 +69,8 @@ def parts_of(items: list[bytes]) -> list[list[bytes]]:
 
 
 def content_of(value: bytes) -> bytes | frozenset[bytes]:
-    """What is equal each time that a restore writes this sibling: of a set, only the items."""
+    """A sibling's value in a form that can be compared. For a set, that is only its items, because
+    each restore writes them under a new random id."""
     found = (
         set_of(single_version(time=1, value=value, expires_ms=0), 0)
         if stored.is_set(value)

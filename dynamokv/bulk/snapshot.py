@@ -1,5 +1,9 @@
 """A snapshot of a ring's atomic keys: a consistent cut, made by pausing all members at once.
 
+A backup reads keys one after another. If a transfer commits in between, the backup has one account
+from before the transfer and the other from after it. So all members stop committing for a moment,
+and then keep their rows of that moment until the backup has read them.
+
 This is the client's side. It sends each member these steps:
 
     PAUSE          commit no further writes
@@ -13,16 +17,16 @@ Rules:
     - No member is resumed before all have answered or timed out, and a member counts only if it was
       still paused then. So all that count were paused at one instant, whatever the clocks say.
       Otherwise the snapshot could have a write without an earlier one.
-    - Each partition is read from one fixed majority, its *sources*, and the highest ballot wins. A
-      single owner may be stale, and another majority may differ about a write that was under way.
-      But if all sources have just listed the same head, only one of them sends the value.
-    - Sources have the ring version of this process, so they are the owners that it takes them for.
-      A partition that is moving needs a majority of its old owners, and one of its next.
+    - Each partition is read from one fixed majority of its owners, its *sources*. The copy with the
+      highest Paxos ballot wins. A single owner may be stale, and another majority may differ about
+      a write that was under way. If all sources have listed the same head, only one sends values.
+    - A source must have the same ring version as this process, so that both agree on the owners.
+      A partition that is moving needs a majority of its old owners, and a majority of its next.
     - Members that have failed earlier snapshots of the task are chosen last. Otherwise one full or
       faulty disk would end every attempt, though the other owners are a majority. Among equals, a
       member that is leaving the ring is chosen last, because it may be gone before the end.
-    - Members end a snapshot that nobody asks about. So it is renewed while a slow target or
-      callback holds its reader up, by a thread where the handle allows one.
+    - Members end a snapshot that nobody asks about. So a thread renews it while a slow target or
+      callback holds the reader up. A simulated ring allows no thread, and needs ``keep_alive``.
 """
 
 from __future__ import annotations
@@ -70,7 +74,7 @@ RETRY_PAUSES: Final = (0.5, 2.0, 5.0)
 """Seconds before each repetition of a read that got no answer. A broken link is back by then."""
 
 AGREED_MAX: Final = 16_384
-"""Listed keys of which it is remembered that their sources agree; many pages of them."""
+"""The most listed keys that are remembered as having equal heads on all their sources."""
 
 _LOSSES: Final[dict[int, str]] = {
     SnapshotLoss.NOT_OPEN: "has restarted, or has ended it",
@@ -93,7 +97,8 @@ class SnapshotLost(Exception):
 
 
 class RingSnapshot:
-    """One snapshot: ``take`` it, read it, and ``close`` it. The first two raise ``SnapshotLost``.
+    """One snapshot: ``take`` it, read it, and ``close`` it. All but ``close`` and ``keep_alive``
+    may raise ``SnapshotLost``.
 
     Args:
         losses: how many snapshots each member has failed as a source. This one adds to them.
@@ -174,13 +179,13 @@ class RingSnapshot:
             yield key, {*heads}
 
     def registers(self, keys: list[bytes]) -> dict[bytes, list[Register]]:
-        """For each of these atomic rows that a source has, the register with the highest ballot,
-        followed by those of the sources that differ."""
+        """For each of these atomic rows that a source has, its Paxos registers: first the one with
+        the highest ballot, and then those of the sources that differ."""
         copies = defaultdict[bytes, list[bytes]](list)
-        left = defaultdict[NodeId, list[bytes]](list)
+        left = defaultdict[NodeId, list[bytes]](list)  # the keys that each member has yet to send
         for key in keys:
             sources = sorted(self._sources[partition_of(key)])
-            if key in self._agreed:
+            if key in self._agreed:  # One source is enough: the one that has least to send.
                 sources = [min(sources, key=lambda it: len(left[it]))]
             for member in sources:
                 left[member].append(key)
@@ -199,20 +204,26 @@ class RingSnapshot:
     ) -> Iterator[tuple[bytes, bytes]]:
         """One member's row keys and heads, in the partitions for which it is a source. A page
         says in ``following`` where the next one begins; that is empty after the last."""
-        own = [at for at, it in enumerate(self._sources) if member in it and at not in without]
+        own = [
+            partition
+            for partition, sources in enumerate(self._sources)
+            if member in sources and partition not in without
+        ]
         start = row_key(0, prefix)
-        while own := [it for it in own if it >= partition_of(start)]:
+        while own := [partition for partition in own if partition >= partition_of(start)]:
             request = self._request(member, SnapshotStep.HEADS)._replace(listed=own, start=start)
             page = self._read([request])[member]
             rows = zip(page.keys, page.records, strict=True)
-            yield from (it for it in rows if it[0].startswith(prefix, ROW_PREFIX_BYTES))
+            yield from (
+                (key, head) for key, head in rows if key.startswith(prefix, ROW_PREFIX_BYTES)
+            )
             if not page.following:
                 return
             start = _next_with(prefix, page.following)
 
     def _majorities_among(self, members: set[NodeId]) -> list[frozenset[NodeId]]:
-        """For each partition, as few of these members as decide a write; none if they cannot."""
-
+        """For each partition, a smallest majority of its owners among these members. The set is
+        empty if they have no majority."""
         leaving = {it.node_id for it in self._ring.members if it.state is MemberState.LEAVING}
         preferred = sorted(members, key=lambda it: (self._losses[it], it in leaving, it))
 

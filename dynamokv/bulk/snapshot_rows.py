@@ -5,9 +5,12 @@ The snapshot reads each partition from a majority of its owners, the *sources*. 
 without its values. A *fingerprint* is a hash of a partition's state: if the next backup finds the
 same one, it reuses the partition without reading it.
 
+A transaction *holds* each of its keys by writing an *intent* there, with the old and the new value.
+It commits by marking the intent of one key, its *primary*.
+
 Rules:
     - A key that a transaction holds has its new value if the transaction's primary key shows the
-      commit in the same snapshot. The present primary cannot tell: it may be released already.
+      commit in the same snapshot. The live primary cannot tell, because its intent may be gone.
     - So a held key can change while its row stays the same. The next backup takes over neither its
       record nor its partition.
     - A write that only some sources have may have failed. So it is left out if the ring still has
@@ -43,7 +46,7 @@ class SnapshotRows(RingRows):
         is_consistent: the atomic keys are of one instant.
         skips_atomic: the base class lists only the ordinary keys.
         position: the row key at which the base class begins its next page.
-        fingerprints: by partition, that of the state in which the base class has listed it;
+        fingerprints: for each partition, its fingerprint while the base class listed it;
             ``UNKNOWN`` if the rows show no single state.
     """
 
@@ -109,8 +112,9 @@ class SnapshotRows(RingRows):
         return {key[ROW_PREFIX_BYTES:]: registers for key, registers in found.items()}
 
     def _without_failed_writes(self, copies: dict[bytes, list[Register]]) -> dict[bytes, Register]:
-        """The register of each key with the highest ballot, which comes first in ``copies``. But if
-        another source has an earlier one that is still the key's present value, then that one."""
+        """Choose one Paxos register for each key, normally that with the highest ballot, which
+        comes first in ``copies``. If another source has an earlier register that is still the key's
+        value in the live ring, the later write has failed, and the earlier register is chosen."""
         found = {name: registers[0] for name, registers in copies.items()}
         earlier = [
             (name, it)
@@ -139,19 +143,19 @@ class SnapshotRows(RingRows):
 
 class OrdinaryRows(RingRows):
     """The rows of partitions that had no atomic keys a moment ago, and so need no snapshot and no
-    pause. That moment serves as the instant, so those that have appeared since are left out."""
+    pause. That moment serves as the snapshot's instant, so newer atomic keys are left out."""
 
     is_consistent = True
 
     def pages(self, without: Container[int] = ()) -> Iterator[list[tuple[bytes, bytes]]]:
-        """The ordinary rows. A partition with others gets no fingerprint."""
+        """The ordinary rows. A partition that now has atomic rows gets no fingerprint."""
         for page in super().pages(without):
             later = {key for key, _ in page if is_atomic_row(key)}
             self.fingerprints |= dict.fromkeys(map(partition_of, later), UNKNOWN)
-            yield [it for it in page if it[0] not in later]
+            yield [(key, head) for key, head in page if key not in later]
 
     def atomic_records(self, names: list[bytes]) -> dict[bytes, bytes]:
-        """None of them had a value."""
+        """No atomic key had a value at the snapshot's instant."""
         return {}
 
 

@@ -14,16 +14,17 @@ from itertools import islice
 from typing import Any, Final
 
 LISTED_NAMES_MAX: Final = 20
-"""Names in an error, so that it can be read."""
+"""The most names that an error lists, so that it stays readable."""
 
 NAME_CHARACTERS_MAX: Final = 300
-"""Of a name in such a list. DynamoDB allows 255 for a table or a key."""
+"""A listed name is cut after this many characters. DynamoDB allows 255 for a table or a key."""
 
 ACCEPT_MISSING: Final = "--accept-missing (in Python, accept_missing=True)"
 
 
 class NeedsOption(ValueError):
-    """The entry may be valid, and the text names the option that reads it. It is shown whole."""
+    """An entry that may be valid with another option, which the message names. Unlike other
+    messages about entries, this one is never shortened."""
 
 
 def shell_word(text: str) -> str:
@@ -31,10 +32,10 @@ def shell_word(text: str) -> str:
     if text.isprintable():
         return shlex.quote(text)
     escaped = (
-        it
-        if it.isprintable() and it not in "'\\"
-        else "".join(f"\\x{byte:02x}" for byte in it.encode(errors="surrogatepass"))
-        for it in text
+        character
+        if character.isprintable() and character not in "'\\"
+        else "".join(f"\\x{byte:02x}" for byte in character.encode(errors="surrogatepass"))
+        for character in text
     )
     return f"$'{''.join(escaped)}'"
 
@@ -45,12 +46,12 @@ def option(name: str, value: str) -> str:
 
 
 def listed(names: Collection[Any]) -> str:
-    """The first of these names."""
+    """These names for an error, in quotes and with commas; at most ``LISTED_NAMES_MAX``."""
     first = ", ".join(f"{it!r:.{NAME_CHARACTERS_MAX}}" for it in islice(names, LISTED_NAMES_MAX))
     return f"{first} and others" if len(names) > LISTED_NAMES_MAX else (first or "none")
 
 
 def nearest(wrong: str, names: Iterable[Any]) -> str | None:
-    """The name of which this may be a misspelling."""
+    """The one of ``names`` of which ``wrong`` may be a misspelling, if any."""
     lowered = {name.lower(): name for name in names if type(name) is str and name != wrong}
     return next((lowered[it] for it in get_close_matches(wrong.lower(), lowered, n=1)), None)

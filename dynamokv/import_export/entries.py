@@ -6,8 +6,8 @@
 
 ``bucket`` and ``expires`` are left out if there is none; ``"atomic": true`` marks an atomic key,
 ``"set": true`` a set of ``kv.sets``, and ``"evict": true`` a value that may be evicted. An import
-also takes ``ttl``, in seconds. Values have their ``plain_values``. One that another serializer has
-made is ``{"$stored": base64}``.
+also takes ``ttl``, in seconds. A value is in its *plain form*: a type that JSON lacks has a tag, as
+in ``{"$tuple": [1, 2]}``. A value that another serializer has made is ``{"$stored": base64}``.
 
 An ordered item has ``partition_key`` and ``sort_key`` in place of ``key``. A counter has
 ``"counter": true``, and its count as the value. An entry with ``"indexes": true`` has no key, and
@@ -21,11 +21,11 @@ Rules:
     - ``"deleted": true`` marks a delete. It is exported only as the newest sibling, where it hides
       the others from the resolver ``latest``. An older one changes no read.
     - An unknown field is refused, so that a misspelt ``ttl`` does not make a key permanent.
-    - So is a ``ttl`` that looks like a date, with which an expired key would live for decades.
+    - A ``ttl`` that looks like a date is refused. As a duration, it would keep a key for decades.
     - An import that is given a bucket writes to no other. It refuses an entry that names one.
-    - An import takes each entry that an export has written. So a value has its plain form only if
-      the default serializer can store it, which bounds the size of that form. A set that is larger
-      than a value is written as several siblings.
+    - An import must take each entry that an export has written, and entries have a maximum size.
+      So a value that the default serializer could not store is exported as ``$stored``. A set that
+      is larger than a value may be is exported as several siblings.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ from dynamokv.api.sets import stored as stored_sets
 from dynamokv.bulk import counters, definitions, sets
 from dynamokv.bulk.bucket_scope import bucket_scope
 from dynamokv.bulk.plain_values import JSON_TYPES, plain, stored, stored_in, value_of
-from dynamokv.bulk.ring_rows import single_version, split_name
+from dynamokv.bulk.ring_rows import single_version, split_prefix
 from dynamokv.bulk.ring_writes import DELETED, check_limits, copied_versions
 from dynamokv.causality.vector_clock import Version
 from dynamokv.errors import SerializationError, UsageError, ValueTooLarge
@@ -69,7 +69,7 @@ ITEM_FIELDS: Final = ("partition_key", "sort_key")
 """What an ordered item has in place of ``key``."""
 
 _ALL_FIELDS: Final = (*FIELDS, *ITEM_FIELDS, "counter", "evict", "sibling", "deleted")
-"""Those of JSON and CBOR. In CSV, the last three are columns of data."""
+"""The fields in JSON and CBOR. In CSV, columns named like the last three are ordinary data."""
 
 _FLAGS: Final = frozenset(("atomic", "set", "counter", "evict", "deleted", "indexes"))
 _KNOWN: Final = frozenset(_ALL_FIELDS)
@@ -83,13 +83,14 @@ UNIX_SECONDS_MIN: Final = 10**9
 """The year 2001 as a Unix time, and 31 years as a duration."""
 
 DATE_YEARS_AHEAD: Final = 20
-"""A ``ttl`` beyond this as a date, such as 9999999999, means "for ever" in either reading."""
+"""A ``ttl`` is not taken for a Unix time if that would lie more than this many years ahead. A value
+such as 9999999999 means "for ever", whether it is a date or a duration."""
 
 _YEAR_SECONDS: Final = 365 * 86_400
 
 PARTS_MAX: Final = 3 * limits.VALUE_BYTES_MAX
-"""Items in the lists and dicts of an entry. With its type tags, ``{b"": 0}`` has five in three
-stored bytes."""
+"""The most items in all lists and dicts of an entry. The plain form can have more items than the
+stored value has bytes: with its type tags, ``{b"": 0}`` has five items for three bytes."""
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
@@ -98,13 +99,14 @@ _LAST_MS: Final = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // _MILLISECOND
 
 
 class Foreign(NamedTuple):
-    """A value that no export has written, so that a dict such as ``{"$ref": "a"}`` is no tag."""
+    """Wraps a value that another program has written. Only the known type tags are converted, so a
+    dict such as ``{"$ref": "a"}`` stays a dict."""
 
     value: Any
 
 
 class Decoded(NamedTuple):
-    """A value that has its final types, so that no part of it is a tag."""
+    """Wraps a value that already has its final types. No part of it is read as a type tag."""
 
     value: Any
 
@@ -143,7 +145,9 @@ def entries_of(
             found.append({"value": None, "deleted": True})
     if len(found) == 1:
         return [place | found[0]]
-    return [place | {"sibling": [number, len(found)]} | it for number, it in enumerate(found, 1)]
+    return [
+        place | {"sibling": [number, len(found)]} | fields for number, fields in enumerate(found, 1)
+    ]
 
 
 OnFirst: TypeAlias = Callable[[dict[str, Any]], object] | None
@@ -206,7 +210,7 @@ def _importable(scope: Scope, value: Any) -> Any:
 
 def _place_of(name: bytes, types: frozenset[type]) -> dict[str, Any]:
     """The fields for the bucket and the key."""
-    bucket_name = split_name(name)[0][1:]  # without the byte for its length
+    bucket_name = split_prefix(name)[0][1:]  # without the byte for its length
     key = plain(shown(own_key(name)), types)
     bucket = {"bucket": plain(shown(bucket_name), types)} if bucket_name else {}
     if kind_of(name) is not KeyKind.ITEM:
@@ -240,7 +244,7 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
     ``atomic``.
 
     Raises:
-        ValueError, TypeError, ArithmeticError, RecursionError: it is faulty.
+        ValueError, TypeError, ArithmeticError, RecursionError: the entry is faulty.
     """
     flags = _flags_of(found)
     if "indexes" in flags:
@@ -290,9 +294,8 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
         data = evictable_value(data)
     elif evict and data[:1] == VALUE:
         data = evictable.VALUE + data[1:]
-    # The 1 is the time in the version's dot. It is a placeholder, because no ring stores this
-    # record as it is.
-    record = single_version(1, data, expires_ms)
+    # The time is a placeholder, because no ring stores this record as it is.
+    record = single_version(time=1, value=data, expires_ms=expires_ms)
     if given is not None or (atomic and expires_ms):
         check_limits(name, record, wall_ms)
     return name, record

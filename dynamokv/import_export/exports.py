@@ -38,7 +38,7 @@ from dynamokv.bulk.hinted_writes import warn_of_hints
 from dynamokv.bulk.pace import Pacer
 from dynamokv.bulk.plain_values import CBOR_TYPES, JSON_TYPES
 from dynamokv.bulk.progress import SHARE, Progress, Report
-from dynamokv.bulk.ring_rows import READ_AT_ONCE, RingRows, split_name
+from dynamokv.bulk.ring_rows import READ_AT_ONCE, RingRows, split_prefix
 from dynamokv.bulk.selection import Keys, Selection, Word
 from dynamokv.bulk.snapshot import SnapshotLost
 from dynamokv.bulk.snapshot_rows import OrdinaryRows
@@ -172,12 +172,13 @@ class EntryWriter:
 
 
 class _Export:
-    """The attempts of one export. Each goes on behind the last key that was written.
+    """The attempts of one export. Each continues after the last key that was written.
 
     Attributes:
         catalogs: the storage names of the chosen buckets' catalogs; none if all are exported.
         written: the number of keys, without catalogs.
-        matches: for each word of the selection that has matched so far, one of its storage names.
+        matches: for each selected bucket, key or prefix (a ``Word``) that has matched so far, one
+            matching storage name. The export fails at its end if a word has none.
     """
 
     def __init__(
@@ -200,7 +201,7 @@ class _Export:
         self.catalogs = [catalog_name(Scope(prefix=atomic_name(it, b""))) for it in chosen]
         self.written = 0
         self.matches: dict[Word, bytes] = {}
-        self._has_begun = False
+        self._has_begun = False  # the file has an entry
         # Where the next attempt goes on: in which of the prefixes, and after which row key.
         self._prefix_number = 0
         self._last_key = b""
@@ -233,8 +234,9 @@ class _Export:
         ``rows`` lists the prefix of its ``scope``, and skips the partitions ``without``."""
         rows.scope = rows.scope._replace(prefix=self._prefixes[number])
         after = self._last_key if number == self._prefix_number else b""
-        for page in rows.pages(without=range(partition_of(after) if after else 0)):
-            left = [it for it in page if it[0] > after and self._is_selected(it[0])]
+        finished_partitions = range(partition_of(after) if after else 0)
+        for page in rows.pages(without=finished_partitions):
+            left = [(key, head) for key, head in page if key > after and self._is_selected(key)]
             for key, record in _records_in(rows, left):
                 if not key.startswith(CATALOGS, ROW_PREFIX_BYTES):
                     for found in self._with_parts(rows, key[ROW_PREFIX_BYTES:], record):
@@ -244,7 +246,8 @@ class _Export:
                     self._prefix_number = number
                     self._last_key = key
                     rows.keep_alive()  # renews the snapshot, if there is one
-            self._progress(Progress((number + rows.done) / len(self._prefixes), self.written, 0))
+            done = (number + rows.done) / len(self._prefixes)
+            self._progress(Progress(done, keys=self.written, copied=0))
             rows.keep_alive()
 
     def _is_selected(self, row_key: bytes) -> bool:
@@ -264,8 +267,9 @@ class _Export:
         unless these are listed anyway."""
         may_need_parts = is_atomic_name(name) and not self._lists_parts
         if may_need_parts and (head := head_in(records.decode(record).versions[0].value)):
-            prefix, key = split_name(name)
-            bucket = Internals(Internals(self._store).adapter_bucket(prefix[1:]))
+            prefix, key = split_prefix(name)
+            bucket_name = prefix[1:]  # without the byte for its length
+            bucket = Internals(Internals(self._store).adapter_bucket(bucket_name))
             label = bucket.large_entries().label_name(key, head)
             for part in (*part_names(head.token, head.parts), label):
                 # A part may have been evicted. An import counts such an entry as expired.

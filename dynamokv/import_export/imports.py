@@ -3,12 +3,13 @@
 Rules:
     - A faulty entry is named by its position. The entries before it were written, and the import
       can be repeated.
-    - Before the first write, the file is read ahead: to recognise DynamoDB's formats, to find its
-      tables, and up to the first entry to which ``expires_column`` or ``atomic`` applies. An option
-      that applies to none is refused. That part of a pipe is kept in a temporary file.
+    - Before the first write, the file is read ahead, to recognise DynamoDB's formats and to find
+      its tables. What is read ahead of a pipe is kept in a temporary file.
+    - ``expires_column`` and ``atomic`` are refused if they apply to no entry. So the file is also
+      read ahead up to the first entry to which they apply.
     - JSON Lines has one entry on each line, and nothing else. Documents have their own format,
       ``json``.
-    - A preview takes the same way up to the stored bytes, so it refuses what an import refuses.
+    - A preview converts each entry as an import does, so it refuses what an import refuses.
 """
 
 from __future__ import annotations
@@ -83,11 +84,11 @@ _BEGINNINGS: Final = (
 """How a file begins, what it is then, and the formats that read it. The first match counts."""
 
 MESSAGE_CHARACTERS_MAX: Final = 400
-"""Of the reason for a refusal, which may quote megabytes of the entry."""
+"""The reason for a refusal is cut after this many, because it may quote megabytes of the entry."""
 
 _CSV_HEADER: Final = re.compile(r'"|[\w .()-]+,')
 _CONSOLE_HEADER: Final = re.compile(r'"[^"\r\n]+"[,\r\n]')
-"""The console puts each name in quotes, which Cassandra's ``COPY`` does not."""
+"""DynamoDB's web console puts each name in quotes, which Cassandra's ``COPY`` does not."""
 
 _log = get_logger("dynamokv.backup")
 
@@ -382,7 +383,7 @@ class _ImportSource:
         return self._parse(content)
 
     def _content(self, *, is_last_pass: bool = False) -> PeekableFile:
-        """The file from its start."""
+        """The file from its start. Unless this is the last pass, it can be read again later."""
         self._rewind()
         if not is_last_pass:
             self._unread, self._rewind = self._stack.enter_context(rewindable(self._unread))
@@ -408,10 +409,8 @@ class _ImportSource:
                     _log.info("the file is not JSON, and is read with --format csv")
 
     def _check_options(self) -> None:
-        if (self._schema.types or self._dialect.delimiter) and self.format not in (
-            "csv",
-            "cassandra",
-        ):
+        has_csv_options = self._schema.types or self._dialect.delimiter
+        if has_csv_options and self.format not in ("csv", "cassandra"):
             raise UsageError("--columns and --delimiter need --format csv or --format cassandra")
         if self._table is not None and self.format != "dynamodb":
             raise UsageError("--table applies only to DynamoDB's JSON (--format dynamodb)")

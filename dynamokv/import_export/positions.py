@@ -26,7 +26,8 @@ FIELD: Final = "export_position"
 LAST: Final = "last"
 
 NUMBERED: Final = 10
-"""A filter that takes half of all lines keeps this many first lines once in 1,000 times."""
+"""How many entries are numbered. A filter that keeps half of all lines keeps the first ten only
+once in 1,000 times, so its result is rarely mistaken for an export that was cut off."""
 
 
 def marked(entry: dict[str, Any], number: int, *, is_last: bool) -> dict[str, Any]:
@@ -42,17 +43,23 @@ def unmarked(entries: Entries, *, accept_missing: bool) -> Entries:
         IncompleteSource: after the last entry, if an export was cut off.
     """
     count = 0  # the entries of an export whose end is still to come
-    previous = cut_after = ""
+    previous = ""  # where the entry before this one is
+    cut_after = ""  # where an export has broken off
     for where, entry in entries:
         position = entry.pop(FIELD, None) if type(entry) is dict else None
-        if position == 1:
-            cut_after = previous if count else cut_after
+        if position == 1:  # An export begins.
+            if count:
+                cut_after = previous
             count = 1
-        elif count:
-            count = count + 1 if position == _position_of(count + 1) else 0
+        elif count and position == _position_of(count + 1):
+            count += 1
+        else:  # This is the last entry, or follows a gap, or belongs to no export.
+            count = 0
         previous = where
         yield where, entry
-    if (cut_after := previous if count else cut_after) and not accept_missing:
+    if count:
+        cut_after = previous
+    if cut_after and not accept_missing:
         raise IncompleteSource(
             f"the export is cut off after {cut_after}, because its last entry is missing: export "
             "or copy it again. If you have selected these entries on purpose, as with head or "

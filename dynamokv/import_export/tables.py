@@ -9,10 +9,10 @@ Rules:
     - A primary key is unique. If two rows get one key, a part of it was not named, and the second
       row is refused: it would replace the first.
     - An expiry that may be a duration, or in milliseconds, is refused.
-    - So is an expiry column that no row has. If it is misspelt, the rows would stay for ever, and
-      a second import would not remove those that have expired.
-    - So is a ``ttl``, or a date in a column with another usual name of an expiry, unless the user
-      says what it is: a file does not tell which column its store has used.
+    - An expiry column that no row has is refused. If it is misspelt, the rows would stay for ever,
+      and a second import would not remove those that have expired.
+    - A file does not tell which column its store has used as the expiry. So a column ``ttl``, or a
+      date in a column such as ``expires_at``, is refused until the user says what it is.
 """
 
 from __future__ import annotations
@@ -191,6 +191,7 @@ def _correction(flag: str, wrong: str, names: Collection[Any]) -> str:
 
 
 def _partition_key(parts: list[Any]) -> str | bytes:
+    """The key for the values of the key columns. A single number or UUID becomes text."""
     match parts:
         case [int() | UUID() as part]:
             return str(part)
@@ -204,6 +205,7 @@ def _partition_key(parts: list[Any]) -> str | bytes:
 
 
 def _joined(parts: list[Any]) -> str | bytes:
+    """One text or bytes as it is. Other values are encoded as a key that sorts like them."""
     match parts:
         case [str() | bytes() as part]:
             return part
@@ -278,8 +280,8 @@ def with_expiry(entries: Entries, field: str) -> Entries:
 
 
 def without_dates(entries: Entries, wall_ms: int) -> Entries:
-    """Entries, up to one whose ``ttl`` may be a Unix time. As a duration, that would keep an
-    expired key for decades."""
+    """Pass the entries on, but raise ``InvalidEntry`` for a ``ttl`` that may be a Unix time. As a
+    duration, that would keep an expired key for decades."""
     for where, entry in entries:
         if type(entry) is dict and type(ttl := entry.get("ttl")) in (int, float):
             with located(partial(str, where)):

@@ -52,7 +52,7 @@ def read_copy(
     """The cells of each row that is not blank, by their columns. ``as_listed`` says that the file
     has no header, and the columns of the schema in their order."""
     text = Text(content)
-    start = 1
+    start = 1  # the line at which the present row begins
     names = list(schema.types) if as_listed else []
     is_order_in_doubt = False  # there is no header, and no row has shown the order of the columns
     begins_spaced = False  # in the first row, a space follows each delimiter
@@ -88,10 +88,9 @@ def read_copy(
                     f"{option('--delimiter', delimiter)} to keep them"
                 )
             if is_order_in_doubt:
-                is_order_in_doubt = not _check_order(cells, schema, backslashes)
+                is_order_in_doubt = not _proves_listed_order(cells, schema, backslashes)
             found = _typed(names, cells, schema, backslashes)
-            # Refuse a key such as ``1.2E+15``, which a spreadsheet has rounded, unless it is
-            # quoted.
+            # Refuse an unquoted key such as ``1.2E+15``, which a spreadsheet has rounded.
             for name in (*(schema.keys or ["key"]), *schema.sort_keys):
                 if type(key := found[name]) is str and f'"{key}"' not in row:
                     refuse_rounded(key)
@@ -158,15 +157,21 @@ def _is_data(cells: list[str], schema: TableSchema) -> bool:
 def _refuse_possible_header(cells: list[str], schema: TableSchema) -> None:
     """Raise unless a first row, which lacks the user's names, is certainly data. It is if a cell
     cannot be a name. A row of words may be a header with other names, as ``User`` for ``id``."""
-    found, known = (
-        [re.sub(r"[\W_]", "", it).lower() for it in row] for row in (cells, schema.types)
+    could_be_names = all(map(_NAME.fullmatch, cells))
+    contain_the_names = all(
+        _letters(name) in _letters(cell) for cell, name in zip(cells, schema.types, strict=False)
     )
-    is_text = all(it.is_text for it in schema.types.values())  # other types refuse a header
-    if is_text and (all(map(_NAME.fullmatch, cells)) or all(map(str.__contains__, found, known))):
+    is_text = all(kind.is_text for kind in schema.types.values())  # other types refuse a header
+    if is_text and (could_be_names or contain_the_names):
         raise NeedsOption(
             f"the first row may be a header or data: {listed(cells)}. For a header, use its names "
             "in --columns and --key-column. For data in the order of --columns, pass --as-listed"
         )
+
+
+def _letters(text: str) -> str:
+    """Only the letters and digits of a text, in lower case."""
+    return re.sub(r"[\W_]", "", text).lower()
 
 
 def _default_order(schema: TableSchema) -> list[str]:
@@ -175,7 +180,7 @@ def _default_order(schema: TableSchema) -> list[str]:
     return [*dict.fromkeys((*schema.keys, *schema.sort_keys, *others))]
 
 
-def _check_order(cells: list[str], schema: TableSchema, backslashes: int | None) -> bool:
+def _proves_listed_order(cells: list[str], schema: TableSchema, backslashes: int | None) -> bool:
     """Whether a row fits only the order of ``--columns``; False if the default order reads it the
     same. Raises ``NeedsOption`` if the default order gives another valid reading."""
     order = [*schema.types]
@@ -211,13 +216,14 @@ def _check_order(cells: list[str], schema: TableSchema, backslashes: int | None)
 
 def _delimiter(row: str, schema: TableSchema) -> str:
     """The one delimiter that makes the first row a header, or else gives it a cell per column."""
-    splits = {}
+    splits = {}  # each way to split the row into cells, with a delimiter that gives it
     for delimiter in reversed(DELIMITERS):  # for a single column, the comma remains
         with suppress(ValueError):
             splits[tuple(_cells(row, delimiter))] = delimiter
-    splits = {cells: it for cells, it in splits.items() if len(cells) > 1 or it == ","}
-    fitting = [it for cells, it in splits.items() if _is_header(list(cells), schema)]
-    fitting = fitting or [it for cells, it in splits.items() if len(cells) == len(schema.types)]
+    splits = {cells: mark for cells, mark in splits.items() if len(cells) > 1 or mark == ","}
+    fitting = [mark for cells, mark in splits.items() if _is_header(list(cells), schema)]
+    if not fitting:
+        fitting = [mark for cells, mark in splits.items() if len(cells) == len(schema.types)]
     if len(fitting) > 1:
         options = " or ".join(option("--delimiter", it) for it in fitting)
         raise NeedsOption(f"the first row fits several delimiters: pass {options}")
@@ -233,6 +239,7 @@ def _delimiter(row: str, schema: TableSchema) -> str:
 
 
 def _is_spaced(row: str, delimiter: str) -> bool:
+    """Whether the row has delimiters, and a space after each."""
     return 0 < row.count(delimiter) == row.count(f"{delimiter} ")
 
 
@@ -298,7 +305,7 @@ def _visible(text: str) -> str:
 
 
 def _unescaped(escape: re.Match[str]) -> str:
-    if len(code := escape[1]) > 1:
+    if len(code := escape[1]) > 1:  # a character by its number, as in ``\x1b``
         return chr(int(code[1:], 16))
     if code not in _ESCAPED:
         raise ValueError(

@@ -3,7 +3,8 @@
 Rules:
     - References to shared values and strings are refused. With them, a few hundred bytes stand for
       more data than any memory holds.
-    - So are tags that no value has and that are costly to decode, such as regular expressions.
+    - Tags that no stored value has and that are costly to decode are refused too, such as the tag
+      of a regular expression.
 """
 
 from __future__ import annotations
@@ -19,10 +20,10 @@ from dynamokv.errors import BackupError
 from dynamokv.import_export.readers.file_input import Entries, PeekableFile, TooLarge, located
 
 ENTRY_BYTES_MAX: Final = 9 * limits.VALUE_BYTES_MAX
-"""An entry with its type tags, which take eight times the stored size of ``[(), ()]``. Each byte
-may become a list or dict of 70 bytes in memory."""
+"""The largest entry. Type tags can make a value such as ``[(), ()]`` eight times its stored size.
+The bound is no higher, because each byte may become a list or dict of 70 bytes in memory."""
 
-_DECIMAL: Final = 4
+_DECIMAL: Final = 4  # CBOR's tag for a decimal fraction
 
 
 def read_items(content: PeekableFile) -> Entries:

@@ -140,7 +140,9 @@ def _type(tokens: _Tokens, depth: int = 0) -> CqlType:
         )
     tokens.expect("<")
     parts = tuple([_type(tokens, depth + 1) for _ in tokens.until(">")])
-    if len(parts) != {"map": 2, "tuple": len(parts) or 1}.get(name, 1):
+    needed = 2 if name == "map" else 1
+    is_valid = bool(parts) if name == "tuple" else len(parts) == needed
+    if not is_valid:
         raise ValueError(f"{name} cannot have {len(parts)} types")
     return parts[0] if name == "frozen" else CqlType(name, parts)
 
@@ -189,7 +191,9 @@ def _literal(kind: CqlType, tokens: _Tokens) -> Any:
     tokens.expect(opening)
     items = []
     for index in tokens.until(closing):
-        item = _literal(kind.parts[index % len(kind.parts) if kind.name == "tuple" else 0], tokens)
+        # Each part of a tuple has its own type. A tuple with too many parts is refused below.
+        position = index % len(kind.parts) if kind.name == "tuple" else 0
+        item = _literal(kind.parts[position], tokens)
         if kind.name == "map":
             tokens.expect(":")
             item = _frozen(item), _literal(kind.parts[1], tokens)

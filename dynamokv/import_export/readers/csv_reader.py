@@ -14,11 +14,11 @@ Rules:
     - A row with more or fewer cells than the first is refused: its cells may be in wrong columns.
     - Spaces are data, as in RFC 4180. Those around an unquoted cell are only dropped if the first
       row has one at each delimiter, or if the column holds no text.
-    - A number that a spreadsheet may have meant in another way is refused, and so is its row of
-      totals.
-    - So is a cell with a backslash before each quote, which is Cassandra's dialect.
-    - If the user names the key columns, a row is one of a table, and no other column is a field.
-      Its cells may hold the lists and maps of DynamoDB's console.
+    - What a spreadsheet may have spoilt is refused: a key such as ``1.2E+15``, which was rounded; a
+      ``ttl`` such as ``1.500``, whose point may separate thousands; and a row of totals.
+    - A cell with a backslash before each quote is refused, because that is Cassandra's dialect.
+    - In the rows of a table, only the key columns are fields. Their cells may hold lists and maps,
+      as DynamoDB's web console saves them.
 """
 
 from __future__ import annotations
@@ -48,7 +48,8 @@ from dynamokv.util.logs import get_logger
 DELIMITERS: Final = ",;\t|"
 
 LINES_MAX: Final = 1 << 20
-"""Lines of an entry, with the blank rows before it: as many as a value or a spreadsheet has."""
+"""The most lines of one entry, including the blank rows before it. No value has more lines, and no
+spreadsheet has more rows."""
 
 HEADER_CHARACTERS: Final = 1 << 14
 """How far a first row of several lines is searched for the column ``key``, and a file for signs
@@ -132,7 +133,7 @@ def _rows(text: Text, delimiter: str) -> Iterator[list[_Cell]]:
     )
     for row in reader:
         source = "".join(lines)
-        at = 0
+        at = 0  # where the next cell begins in ``source``
         cells = []
         lines.clear()
         for found in row:
@@ -140,7 +141,7 @@ def _rows(text: Text, delimiter: str) -> Iterator[list[_Cell]]:
             at += len(spaces)
             if source.startswith('"', at):
                 cells.append(_Cell(before=spaces, text=found, after="", is_quoted=True))
-                at += found.count('"') + len('""')
+                at += found.count('"') + len('""')  # its doubled quotes, and those around it
             else:
                 if '"' in found and not _BARE_QUOTE.search(found):
                     raise ValueError(
@@ -196,7 +197,8 @@ def _delimiter(text: Text, keys: tuple[str, ...], choices: str) -> str:
 def _type_tags(header: list[str], keys: tuple[str, ...]) -> dict[str, str]:
     """The types by column, if the header has one after each name and the user has omitted them.
     DynamoDB's older console writes such a header: ``id (S),age (N)``."""
-    tags = {it[1]: it[2] for name in header if (it := TYPED_COLUMN.fullmatch(name))}
+    matches = filter(None, map(TYPED_COLUMN.fullmatch, header))
+    tags = {found[1]: found[2] for found in matches}  # the column's name, and its type
     return tags if len(tags) == len(header) and keys and keys[0] in tags else {}
 
 
@@ -266,6 +268,7 @@ class _Columns:
             self._values.warn_of_untyped_columns(self._is_quoted)
 
     def entry(self, row: list[_Cell], line: int) -> dict[str, Any]:
+        """The entry of a row, or for a table the row as a dict. Raises ``ValueError``."""
         columns = self._columns
         if len(row) != len(columns):
             raise ValueError(f"the row has {len(row)} cells, but the first row has {len(columns)}")
@@ -319,7 +322,8 @@ class _Columns:
 
 
 def _refuse_totals(key: str, cells: list[str]) -> None:
-    """A row of totals has sums, and leaves the columns of text empty."""
+    """Refuse a row with a key such as "Total" if it has an empty cell. A spreadsheet's row of
+    totals has sums, and leaves the columns of text empty."""
     if not all(cells):
         raise ValueError(
             f"the row {key!r} looks like the totals of a spreadsheet: remove it, or put its key in "
@@ -328,7 +332,8 @@ def _refuse_totals(key: str, cells: list[str]) -> None:
 
 
 def _refuse_typed_cells(cells: dict[str, str]) -> None:
-    """For a file whose header is in quotes, as that of DynamoDB's console is."""
+    """Refuse a cell with DynamoDB's typed JSON, which would be stored as text. This is for a file
+    whose header is in quotes, as DynamoDB's console writes it."""
     with suppress(RecursionError):  # as text, a cell may have any depth
         if any(map(collection_in, cells.values())):
             raise NeedsOption(

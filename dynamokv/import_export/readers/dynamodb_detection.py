@@ -63,7 +63,10 @@ def has_typed_items(start: str, key_columns: tuple[str, ...]) -> bool:
 
 
 def _begins_with_item(start: str, *, has_key_columns: bool, may_be_map: bool) -> bool:
-    """Rule 3."""
+    """Whether the first object has a typed item in an envelope, or is one (rule 3 above).
+
+    ``may_be_map``: the object can also be read as a map of keys to dicts, which then wins.
+    """
     envelopes = Envelopes()
     first = None
     with suppress(*FAULTS):

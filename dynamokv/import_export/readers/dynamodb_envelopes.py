@@ -49,10 +49,11 @@ UNNAMED: Final = "Items"
 FULL_EXPORT: Final = "make a full export in the format DYNAMODB_JSON"
 
 DEPTH_MAX: Final = 4
-"""Objects around a list of items. The facets of a model need three."""
+"""The most objects around a list of items. The facets (views) of a model's table need three."""
 
 START_CHARACTERS: Final = 1024
-"""Of a value, to tell what it is: an attribute's name and its type, with any indentation."""
+"""How much of a value is looked at to tell what it is. That is enough for an attribute's name and
+its type, with any indentation."""
 
 _PUTS: Final = ("PutRequest", "Put")
 _OTHER_REQUESTS: Final = ("DeleteRequest", "Delete", "Update", "ConditionCheck")
@@ -124,7 +125,16 @@ class Envelopes:
             text.begin_entry()
 
     def in_object(self, text: Text, table: str = "", depth: int = 0) -> Iterator[FoundItem]:
-        """The items in the object that begins here. An outermost one without lists is an item."""
+        """The items in the object that begins at the position of ``text``.
+
+        Each member is one of three things: a list of items, which are yielded; an object or array
+        that may hold such lists, which is searched; or anything else, which is decoded. If an
+        outermost object turns out to have no list of items, it is itself an item.
+
+        Args:
+            table: the table that an enclosing object has named, if any.
+            depth: the number of enclosing objects.
+        """
         self._objects_seen += 1
         number = self._objects_seen
         lists_before = self._lists_seen
@@ -133,7 +143,7 @@ class Envelopes:
         decoded = dict[str, Any]()  # the members that hold no items
         last_searched = None  # the member to name in an error
         table_of_last_list = ""
-        characters = 0
+        characters = 0  # of the members so far, without the items in their lists
         for name in members(text):
             members_table = table if table and _GENERAL_NAME.fullmatch(name) else name
             if _holds_items(text, name, depth):
@@ -186,6 +196,7 @@ def _elements(text: Text) -> Iterable[int]:
 
 
 def _names_table(member: str, depth: int) -> bool:
+    """Whether the text of a member with this name is the name of a table."""
     return bool(_TABLE_NAME.fullmatch(member)) or (member == "name" and depth > 0)
 
 
@@ -194,12 +205,14 @@ def _holds_items(text: Text, name: str, depth: int) -> bool:
     if text.skip_space() != "[" or name in _WITHOUT_LISTS:
         return False
     start = text.look_ahead(START_CHARACTERS)
-    if name in ("Items", "TableData") and (not depth or re.match(r"\[\s*[{\]]", start)):
+    is_empty_or_of_objects = re.match(r"\[\s*[{\]]", start)
+    if name in ("Items", "TableData") and (depth == 0 or is_empty_or_of_objects):
         return True
     return bool(LIST_OF_ITEMS.match(start))
 
 
 def _may_hold_lists(text: Text, name: str) -> bool:
+    """Whether the value that begins here is an object or an array, and no typed attribute."""
     if text.skip_space() not in ("[", "{") or name in _WITHOUT_LISTS:
         return False
     return not TYPED_VALUE.match(text.look_ahead(START_CHARACTERS))
@@ -234,8 +247,8 @@ def _unwrapped(table: str, where: str, found: Any) -> FoundItem:
     """The item within wrappers such as ``{"Put": {"Item": ...}}``, which may name its table."""
     request = ""
     while wrapper := _wrapper_of(found):
-        names = (it.get("TableName") for it in (found, found[wrapper]))
-        table = next((it for it in names if type(it) is str), table)
+        names = (found.get("TableName"), found[wrapper].get("TableName"))
+        table = next((name for name in names if type(name) is str), table)
         found = found[wrapper]
         request = wrapper if wrapper in _OTHER_REQUESTS else request
     return FoundItem(table, where, found, request)

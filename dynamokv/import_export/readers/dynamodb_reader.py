@@ -221,6 +221,7 @@ def _content(path: Path) -> Iterator[PeekableFile]:
 def data_files(folder: Path, accept_missing: bool) -> list[tuple[Path, int | None]]:
     """The files to read, each with its number of items if a manifest has that. Only with
     ``accept_missing`` may the folder lack its manifests."""
+    # The user may name the export's folder, one of the two folders above it, or its ``data``.
     places = ["", "*/", "AWSDynamoDB/*/"]
     if folder.resolve().name == "data":
         places.append("../")

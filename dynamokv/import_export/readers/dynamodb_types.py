@@ -10,8 +10,9 @@ Rules:
       refused, because its ``{"S": "a"}`` may be a text or a map.
     - A cell is a list or a map only if all its parts are valid typed values. Other JSON is text.
     - The console writes the number 7 and the text "7" alike. So such a cell stays text, unless the
-      user or the header gives its type. After the last row, a warning names types that fit all.
-    - The cell ``null`` is None in a column whose type has no such value.
+      user or the header gives its type. After the last row, a warning suggests a type for each
+      column in which all cells fit one.
+    - The cell ``null`` is None in a column of any type but text.
 """
 
 from __future__ import annotations
@@ -87,7 +88,8 @@ def attribute_value(typed: Any, *, strict: bool = True) -> Any:
         case "M", dict(named):
             return {name: attribute_value(it, strict=strict) for name, it in named.items()}
         case ("SS" | "NS" | "BS") as kind, list(items):
-            return {attribute_value({kind[0]: it}, strict=strict) for it in items}
+            item_tag = kind[0]  # "SS" is a set of "S"
+            return {attribute_value({item_tag: it}, strict=strict) for it in items}
     raise ValueError(f'expected a typed value such as {{"N": "1.5"}}, found {reprlib.repr(typed)}')
 
 
@@ -155,7 +157,8 @@ class CellValues:
         """The value of a cell. Raises ``ValueError``."""
         kind = self._declared.get(column)
         tag = self._tags.get(column)
-        if cell == "null" and (not kind.is_text if kind else tag in ("N", "BOOL")):
+        cannot_be_text = not kind.is_text if kind else tag in ("N", "BOOL")
+        if cell == "null" and cannot_be_text:
             return None
         if kind:
             # Only a collection has ``parts``, the types of its elements. One that is not in the
@@ -184,7 +187,8 @@ class CellValues:
             self._fitting[column] = [it for it in kinds if _SPELLINGS[it].fullmatch(cell)]
 
     def warn_of_untyped_columns(self, is_quoted: bool) -> None:
-        """Name the columns that may be no text. ``is_quoted``: all cells were, as the console's."""
+        """Warn of columns that were imported as text, but look like another type. ``is_quoted``
+        says that all cells were in quotes, which suggests a file of the console."""
         found = {column: kinds[0] for column, kinds in self._fitting.items() if kinds}
         if found and (is_quoted or self._is_console):
             _log.warning(
@@ -199,9 +203,11 @@ def _declared_collection(column: str, kind: CqlType, cell: str) -> Any:
     """The collection in a cell if it has the console's spelling, and otherwise None."""
     if kind.name != "set":
         return collection_in(cell)
-    if cell[:1] + cell[-1:] in ("{}", "[]") and not kind.parts[0].parts:
+    (member_type,) = kind.parts
+    is_in_brackets = cell[:1] + cell[-1:] in ("{}", "[]")
+    if is_in_brackets and not member_type.parts:
         with suppress(json.JSONDecodeError):
             members = json.loads(f"[{cell[1:-1]}]")
             if all(type(it) is str for it in members):
-                return {cell_value(column, kind.parts[0], it) for it in members}
+                return {cell_value(column, member_type, it) for it in members}
     return None

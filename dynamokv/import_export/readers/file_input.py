@@ -2,8 +2,8 @@
 
 Rules:
     - gzip and the encoding (UTF-8, UTF-16 or UTF-32) are recognised by the first bytes, so that
-      they also work in a pipe. So are files that cannot be imported, such as a Redis dump, and the
-      error says what to do instead.
+      they also work in a pipe. The first bytes also reveal a file that cannot be imported, such as
+      a Redis dump, and the error then says what to do instead.
     - An entry has a maximum size, which includes the blank space before it. So an endless or
       highly compressed file is refused after a few megabytes. The indentation of JSON does not
       count: it is dropped once an entry would not fit otherwise.
@@ -31,11 +31,11 @@ from dynamokv import limits
 from dynamokv.errors import BackupError, UsageError
 
 ENTRY_CHARACTERS_MAX: Final = 17 * limits.VALUE_BYTES_MAX
-"""An entry as text. An export needs up to 16 characters for a stored byte, as for each item of
-``[b"", b""]``. The rest is for the key."""
+"""The largest entry, as text. An export needs up to 16 characters for a stored byte, as for each
+item of ``[b"", b""]``. The rest is for the key."""
 
 INDENTATION_MAX: Final = 256 * limits.MiB
-"""What is dropped of one entry. An item of DynamoDB may have a million indented lines."""
+"""The most indentation that is dropped from one entry. A DynamoDB item can have a million lines."""
 
 CHUNK_BYTES: Final = 64 * limits.KiB
 
@@ -259,7 +259,7 @@ class Text:
         self.entry_size = 0
         self._damage: ValueError | None = None
         self._drops_indentation = False
-        self._dropped = 0
+        self._dropped = 0  # the characters of indentation that were dropped from this entry
 
     @classmethod
     def of(cls, text: str) -> Text:
@@ -311,7 +311,7 @@ class Text:
         if room < 0:
             raise TooLarge(ENTRY_CHARACTERS_MAX)
         pieces = []
-        missing = min(GROWTH * unused, room)
+        missing = min(GROWTH * unused, room)  # how many characters to add
         try:
             for piece in map(self._unindented, filter(None, self._pieces)):
                 pieces.append(piece)
@@ -354,7 +354,8 @@ def _decoded(content: PeekableFile) -> Iterator[str]:
         except UnicodeDecodeError as error:
             # Decode again, up to the damage. It may begin in bytes that the decoder had kept.
             decoder.setstate(state)
-            intact = data[: error.start - len(error.object)]
+            bytes_from_damage = len(error.object) - error.start
+            intact = data[:-bytes_from_damage]
             yield whole_ends.decode(decoder.decode(intact), final=True)
             name = "-".join(encoding.upper().split("-")[:2])
             raise ValueError(f"the text is not valid {name}: save the file as UTF-8") from None

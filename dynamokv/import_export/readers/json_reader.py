@@ -18,8 +18,9 @@ Rules:
       values.
     - An object is such a map only if it is alone in its file, and does not look like an entry. So a
       misspelt entry is refused, and does not become two keys.
-    - Nor is the envelope of an API's answer a map: a list of records, beside nothing but counts and
-      cursors. It is refused before its first member is written. ``read_map`` takes any object.
+    - An envelope is the usual answer of an API: a list of records, beside nothing but counts and
+      cursors. As a map, it would give useless keys such as ``results`` and ``total``. So it is
+      refused before anything is written. ``read_map`` takes any object.
 """
 
 from __future__ import annotations
@@ -100,7 +101,8 @@ def read_document(content: PeekableFile) -> Entries:
         if is_map:
             _refuse_envelope(text)
             # These are fields of the manifests in an export of DynamoDB.
-            if _first_members(text)[0].keys() & {"dataFileS3Key", "manifestFilesS3Key"}:
+            names, _ = _first_members(text)
+            if names.keys() & {"dataFileS3Key", "manifestFilesS3Key"}:
                 raise ValueError("the file is a manifest: import its folder with --format dynamodb")
         yield from _map(text) if is_map else _sequence(text)
 
@@ -128,7 +130,8 @@ def first_value(text: Text) -> str:
     """The text of the value that begins here, or its start if it is large or damaged."""
     size = _RECOGNISED_CHARACTERS
     with suppress(*FAULTS):
-        size = min(size, _peek_value(text, size)[1])
+        _, whole_size = _peek_value(text, size)
+        size = min(size, whole_size)
     return text.buffer[text.at : text.at + size]
 
 
@@ -148,11 +151,13 @@ def _is_map(text: Text) -> bool:
         found, size = _peek_value(text, _LOOKAHEAD_CHARACTERS)
         if len(found) <= _ENTRY_MEMBERS_MAX and ("key" in found or "value" in found):
             return False
+        # A map is alone in its file, so only blank space may follow.
         while not _NO_SPACE.search(text.buffer, text.at + size):
             if not text.read_more():
                 return True
     except TooLarge:
-        has_many = len(_first_members(text)[0]) > _ENTRY_MEMBERS_MAX
+        names, _ = _first_members(text)
+        has_many = len(names) > _ENTRY_MEMBERS_MAX
         return has_many or not _STARTS_WITH_A_FIELD.match(text.buffer, text.at)
     return False
 
@@ -164,12 +169,14 @@ def _first_members(text: Text) -> tuple[dict[str, int], bool]:
     name = None  # the tokens alternate between a name and its value
     end = text.at + 1
     with suppress(json.JSONDecodeError):
-        while len(found) <= _ENTRY_MEMBERS_MAX and (it := _NO_SEPARATOR.search(text.buffer, end)):
-            if it[0] == "}":
+        while len(found) <= _ENTRY_MEMBERS_MAX:
+            if not (first := _NO_SEPARATOR.search(text.buffer, end)):
+                break
+            if first[0] == "}":
                 return found, True
             if name is not None:
-                found[name] = it.start()
-            token, end = _DECODER.raw_decode(text.buffer, it.start())
+                found[name] = first.start()
+            token, end = _DECODER.raw_decode(text.buffer, first.start())
             name = str(token) if name is None else None
     return found, False
 
@@ -205,8 +212,7 @@ def _refuse_envelope(text: Text) -> None:
 def _map(text: Text) -> Entries:
     for number in parts(text, "}"):
         where = f"line {text.line}, entry {number}"
-        # ``Foreign`` says that no export has written the value, so a dict in it is never a type
-        # tag.
+        # No export has written the value. ``Foreign`` keeps a dict such as {"$ref": "a"} as it is.
         yield where, {"key": _name(text), "value": Foreign(next_value(text))}
     if text.skip_space():
         raise ValueError("more text follows the object of keys and values")
@@ -280,6 +286,7 @@ def _peek_value(
             line = text.line + text.buffer.count("\n", text.at, error.pos)
             reason = error.msg.removesuffix(" at")
             raise ValueError(f"the text is not valid JSON: {reason} in line {line}") from None
+        # A number at the end of the buffer may have further digits in the file.
         may_go_on = type(value) in (int, float) and _REST_OF_A_NUMBER.match(text.buffer, end)
         if not (may_go_on and text.read_more()):
             return value, end - text.at

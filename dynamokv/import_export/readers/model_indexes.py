@@ -1,7 +1,8 @@
 """The secondary indexes of a NoSQL Workbench model, as commands that create them.
 
-An import only offers them. A stored index makes each write of its bucket a transaction, which is
-for the user to decide.
+NoSQL Workbench is AWS's design tool for DynamoDB, and a *model* is a file that it saves. An import
+only logs the commands, and creates no index. A stored index makes each write of its bucket a
+transaction, and the user has to decide whether the index is worth that cost.
 """
 
 from __future__ import annotations

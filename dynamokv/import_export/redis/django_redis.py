@@ -17,8 +17,8 @@ import zstandard
 
 from dynamokv.api.large.heads import BYTES_MAX
 
-_ZLIB_OR_GZIP: Final = (b"x\x01", b"x^", b"x\x9c", b"x\xda", b"\x1f\x8b")
-_EITHER_HEADER: Final = 32 + zlib.MAX_WBITS
+_ZLIB_OR_GZIP: Final = (b"x\x01", b"x^", b"x\x9c", b"x\xda", b"\x1f\x8b")  # their first bytes
+_EITHER_HEADER: Final = 32 + zlib.MAX_WBITS  # makes zlib accept both formats
 _XZ: Final = b"\xfd7zXZ\0"
 
 _HERD: Final = re.compile(

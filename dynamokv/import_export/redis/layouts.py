@@ -6,7 +6,7 @@ In Redis, the layout is that of the library's own backend. In a ring, it is that
 Rules:
     - No framework is imported, because the command also runs where none is installed.
     - A pickle is recognised by its first and last bytes, and is never loaded.
-    - A key is converted whole, or raises ``LeftOut``. The keys of others are not converted.
+    - A key is converted whole, or raises ``LeftOut``. Keys of other programs are not converted.
 """
 
 # ruff: noqa: D102 (Layout describes the methods)
@@ -97,12 +97,13 @@ class Layout(ABC):
         return False
 
     def may_evict(self, key: bytes, value: Any) -> bool:
-        """Whether the adapter's ``set`` would mark this value for eviction. The key is that in
+        """Whether the adapter's ``set`` would mark this value for eviction. ``key`` is the key in
         Redis, because the ring may have only its hash."""
         return False
 
     def _has_prefix(self, key: bytes, data: bytes) -> bool:
-        """Every key has the empty prefix, so that those of other libraries must be told apart."""
+        """Whether the key begins with this layout's prefix. An empty prefix would match every key,
+        so it matches only those that do not look like another library's."""
         return key.startswith(self.prefix) if self.prefix else self._is_unclaimed(key, data)
 
     def _is_unclaimed(self, key: bytes, data: bytes) -> bool:
@@ -145,7 +146,8 @@ class Django(Layout):
 
     @classmethod
     def prefix_in_ring(cls, bucket: bytes, key: bytes) -> bytes | None:
-        """The ``KEY_PREFIX`` whose bucket this is. Of a long one, only the keys have the text."""
+        """The ``KEY_PREFIX`` whose bucket this is. The bucket of a long prefix is named by a hash,
+        so the prefix is also looked for at the start of the key."""
         in_key = [key[: version.start()] for version in cls._VERSION.finditer(key)]
         prefixes = [bucket.partition(b":")[2], *in_key]
         return next((it for it in prefixes if cls(it).bucket == bucket), None)
@@ -161,7 +163,8 @@ class Django(Layout):
         # django-redis may compress a value, and its ``HerdClient`` wraps it in a tuple. Undo both.
         if (plain := without_herd(decompressed(data))) is None:
             raise LeftOut(UNKNOWN_VALUE)
-        return key if len(key) <= limits.KEY_BYTES_MAX else _hex_hash(key), _cached(plain, b"")
+        name = key if len(key) <= limits.KEY_BYTES_MAX else _hex_hash(key)
+        return name, _cached(plain, mark=b"")
 
     def to_redis(self, key: bytes, value: Any) -> tuple[bytes, bytes]:
         if not self.is_bucket_given and re.fullmatch(rb"[0-9a-f]{64}", key):
@@ -227,11 +230,11 @@ class FlaskCaching(Cachelib):
 
 
 class FlaskSession(Layout):
-    """Flask-Session's store for Redis, and its store for cachelib on the side of the ring.
+    """Flask-Session, which uses its Redis store in Redis, and its cachelib store in a ring.
 
-    The first encodes a session as MessagePack or JSON. The second leaves that to the cache, which
-    pickles. An imported session is stored as a dict, which the cache reads under any serializer. A
-    pickled one goes back as it is, because the store for Redis also reads pickles.
+    The Redis store encodes a session as MessagePack or JSON. The cachelib store leaves that to the
+    cache, which pickles. An imported session is stored as a dict, which the cache reads under any
+    serializer. A pickled session goes back as it is, because the Redis store also reads pickles.
     """
 
     DEFAULT_PREFIX = b"session:"

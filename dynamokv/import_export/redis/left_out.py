@@ -16,7 +16,7 @@ from dynamokv.errors import BackupError
 from dynamokv.import_export.advice import ACCEPT_MISSING
 
 EXAMPLE_BYTES: Final = 40
-"""Of a key in an error. That cuts off the id of a session, with which a reader could log in."""
+"""An error shows this much of a key. That cuts a session id short, which would allow a login."""
 
 
 class LeftOutKeys:

@@ -1,7 +1,7 @@
 """A running Redis server, whose strings are read by ``SCAN`` and pipelines, or are written.
 
 Rules:
-    - Each command takes the server a short time.
+    - Each command is short, so that the server's other clients do not wait.
     - Sizes are read before values, so that a batch has bounded memory, and a string that no ring
       takes is never fetched.
     - Redis counts expiries from now. So each is converted when it is handed over, because a wait
@@ -34,7 +34,7 @@ SCAN_KEYS: Final = 500
 """Keys of one ``SCAN``, and of one pipeline: a millisecond of the server's time."""
 
 READ_BYTES: Final = 8 * limits.MiB
-"""Values of one pipeline."""
+"""The bytes of values after which a pipeline is sent."""
 
 TIMEOUT_SECONDS: Final = 30.0
 """For a connection and for each answer, unless the URL gives other times."""
@@ -92,12 +92,12 @@ class Server:
         except BaseException:
             self._pool.disconnect()
             raise
-        self._run = self._run_in(facts)
+        self._run_id = self._run_id_in(facts)
         return self
 
     def __exit__(self, failure: object, *_: object) -> None:
         try:
-            if not failure and self._run_in(self._facts()) != self._run:
+            if not failure and self._run_id_in(self._facts()) != self._run_id:
                 raise BackupError(
                     f"Redis at {self._name} has restarted or failed over while it was "
                     f"{self._action}, so keys may be missing: check that it has its data, and run "
@@ -139,11 +139,13 @@ class Server:
             fields = self._client.execute_command("HELLO", 2)
         return {"cluster_enabled": fields[fields.index(b"mode") + 1] == b"cluster"}
 
-    def _run_in(self, facts: dict[str, Any]) -> object:
-        """What differs after a restart. Without ``INFO``, each new connection may mean one."""
+    def _run_id_in(self, facts: dict[str, Any]) -> object:
+        """A value that changes when the server restarts. If this user may not ask for ``INFO``, it
+        is the number of connections so far, because each new one may mean a restart."""
         return facts.get("run_id", self._connections)
 
     def _check_whole(self, facts: dict[str, Any]) -> None:
+        """Refuse a server that has only a part of the keys, unless the caller knows that."""
         if facts.get("master_link_status") == "down":
             raise BackupError(
                 f"Redis at {self._name} is a replica that is not in step with its primary, so it "
