@@ -144,6 +144,7 @@ def reporting(
         bar.show(progress.done, f"{progress.keys:,} keys{copied}{_pace(progress, clock() - began)}")
 
     def make_room(_: logging.LogRecord) -> bool:
+        """A filter that drops nothing, and erases the bar before a log line is printed."""
         bar.erase()
         return True
 
@@ -157,7 +158,7 @@ def reporting(
 
 
 def _pace(progress: backup.Progress, seconds: float) -> str:
-    """The mean rate and the time left, once there is enough to tell them by."""
+    """The mean rate and the time left, as text. It is empty during the first second."""
     if seconds < 1:
         return ""
     rate = f", {progress.keys / seconds:,.0f}/s"

@@ -232,7 +232,7 @@ def run_parsed(parse: Callable[[], argparse.Namespace]) -> int:
         return _failed(error, EXIT_USAGE)
     except NoSnapshot as error:
         return _failed(error, EXIT_NO_SNAPSHOT)
-    except (DynamoKVError, OSError) as error:  # the latter: stdout is on a full disk
+    except (DynamoKVError, OSError) as error:  # an ``OSError`` if stdout is on a full disk
         return _failed(error, EXIT_FAILED)
 
 

@@ -153,7 +153,8 @@ def directory_in(ring: Sequence[str]) -> Path | None:
 
 
 def with_ring(text: str, arguments: argparse.Namespace, ring: Sequence[str]) -> str:
-    """A text whose commands name the ring as this command did, unless that shows a secret."""
+    """Rewrite the commands ``recover`` and ``drop-region`` that a text advises, so that they name
+    the ring as the user just did. The text stays as it is if that would show a secret."""
     if "site" in arguments:
         return text
     words = [",".join(ring) or FROM_SETTINGS]
@@ -284,7 +285,8 @@ def _misplaced_ring(arguments: argparse.Namespace, ring: Sequence[str]) -> str |
 
 
 def _likeness(word: str) -> int:
-    """0 for a word that is no address, 2 for one that surely is, and 1 for such as ``user:12``."""
+    """How much a word looks like a ring: 0 if it is no address, 2 if it surely is one, and 1 for a
+    word such as ``user:12``, which may be a key or an address."""
     if word.startswith("dynamokv") and "://" in word:
         return 2
     hosts = [split_address(address)[0] for address in addresses_in([word])]

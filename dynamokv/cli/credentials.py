@@ -1,8 +1,9 @@
 """Secrets and passwords on the command line.
 
-A word that has one is accepted only as a URL, by an argument that reads such URLs, or as the value
-of ``put``. The parser refuses it everywhere else, before any command can print it, or name a file,
-a bucket or a ring after it. So a new option is safe without any code of its own.
+If a user forgets one argument, a URL with a secret may land in the place of a file or a key. The
+command would then print the secret in an error, or name a file after it. So the parser refuses a
+word with a secret or a password, except in an argument that reads such URLs, and as the value of
+``put``. A new option is safe without any code of its own.
 """
 
 from __future__ import annotations
@@ -16,12 +17,14 @@ from dynamokv.config.url import is_url
 from dynamokv.security.secret import SECRET_PREFIX, masked
 
 _SECRET: Final = re.compile(rf"(?is){SECRET_PREFIX}[a-z0-9]{{28}}|dynamokv:/.*\Wsecret=")
-"""Half of a secret's letters count as one. A file may be named ``dynamokv-secret-production``."""
+"""Matches a secret from half of its letters on, and a URL with one. The prefix alone is not enough,
+because a file may be named ``dynamokv-secret-production``."""
 
 _PASSWORD: Final = re.compile(r"(?is)\b(dynamokv|rediss?|unix|s3)://([^/]*:.*@|.*password=)")
-"""Only in URLs that commands read. Any other one may be the key of a cache entry."""
+"""A password in a kind of URL that commands read. Any other URL may be the key of a cache entry."""
 
 _SHOWN: Final = re.compile(r"(?<=://)\S+(?=@)|(?<=password=)[^\s&]+")
+"""The parts of a URL that an error message masks."""
 
 _RINGS: Final = frozenset({"ring", "address", "addresses", "url"})
 _SERVERS: Final = frozenset({"ring", "file", "target"})

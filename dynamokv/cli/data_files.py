@@ -84,7 +84,7 @@ def open_store(directory: Path, setting: str | None) -> StorageEngine:
 
 
 def _open_default(directory: Path) -> LSMEngine:
-    """This never creates a store."""
+    """Open a store of the default engine. A directory without one is refused, not initialised."""
     try:
         ours = any(parse_name(path.name) for path in directory.iterdir())
     except OSError as error:
@@ -98,8 +98,12 @@ def _open_default(directory: Path) -> LSMEngine:
 
 
 def abandon(arguments: argparse.Namespace) -> int:
-    """Lift the quarantine of the partitions that only this member owns, or with ``--accept-loss``
-    of all that it owns. That also gives up the writes that its store has lost. Print the losses."""
+    """Give up damaged rows, and print what is lost.
+
+    A store *quarantines* the key ranges in which it has found damage, until other owners have
+    repaired them. This lifts the quarantine of the partitions that have no other owner. With
+    ``--accept-loss``, it lifts that of all partitions, and gives up the writes of a damaged log.
+    """
     with closing(open_store(arguments.directory, arguments.engine)) as engine:
         lines = _abandon(engine, accept_loss=arguments.accept_loss)
         show(arguments, "\n".join(lines), lines)
@@ -140,8 +144,8 @@ def _abandon_ranges(
     lines = []
     for partition, owners in enumerate(topology.owners):
         first, end = row_keys.partition_range(partition)
-        ranges = [(max(a, first), min(b, end)) for a, b in engine.quarantined()]
-        lost = [(a, b) for a, b in ranges if a < b]
+        clipped = [(max(start, first), min(stop, end)) for start, stop in engine.quarantined()]
+        lost = [(start, stop) for start, stop in clipped if start < stop]
         if not lost or me not in owners:
             continue
         if len(owners) > 1 and not accept_loss:
@@ -153,6 +157,6 @@ def _abandon_ranges(
         rows = [(row_keys.tree_row(partition), None), (row_keys.ABANDONED_ROW, b"1")]
         engine.apply(rows, sync=True)
         engine.heal(lost)
-        told = ", ".join(f"{a!r} to {b!r}" for a, b in lost)
+        told = ", ".join(f"{start!r} to {stop!r}" for start, stop in lost)
         lines.append(f"partition {partition}: given up from {told}")
     return lines

@@ -1,9 +1,9 @@
 """The command ``drain``: it tells the member of this host that the host is about to stop.
 
 The member then *hands over*: it steps aside, so that the ring serves without it, or under
-``leave_on_exit`` it leaves for good. It would try the same at the exit of its application, but
-there it has to guess whether the host stops, and exit handlers may not run. Meanwhile and
-afterwards, it serves the calls of its host.
+``leave_on_exit`` it leaves the ring permanently. It would try the same at the exit of its
+application, but there it has to guess whether the host stops, and exit handlers may not run. During
+and after the hand-over, the member still serves the calls of its host.
 
 The command reaches the member in one of two ways. It attaches to a shared member as a worker. A
 member that has no socket for workers gets a ``DrainRequest`` through its data directory.
@@ -68,7 +68,8 @@ async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
     # ``is_open``: some member runs at this path. One that is not shared runs without that lock.
     # ``start()`` starts nothing: it returns the progress of a member that is starting, or None.
     is_unshared = not directory.is_taken() and (directory.is_open() or not directory.was_used())
-    if is_unshared or (directory.is_taken() and directory.start()):  # it has no socket, or none yet
+    is_starting = directory.is_taken() and directory.start()
+    if is_unshared or is_starting:  # it has no socket for workers, or none yet
         patience = timeout if directory.is_open() else min(timeout, UNSEEN_SECONDS)
         if result := await DrainRequest(config.data_dir).ask(patience):
             return result

@@ -27,7 +27,7 @@ from dynamokv.storage.files import RealFiles
 STANDARD: Final = "-"
 
 NAME_CHARACTERS: Final = 50
-"""Of the file's name in the temporary name, which must fit into 255 bytes."""
+"""How much of the file's name goes into the temporary name, which must fit into 255 bytes."""
 
 _DESCRIPTOR: Final = re.compile(r"/dev/stdout|/(?:dev|proc/self)/fd/(\d{1,9})")
 
@@ -79,6 +79,7 @@ def _replaced(path: Path) -> Iterator[BinaryIO]:
 def _copy_permissions(old: os.stat_result, descriptor: int) -> None:
     """Give a file the owner, group and mode of another, as far as this user and the file system
     allow. A group that differs from the old one gets no rights."""
+    # One by one, because a user may be allowed to set only the group. -1 leaves an id unchanged.
     for owner, group in ((-1, old.st_gid), (old.st_uid, -1)):
         with suppress(OSError):
             os.fchown(descriptor, owner, group)

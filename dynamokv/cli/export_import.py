@@ -115,7 +115,8 @@ def export(arguments: argparse.Namespace) -> int:
         _compressed(plain, arguments.file) as file,
         reporting(sys.stderr) as report,
     ):
-        # If the ring cannot be reached, a pipe must not look like the export of an empty ring.
+        # If the ring cannot be reached, a pipe must not look like the export of an empty ring. This
+        # writer gets no entry, and only ends the file with an incomplete one after such an error.
         with EntryWriter(file, format):
             write_to = stack.enter_context(_exporter(arguments))
         count = write_to(file, format=format, progress=report, **options)
@@ -309,7 +310,7 @@ def _as_json(entry: dict[str, Any], stream: TextIO) -> str:
 
 
 def _show_first_key(entry: dict[str, Any]) -> None:
-    """An adapter's entry may be a session, with whose whole key a reader could log in."""
+    """Show only half of the key. It may be a session id, with which a reader could log in."""
     key = str(entry["key"])
     _show_first({"bucket": entry.get("bucket"), "key": f"{key[: len(key) // 2]}..."})
 

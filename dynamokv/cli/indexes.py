@@ -112,24 +112,25 @@ def _create(client: connection.Store, arguments: argparse.Namespace) -> int:
         unique=arguments.unique,
     )
     bucket = _bucket(client, arguments)
-    latest = [IndexReport(items=0, missing=0, stale=0, duplicates=[])]
+    latest = IndexReport(items=0, missing=0, stale=0, duplicates=[])  # is shown if the build fails
     try:
         with _progress(bucket, "items read") as show:
 
             def note(report: IndexReport) -> None:
-                latest[0] = report
+                nonlocal latest
+                latest = report
                 show(report.items)
 
             report = bucket.create_index(index, timeout=arguments.timeout, progress=note)
     except UniqueViolation as error:
-        print(printable(f"dynamokv: {error}"), file=sys.stderr)  # it also names their rivals
+        print(printable(f"dynamokv: {error}"), file=sys.stderr)  # it names the items that collide
         text = "is not ready: change its duplicates (check lists all), and repeat this command"
-        _print_report(arguments, text, latest[0], error.duplicates)
+        _print_report(arguments, text, latest, error.duplicates)
         return EXIT_INCOMPLETE
     except UnfinishedIndex as error:
         print(printable(f"dynamokv: {error}"), file=sys.stderr)
         text = "is not ready: correct the items that it leaves out, and repeat this command"
-        _print_report(arguments, text, latest[0], [])
+        _print_report(arguments, text, latest, [])
         return EXIT_INCOMPLETE
     read = f": {report.items:,} items were read" if report.items else ""
     _print_report(arguments, f"is ready{read}", report, [])
@@ -184,10 +185,12 @@ def _bucket(client: connection.Store, arguments: argparse.Namespace) -> AtomicBu
 
 
 def index_named(stem: str | bytes) -> str:
-    """The index in words, whose entries have partition keys that begin with this."""
+    """An index in words. ``stem`` is what the partition keys of its entries begin with: a sort key
+    of the bucket and the index's name."""
     if not is_sort_key(stem) or len(parts := sort_key_parts(stem)) != 2:
         return "an index"
-    return f"the index {parts[1]!r} of --bucket={quoted(parts[0])}"
+    bucket, name = parts
+    return f"the index {name!r} of --bucket={quoted(bucket)}"
 
 
 def item_named(partition_key: Key | None, key: Key) -> str:
@@ -201,7 +204,8 @@ def _subject(arguments: argparse.Namespace) -> str:
 
 @contextmanager
 def _progress(bucket: AtomicBucket[Any], unit: str) -> Iterator[Callable[[int], None]]:
-    """Shows a count against the size of the bucket, which only a terminal is worth asking for."""
+    """Yields a function that draws a count as a progress bar. The bucket's size, which fills the
+    bar, costs requests, so it is asked for only on a terminal."""
     total = 0
     if sys.stderr.isatty():
         with suppress(QuorumError, Overloaded):  # the work itself outlasts these

@@ -27,8 +27,8 @@ from dynamokv.api.inspection.census import SAMPLE_ROWS, census
 from dynamokv.bulk.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
 from dynamokv.cli.indexes import index_named
+from dynamokv.cli.key_arguments import add_any_key_arguments, bucket_in, key_in, parse_limit
 from dynamokv.cli.key_kinds import KeyKinds
-from dynamokv.cli.keys import add_any_key_arguments, bucket_in, key_in, parse_limit
 from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.text import ProgressBar, duration, printable, quoted, size, table
 from dynamokv.errors import UsageError
@@ -54,7 +54,7 @@ _AGREEMENT: Final = {
 
 
 def buckets_arguments(parser: argparse.ArgumentParser) -> None:
-    _add_ring(parser, 5, "largest keys and prefixes of each bucket")
+    _add_ring(parser, limit=5, of="largest keys and prefixes of each bucket")
     parser.add_argument(
         "--all",
         action="store_true",
@@ -117,7 +117,7 @@ def _widest_lines(widest: list[dict[str, Any]]) -> list[str]:
 
 
 def top_arguments(parser: argparse.ArgumentParser) -> None:
-    _add_ring(parser, 10, "rows of each table")
+    _add_ring(parser, limit=10, of="rows of each table")
     parser.add_argument(
         "--seconds",
         type=connection.seconds,
@@ -248,18 +248,18 @@ def _add_ring(parser: argparse.ArgumentParser, limit: int, of: str) -> None:
     )
 
 
-def _named(it: dict[str, Any]) -> str:
+def _named(place: dict[str, Any]) -> str:
     """The arguments that name a key, or a partition key."""
-    if it.get("index_entry"):
-        return f"(in {index_named(it['partition_key'])})"
-    words = [f"--bucket={quoted(it['bucket'])}"]
-    if it.get("atomic"):
+    if place.get("index_entry"):
+        return f"(in {index_named(place['partition_key'])})"
+    words = [f"--bucket={quoted(place['bucket'])}"]
+    if place.get("atomic"):
         words.append("--atomic")
-    if it.get("counter"):
+    if place.get("counter"):
         words.append("--counters")
-    if "partition_key" in it:
-        words.append(f"--ordered={quoted(it['partition_key'])}")
-    if key := it.get("key"):
+    if "partition_key" in place:
+        words.append(f"--ordered={quoted(place['partition_key'])}")
+    if key := place.get("key"):
         words += ["--", quoted(key)] if key[:1] in ("-", b"-") else [quoted(key)]
     return " ".join(words)
 

@@ -6,10 +6,12 @@ second key of the same name, which the application never reads.
 Rules:
     - Without an option for the kind, a command uses the one kind that has the key. If several have
       it, the command is refused.
-    - Each kind of a key has its own owners. If only an unavailable kind may have the key, the
-      command fails, unless it has ``--consistency``, which atomic keys do not take.
-    - A write with such an option is refused if only another kind has the key.
-    - Without an option, a new key is ordinary. That is refused in a bucket with other keys.
+    - Each kind of a key has its own owners. If the key is found in no kind, but some kind cannot be
+      read, the command fails. With ``--consistency``, it takes the key for an ordinary one instead,
+      because atomic keys do not take that option.
+    - A write with an option for the kind is refused if only another kind has the key.
+    - Without such an option, a new key is ordinary. It is refused if its bucket has keys of another
+      kind, which the application probably reads instead.
 """
 
 from __future__ import annotations
@@ -192,7 +194,8 @@ class KeyKinds:
 def record_of(bucket: Internals, key: bytes) -> bytes:
     """The undecoded record of an ordinary key, with all its siblings; empty if it has none."""
     name = bucket.scope.name(key)
-    return bucket.run(bucket.read_records([name], bucket.scope.level))[name][0]
+    record, _ = bucket.run(bucket.read_records([name], bucket.scope.level))[name]
+    return record
 
 
 def has_set(bucket: Internals, record: bytes) -> bool:

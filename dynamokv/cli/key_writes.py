@@ -6,8 +6,9 @@ Rules:
     - The new value keeps the old one's expiry, unless ``ttl_ms`` sets one (0 for none). Otherwise a
       repaired session would never end. Only a new key gets the ``ttl`` of the settings.
     - A cache entry stays evictable, or a full ring could never drop it.
-    - Only a large entry is replaced by a large one, because only then is the application known to
-      read parts. The parts of the old value are deleted.
+    - A value over 1 MiB has to be stored in parts, as a *large entry*. That is done only if the key
+      held a large entry before, because only then is the application known to read parts. The
+      parts of the old value are deleted.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ def put_ordinary(bucket: Any, key: bytes, value: object, ttl_ms: int | None) -> 
 def put_atomic(bucket: AtomicBucket[Any], key: bytes, value: object, ttl_ms: int | None) -> None:
     ring = Internals(bucket)
     old = _read(ring, key)
-    head = head_in(old.content)
+    head = head_in(old.content)  # None unless the key holds a large entry
     scope = ring.scope.evicting(old.content[:1] in evictable.KINDS)
     if ttl_ms is not None:
         scope = scope._replace(ttl_ms=ttl_ms)
@@ -65,7 +66,8 @@ def put_atomic(bucket: AtomicBucket[Any], key: bytes, value: object, ttl_ms: int
             raise
         if ttl_ms is None:
             ttl_ms = old.expires_ms and max(1, old.expires_ms - ring.clock.wall_ms())
-        large = LargeBucket(ring.adapter_bucket(scope.prefix[1:]), is_lasting=head.is_lasting)
+        bucket_name = scope.prefix[1:]  # without the byte for its length
+        large = LargeBucket(ring.adapter_bucket(bucket_name), is_lasting=head.is_lasting)
         (large.evicting if head.is_evictable else large).put(key, value, ttl=ttl_ms / 1000 or None)
     if head is not None:
         LargeBucket(bucket).sweep(key)

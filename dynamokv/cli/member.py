@@ -261,7 +261,7 @@ async def _serve(arguments: argparse.Namespace) -> int:
             finally:
                 farewell = _farewell(node)
                 if arguments.leave:
-                    on_signal(stop)
+                    on_signal(stop)  # a second signal interrupts the leave
                     await _leave(node)
                     on_signal(lambda: None)
                     farewell = _farewell(node)
@@ -310,7 +310,7 @@ class _ThreadProxy:
 def _reload(node: dynamokv.AsyncNode, arguments: argparse.Namespace) -> None:
     """Reload the rate limits from the settings."""
     try:
-        now = _settings(arguments)[0]
+        now, _ = _settings(arguments)
     except dynamokv.ConfigError as error:
         log.warning("cannot reload the settings, so the rate limits stay as they are: %s", error)
         return

@@ -309,7 +309,7 @@ def _lost_members(store: connection.Store) -> dict[str, str]:
     """The addresses, by id, of the members that are down for all of ``WATCH_SECONDS``. Empty as
     soon as no majority is missing."""
     until = time.monotonic() + WATCH_SECONDS
-    answered = set[str]()
+    answered = set[str]()  # the members that were up at any time during the watch
     while _may_lack_majority(status := _settled_status(store)):
         members = status["members"].items()
         answered.update(node_id for node_id, it in members if it["state"] == "up")
@@ -336,8 +336,8 @@ def _lost_members(store: connection.Store) -> dict[str, str]:
 
 
 def _settled_status(store: connection.Store) -> Status:
-    """Good news is asked for twice: a new process at the address of a lost member passes for that
-    member until it has said who it is."""
+    """The ring's status. One that shows all majorities is read again after a pause, because a new
+    process at the address of a lost member passes for that member until it has said who it is."""
     if _may_lack_majority(status := store.status()):
         return status
     time.sleep(POLL_SECONDS)
@@ -417,7 +417,8 @@ class ChangeProgress:
         left = sum(change["partitions"] for change in changes.values())
         self._most = max(self._most, left)
         texts = [_bar_text(status["members"][node]["address"], changes[node]) for node in changes]
-        return 1 - left / self._most if self._most else 0.0, texts[0] if texts else "waiting"
+        done = 1 - left / self._most if self._most else 0.0
+        return done, texts[0] if texts else "waiting"
 
 
 def _bar_text(name: str, change: StatusOfChange) -> str:

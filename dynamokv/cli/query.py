@@ -23,7 +23,7 @@ from dynamokv.bulk.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
 from dynamokv.cli.bucket_actions import add_bucket
 from dynamokv.cli.indexes import bucket_with_index, item_named
-from dynamokv.cli.keys import parse_limit
+from dynamokv.cli.key_arguments import parse_limit
 from dynamokv.cli.sort_keys import parse_parts
 from dynamokv.cli.text import printable, quoted
 
@@ -68,10 +68,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(arguments: argparse.Namespace) -> int:
-    words = {it: word for it in ("wanted", *_BOUNDS) if (word := vars(arguments)[it]) is not None}
-    values: dict[str, Any] = {it: _value(word, arguments.text) for it, word in words.items()}
+    given = {name: getattr(arguments, name) for name in ("wanted", *_BOUNDS)}
+    words = {name: word for name, word in given.items() if word is not None}
+    values: dict[str, Any] = {name: _value(word, arguments.text) for name, word in words.items()}
     # The words that were read as numbers, times or the like, for the hint at the end.
-    typed = [word for it, word in words.items() if word != values[it] and '"' not in word]
+    typed = [word for name, word in words.items() if word != values[name] and '"' not in word]
     with connection.connected(arguments, [arguments.ring]) as client:
         matches = bucket_with_index(client, arguments).query(
             arguments.name,
@@ -80,6 +81,7 @@ def run(arguments: argparse.Namespace) -> int:
             after=arguments.after,
             reverse=arguments.reverse,
             timeout=arguments.timeout,
+            # One more than is printed shows whether another page follows.
             limit=arguments.limit and min(arguments.limit + 1, sys.maxsize),
         )
         first = [*islice(matches, 1)]  # so that an error does not follow an opening bracket

@@ -9,9 +9,9 @@ Rules:
     - The store keeps its rows, including those that say that its member was removed.
     - The records in its hints are copied too, because a sloppy write may have no other copy.
     - The shares of a counter merge like any siblings, so one that several stores have counts once.
-    - The temporary ring ends open transactions as any ring does: a held key gets its new value only
-      if the primary shows a commit. All other held keys are reported, because a store that was not
-      named may have that commit.
+    - An open transaction has left an *intent* in each of its keys, and commits in one of them, its
+      *primary*. As in any ring, a key gets its new value only if the primary shows a commit. All
+      other keys with an intent are reported, because a store that was not named may have a commit.
     - Stores that are damaged, or no majority of each partition's owners, may have only half of a
       transaction. Their backup is marked as one without a snapshot, so that a restore asks first.
     - A damaged table or log does not prevent the backup of all readable rows. The command then
@@ -102,7 +102,7 @@ def run(arguments: argparse.Namespace) -> int:
 def _are_majority(stores: list[StorageEngine], record: RingRecord) -> bool:
     """Whether these stores include most owners of each partition, and so each committed write."""
     named = {remembered(it, SystemRng()).identity.node_id for it in stores}
-    return all(2 * len(named.intersection(it)) > len(it) for it in record.owners)
+    return all(2 * len(named.intersection(owners)) > len(owners) for owners in record.owners)
 
 
 def _kept_beside(named: list[Path]) -> list[Path]:
@@ -211,6 +211,7 @@ def _copies_in(store: StorageEngine) -> Iterator[tuple[bytes, bytes]]:
 
 def _readable_rows(store: StorageEngine, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
     """The rows of a range, without its quarantined parts."""
+    # Read up to each lost range. The empty one at ``end`` makes the loop read the rest too.
     for lost_start, lost_end in (*_quarantined(store), (end, end)):
         if start < (stop := min(lost_start, end)):
             yield from store.scan(start, stop)

@@ -1,4 +1,4 @@
-"""The command ``restore``."""
+"""The command ``restore``: it passes its options to ``backup.restore``, and prints the report."""
 
 from __future__ import annotations
 

@@ -61,7 +61,7 @@ def value(
 def _read(saved: SavedRing, arguments: argparse.Namespace, key: bytes, absent: object) -> Any:
     try:
         return _bucket_in(saved, arguments).get(key, absent)
-    except SerializationError:
+    except SerializationError:  # An ordinary key of a bucket may hold a set.
         if not (arguments.bucket and arguments.ordinary and arguments.ordered is None):
             raise
         return saved.sets(fsencode(arguments.bucket)).get(key, absent)
@@ -145,10 +145,11 @@ def _option_for(name: bytes) -> KindOption:
 def _explain_miss(reader: BackupReader, arguments: argparse.Namespace, missing: str) -> None:
     """Name the options for the keys of the same bucket, or for all keys if it has none."""
     for selection in (Selection.of(fsencode(arguments.bucket)), Selection()):
-        places = {}
+        places = {}  # one storage name for each bucket and kind of key
         for name in islice(reader.names(selection), SAMPLE_KEYS):
-            if not split_name(name)[0].startswith(b"dynamokv."):
-                places[split_name(name)[0], _option_for(name).value, kind_of(name).value] = name
+            bucket, _ = split_name(name)
+            if not bucket.startswith(b"dynamokv."):
+                places[bucket, _option_for(name).value, kind_of(name).value] = name
         if places:
             break
     named = [_options_for(places[it]) for it in sorted(places)[:SHOWN_MAX]]

@@ -19,7 +19,7 @@ from urllib.parse import quote
 
 from dynamokv.cli import connection
 from dynamokv.cli.commands import COMMANDS, _Parser, command_in, run_parsed
-from dynamokv.cli.keys import names_key_kind
+from dynamokv.cli.key_arguments import names_key_kind
 from dynamokv.cli.text import printable, quoted
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.errors import UsageError

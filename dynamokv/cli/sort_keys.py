@@ -22,7 +22,8 @@ _UUID: Final = r"(?i)[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 
 
 def parse_sort_key(word: str) -> str:
-    """The key with these parts. A key as ``keys`` prints it stays. Raises ``InvalidKey``."""
+    """The sort key with the parts in this word. A word that is an encoded sort key already, as
+    ``keys`` prints one, is returned unchanged. Raises ``InvalidKey``."""
     return word if is_sort_key(word) else sort_key(*parse_parts(word))
 
 

@@ -22,7 +22,8 @@ from dynamokv import Overloaded, QuorumError, SerializationError
 from dynamokv.api.serializers.values import Undecoded
 from dynamokv.bulk.plain_values import JSON_TYPES, plain, stored
 from dynamokv.cli import connection
-from dynamokv.cli.keys import ABSENT, _read, add_key_arguments, bucket_in, key_in
+from dynamokv.cli.key_arguments import add_key_arguments, bucket_in, key_in
+from dynamokv.cli.keys import ABSENT, _read
 from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.text import printable
 

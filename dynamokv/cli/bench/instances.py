@@ -35,8 +35,8 @@ BATCH_BYTES: Final = 500_000
 
 BATCH_SECONDS: Final = 2
 SPARE_SECONDS: Final = 600
-"""On a running ring, records expire after twice the planned runs, plus these times for the loading
-of each batch, and for all else."""
+"""On a running ring, records expire. Their ttl is twice the planned time of all runs, plus
+``BATCH_SECONDS`` for the loading of each batch, plus ``SPARE_SECONDS``."""
 
 
 class Instance:

@@ -20,7 +20,7 @@ from dynamokv.cli.text import printable, table
 PERCENTILES: Final = {"p50": 0.5, "p99": 0.99, "p99.9": 0.999}
 WITHOUT_PLOTS: Final = "The plots need Plotly: pip install plotly"
 COLOURS: Final = ("#2f6f9f", "#d9822b")
-"""Of reads and of writes."""
+"""The colours of reads and of writes in the plots."""
 
 PAGE: Final = """<!doctype html>
 <html lang="en">
@@ -58,7 +58,8 @@ def figures(workload: str, offered: int | None, outcomes: Outcomes) -> dict[str,
 
 
 def _percentiles(outcomes: Outcomes, kind: str) -> dict[str, float | None]:
-    """A percentile is None unless a call lies beyond it. It would only be the slowest call."""
+    """The latencies of one kind of call, in ms. A percentile is None if there are too few calls,
+    such as under 100 for p99, because it would then only be the slowest call."""
     calls = outcomes.histograms[kind].total()
     return {
         name: round(outcomes.percentile_ms(at, kind), 4) if calls >= round(1 / (1 - at)) else None
