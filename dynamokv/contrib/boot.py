@@ -57,7 +57,7 @@ def start(store: Any) -> None:
         return
     if (role := detect(store.config.server).role) is Role.COMMAND:
         return
-    from dynamokv.api.for_adapters.host import HostPolicy, is_missed  # as above
+    from dynamokv.api.for_adapters.host import HostPolicy, is_missed  # not for a client
 
     with ignoring(DynamoKVError):  # the first call reports it
         # ``is_missed``: no process runs the member, and the ring expects it, because it has run

@@ -117,10 +117,11 @@ class Publisher:
             batch: dict[Future[None], Payload] = {}
             length = 0
             while self._unsent:
-                length += len(self._unsent[0][0])
+                payload, sent = self._unsent[0]
+                length += len(payload)
                 if batch and length > BATCH_LENGTH:
                     break
-                payload, sent = self._unsent.popleft()
+                self._unsent.popleft()
                 self._length -= len(payload)
                 if sent.set_running_or_notify_cancel():
                     batch[sent] = payload
@@ -158,8 +159,8 @@ class Receiver:
         return self._has_subscribed and self._error is None
 
     def start(self) -> Future[None]:
-        """Listen, unless it does. The future is done when the first attempt to subscribe has
-        succeeded or failed."""
+        """Start the listening thread, unless it runs. The future is done when the first attempt to
+        subscribe has succeeded or failed."""
         with self._lock:
             if self._first_attempt is None:
                 attempt: Future[None] = Future()
@@ -286,13 +287,13 @@ class Mailbox:
         return overflows
 
     def payloads(self) -> list[Payload]:
-        """Those that wait."""
+        """The payloads that wait in the queue."""
         with self._lock:
             return [item for item in self._items if item is not MISSED]
 
     def shorten(self, size: int) -> list[Payload]:
-        """Replace the newest payloads by ``MISSED``, until at most this size is left. Returns
-        them."""
+        """Replace the newest payloads by ``MISSED``, until at most this size is left. Returns the
+        payloads that were dropped."""
         dropped: list[Payload] = []
         with self._lock:
             while self.size > size:

@@ -3,12 +3,13 @@
 Rules:
     - Keys are atomic, so that ``add`` and ``inc`` are exact, and a deleted session stays deleted.
     - Each key prefix has a bucket of its own, so that ``clear`` spares all other caches.
-    - A key or prefix that the store would refuse is replaced by its SHA-256. Keys contain URLs.
+    - A key or prefix that the store would refuse is replaced by its SHA-256. Long keys are common,
+      because they contain URLs.
     - Integers are stored as they are, so that the ring can add to them. The serializer encodes all
       other values. A dict is a session that ``import --for flask-session`` has stored.
     - Errors of the store are raised, as by ``RedisCache``. A hidden error would log a user out.
-    - A value over 1 MiB is a large entry (``api/large``). One over 32 MiB is not cached. A session
-      raises instead, because Flask-Session ignores the result of ``set``.
+    - A value over 1 MiB is split over several keys (``api/large``). One over 32 MiB is not cached.
+      For a session, that raises an error, because Flask-Session ignores the result of ``set``.
     - What ``set`` stores may be evicted, except for integers and sessions. If it finds no room, it
       is not cached. What ``add`` stores may be a lock, and stays.
 """
@@ -118,11 +119,13 @@ class DynamoKVCache(BaseCache):
     def _bucket(self) -> LargeBucket:
         prefix = self.key_prefix() if callable(self.key_prefix) else self.key_prefix
         name = f"{BUCKET}:{prefix}" if prefix else BUCKET
-        last = self._last
-        if last is None or last[0] is not self.store or last[1] != name:
-            bucket = LargeBucket(self.store.atomic(_fitted(name, _BUCKET_NAME_BYTES_MAX)))
-            last = self._last = self.store, name, bucket
-        return last[2]
+        if (last := self._last) is not None:
+            last_store, last_name, bucket = last
+            if last_store is self.store and last_name == name:
+                return bucket
+        bucket = LargeBucket(self.store.atomic(_fitted(name, _BUCKET_NAME_BYTES_MAX)))
+        self._last = self.store, name, bucket
+        return bucket
 
     def _normalize_timeout(self, timeout: int | timedelta | None) -> int:
         return super()._normalize_timeout(None if timeout is None else _seconds(timeout))
@@ -224,8 +227,11 @@ class DynamoKVCache(BaseCache):
         if seconds < 0:
             return self.delete_many(*mapping)
         sessions = [key for key, value in mapping.items() if self._is_session(key, value)]
-        entries: dict[str | bytes, tuple[str, Any]] = {_key(it[0]): it for it in mapping.items()}
+        entries: dict[str | bytes, tuple[str, Any]] = {
+            _key(key): (key, value) for key, value in mapping.items()
+        }
         items = {name: self._dump(value) for name, (_, value) in entries.items()}
+        # ``set_all`` skips values that cannot be cached. Sessions must raise, so they go apart.
         kept = {name: items.pop(name) for name in set(map(_key, sessions))}
         result = set_all(items, lambda name: self._bucket_for(*entries[name]), seconds or None)
         self._bucket.batch_put(kept, ttl=seconds or None, partial=True).raise_for_errors()

@@ -1,5 +1,7 @@
 """A result backend for Celery, which finds it by the URL scheme ``dynamokv://``.
 
+A *chord* is a group of tasks, its *parts*, and one more task, its *body*, which gets their results.
+
 Rules:
     - Results, groups and chords are atomic keys. So the part of a chord that counts last
       reads the results of all others, and no task's state goes back.
@@ -181,7 +183,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
             retries += 1
             least = self.base_sleep_between_retries_ms
             most = self.max_sleep_between_retries_ms
-            self._sleep(get_exponential_backoff_interval(least, retries, most, True) / 1000)
+            pause_ms = get_exponential_backoff_interval(least, retries, most, full_jitter=True)
+            self._sleep(pause_ms / 1000)
 
     def _sleep(self, amount: float) -> None:
         """The pause between retries, also between those of Celery."""
@@ -320,7 +323,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         """
         wait = ResultWait(timeout)
         key = self.get_key_for_task(task_id)
-        seen = reported = None
+        seen = None  # the key's entry at the last wake-up
+        reported = None  # the last state that ``on_message`` has got
         while True:
             with wait.applied():
                 meta = self.get_task_meta(task_id)
@@ -426,7 +430,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
 
     def apply_chord(self, header_result_args: Any, body: Any, **options: Any) -> None:
         """Open a chord. Celery calls this before it sends the first part."""
-        self._chord(header_result_args[0]).begin(self.app.GroupResult(*header_result_args))
+        group_id = header_result_args[0]
+        self._chord(group_id).begin(self.app.GroupResult(*header_result_args))
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
         """Note the number of a chord's parts. Celery calls this before it sends the last one."""

@@ -65,7 +65,8 @@ GROUPS_BUCKET: Final = "channels:groups"
 channel."""
 
 CHANGES_BUCKET: Final = "channels:changes"
-"""Has the ``Changes`` that other processes have made to each other channel, under such a key."""
+"""For each channel from ``new_channel``, the changes that other processes have made to its groups.
+The keys have the same form."""
 
 CHANGES_MAX: Final = 1000
 """How many earlier changes of a channel stay when one is stored."""
@@ -285,7 +286,8 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         try:
             return encode_value(message, CBOR)
         except (SerializationError, ValueTooLarge):
-            # Only a message that is refused for its details waits for the store to open.
+            # Details, such as the zone of a time, may be why the message is refused. A ring that is
+            # being upgraded takes it without them. Only this case waits for the store to open.
             without_details = encode_value(message, CBOR, is_upgrading=lambda: True)
             if await asyncio.to_thread(self._is_upgrading):
                 return without_details

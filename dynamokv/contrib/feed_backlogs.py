@@ -1,9 +1,9 @@
 """The backlogs of change feeds, for ``status``, the live page and Prometheus.
 
 Rules:
-    - The topology has a fence for each bucket with feeds or stored indexes. Only those buckets are
-      asked. A new feed raises a fence, so after a reading that has found no feed, nothing is sent
-      until the fences change.
+    - The topology has a *fence*, a version number, for each bucket with feeds or stored indexes.
+      Only those buckets are asked. A new feed raises its bucket's fence. So after a reading that
+      has found no feed, nothing is sent until the fences change.
     - Measuring takes a majority of owners, and a scrape has to work without one. So a scrape gets
       the last reading with its age, and only starts the next.
 """
@@ -53,7 +53,7 @@ class FeedBacklogs:
     """The last reading of all backlogs, which is renewed in the background."""
 
     def __init__(self) -> None:
-        self._began = -inf
+        self._began = -inf  # when the latest reading was started
         self._last: tuple[list[FeedInfo], float] = [], -inf  # with the time at which it began
         self._fences_without_feeds: dict[bytes, int] = {}
 

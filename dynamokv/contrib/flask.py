@@ -60,7 +60,8 @@ class Session(SecureCookieSession):
         self._record = Record(id)
         # The same entries encoded again, which is what an unchanged value is equal to at the end.
         self._unchanged: Entries = {}
-        self._renewed = self._cleared = self._failed = False
+        self._renewed = self._cleared = False  # ``renew()`` or ``clear()`` was called
+        self._failed = False  # a save has raised, and is not tried again
         # ``_just_ended``: another request has ended the id in the cookie, and its response may
         # still be on its way. ``_replaced``: that request has also given the session a new id.
         self._just_ended = self._replaced = False
@@ -77,9 +78,8 @@ class Session(SecureCookieSession):
 
     def __setitem__(self, name: str, value: Any) -> None:
         """Set an entry. Flask-Login's ``login_user`` and ``confirm_login`` are recognised here."""
-        if name == FLASK_LOGIN_USER or (
-            name == FLASK_LOGIN_FRESH and value and not self.get(FLASK_LOGIN_FRESH)
-        ):
+        becomes_fresh = name == FLASK_LOGIN_FRESH and value and not self.get(FLASK_LOGIN_FRESH)
+        if name == FLASK_LOGIN_USER or becomes_fresh:
             self.renew()
         super().__setitem__(name, value)
 
@@ -244,7 +244,8 @@ class Sessions(SessionInterface):
             and FLASK_LOGIN_USER in after.keys() - before.keys()
             and after.get(FLASK_LOGIN_BROWSER) == before.get(FLASK_LOGIN_BROWSER)
         )
-        return Edit(before, after, session._renewed or other_user, session._cleared, remembered)
+        renewed = session._renewed or other_user
+        return Edit(before, after, renewed=renewed, cleared=session._cleared, remembered=remembered)
 
     def _encode(self, value: Any) -> str | list[Any]:
         """Flask's tagged JSON. What that refuses, such as a set, is left to the handle's

@@ -8,9 +8,10 @@ each saves only its own ``Edit``. A login or a logout *ends* the id, and may giv
 - An ended id leaves a tombstone, which tells slow requests how it ended and what replaced it. The
   id of the successor is never sent to them: an attacker may know the old id.
 - A successor is stored before its predecessor ends. A failure in between logs no user out.
-- A session of format 1 keeps its ordinary key, without which 0.9.0 takes its id for ended. Its
-  atomic key holds the changes since, and its tombstone. If that key has a live record without the
-  field ``format_1``, the session has been converted, and the ordinary key no longer counts.
+- Format 1 has stored a session in an ordinary key. That key is kept, because 0.9.0 would otherwise
+  take the id for ended. The atomic key holds the session's later changes, and its tombstone. If the
+  atomic key has a live record without the field ``format_1``, the session has been converted, and
+  the ordinary key no longer counts.
 
 A save is a three-way merge: the changes of one request are applied to what is stored now.
 
@@ -244,11 +245,12 @@ class SessionStore:
         id = opened.id
         # A write needs no second read, because compare-and-set fails if the record is outdated.
         writes = edit.after != edit.before or edit.renewed or not self._is_fresh(opened)
-        guarded = writes and opened.version and opened.format_1 is None
+        needs_no_read = writes and opened.version and opened.format_1 is None
         for attempt in range(ATTEMPTS_MAX):
-            record = opened if guarded and attempt == 0 else self._follow_renewals(id)
+            record = opened if needs_no_read and attempt == 0 else self._follow_renewals(id)
             if edit.remembered and (record.ending or record.id != id):
-                return None  # it may have been a logout; if not, the next request is remembered
+                # A logout may have ended the id. If not, "remember me" logs the next request in.
+                return None
             try:
                 if record.ending:
                     return self._save_after_end(record, edit)
@@ -346,7 +348,8 @@ class SessionStore:
         return successor
 
     def _tombstone_ttl(self, id: str) -> float:
-        """In format 1 it must outlive the ordinary key, which a slow request may have extended."""
+        """For an id of format 1, the tombstone must outlive the ordinary key, whose lifetime a slow
+        request may have extended."""
         return self._ttl if id.startswith(ID_PREFIX) else 2 * self._ttl
 
     def _replace(self, record: Record, fields: dict[str, Any], ttl: float) -> bool:

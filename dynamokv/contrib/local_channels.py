@@ -13,8 +13,10 @@ Rules:
       end of the task that made the channel. Neither is certain, so the channel stays for a while.
     - Waiting messages are bounded in bytes for all channels together. The fullest ones lose theirs,
       so a stuck consumer takes nothing from the others.
-    - After a gap, a named channel takes its stored groups. It keeps a missing one that may have
-      expired there, or a worker that outlives ``group_expiry`` would lose its groups at any gap.
+    - A *gap* is a place where payloads may have been lost, and with them changes of groups. So the
+      ring also stores the groups of *named* channels, on which any process may receive.
+    - After a gap, a named channel takes its stored groups. It also keeps a group whose stored copy
+      may have expired, or a worker older than ``group_expiry`` would lose its groups at any gap.
     - After a gap, any other channel repeats the changes that other processes have stored for it.
       Where its own process has changed the same group, the wall clocks decide which came last.
 """
@@ -45,7 +47,8 @@ WAITING_BYTES_MAX: Final = 64 * limits.MiB
 """Messages that wait in all channels of a process. One that waits in several counts once."""
 
 KEPT_SHARE: Final = 0.75
-"""What is left of that after an overflow, so that the next messages need no new count."""
+"""An overflow drops messages until this share of ``WAITING_BYTES_MAX`` is left. So the waiting
+bytes need not be counted again at the very next message."""
 
 Changes: TypeAlias = dict[str, int]
 """For each ``verb group``, the last time of that change, in nanoseconds of the wall clock."""
@@ -109,11 +112,12 @@ class LocalChannels:
     """The channels and groups of this process. Any thread may call the public methods.
 
     Args:
-        capacity: returns that of a channel.
+        capacity: returns how many messages the channel of a name may queue.
         expiry: seconds for which an unused channel stays if it is abandoned.
         group_expiry: the same for any other channel.
         stored_groups: reads the set of a named channel's groups from the ring, with its ``ttl``.
-        stored_changes: reads the changes that other processes have made to these other channels.
+        stored_changes: reads the changes that other processes have made to the groups of these
+            channels, which are not named ones.
     """
 
     def __init__(
@@ -140,7 +144,7 @@ class LocalChannels:
         self._markers = map(f"{secrets.token_hex(8)} {{}}".format, itertools.count())
         # The named channels whose stored groups have yet to be read.
         self._unread: dict[str, None] = {}
-        self._may_lack_changes = False  # of the other channels
+        self._may_lack_changes = False  # after a gap, the stored changes have yet to be read
         # The bytes that waited at the last count, and all that have arrived since.
         self._bytes_at_most = 0
         self._next_sweep = self._next_read = 0.0
@@ -196,7 +200,8 @@ class LocalChannels:
                 name, _ = self._changes[marker]
                 markers = [it for it, (channel, _) in self._changes.items() if channel == name]
                 for earlier in markers[: markers.index(marker) + 1]:
-                    self._changes.pop(earlier)[1]()
+                    _, change = self._changes.pop(earlier)
+                    change()
 
     # --- on the listener's thread -----------------------------------------------------------------
 
@@ -241,10 +246,12 @@ class LocalChannels:
         if verb in (GROUP_ADD, GROUP_DISCARD):
             self.change(verb, name, body.decode())
         elif verb == MARKER and payload in self._changes:
-            self._changes.pop(payload)[1]()
+            _, change = self._changes.pop(payload)
+            change()
         return [], body
 
     def _read_groups(self) -> None:
+        """Read the stored changes and groups that are due. After an error, a later call goes on."""
         try:
             while (self._unread or self._may_lack_changes) and monotonic() >= self._next_read:
                 if self._may_lack_changes:
@@ -269,6 +276,8 @@ class LocalChannels:
                         self.change(verb.encode(), group, name)
 
     def _take_groups(self, name: str, stored: Any) -> None:
+        """Replace a named channel's groups by the stored ones. Those that may have expired in the
+        ring stay."""
         with self._lock:
             del self._unread[name]
             if channel := self.channels.get(name):

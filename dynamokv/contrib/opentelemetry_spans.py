@@ -7,7 +7,7 @@ iterator, and ``generators`` a generator of requests. Their span lasts until tha
 Rules:
     - The outermost call gets the span. It is kept in a context variable, so the calls that it makes
       get none, and other threads and tasks do not disturb it.
-    - A read is local if the read table answered each of its requests, or if it needed none.
+    - A read is marked as local if this host's memory answered it, without a wait for any member.
     - What is known before the call is set at the start of its span, where samplers can see it.
     - Of an error, a span has only the class, because a message may contain a key.
     - A span is OpenTelemetry's current span only while a function of the application runs in it.
@@ -68,7 +68,8 @@ class CallSpan:
         self.may_be_local = False
 
     def note_error(self, error: BaseException) -> None:
-        """Mark the span as failed, unless the call was cancelled or the ring has done its part."""
+        """Mark the span as failed. A cancellation, a missing key and an error in the application's
+        own function are no failures of the call."""
         if self.is_over:
             return  # from a task that has outlived the call
         self.may_be_local = False
@@ -128,9 +129,8 @@ class Tracing:
     def wants_span(self) -> bool:
         """Whether a call that begins now gets a span."""
         call = traced_call.get()  # a task inherits the call that started it, and may outlive it
-        # ``is_background`` is true on an adapter's own threads, whose calls are not the
-        # application's.
         is_nested = isinstance(call, CallSpan) and not call.is_over
+        # ``is_background`` is true on an adapter's own threads, whose calls get no spans.
         return (
             self.is_on and not (is_nested or is_background.get()) and is_instrumentation_enabled()
         )

@@ -56,7 +56,7 @@ class RingMetrics:
     """Reads the metrics of all members through a client, and combines them into one set."""
 
     def __init__(self) -> None:
-        self._last: dict[str, dict[str, Any]] = {}
+        self._last: dict[str, dict[str, Any]] = {}  # each member's last answer, by its id
         self._totals: defaultdict[str, float] = defaultdict(int)
         self._events: defaultdict[str, float] = defaultdict(int)
         self._latencies: dict[str, dict[str, Any]] = {}
@@ -129,14 +129,16 @@ def _running(status: Status) -> set[str]:
 
 
 def _requests(status: Status) -> int:
-    """A client asks the members in turn, but other calls may take turns in between."""
+    """How many requests one reading may make. A client asks the members in turn, but its other
+    calls may take turns in between, so one request for each member is not enough."""
     return min(REQUESTS_MAX, 2 * len(status["members"]) + 1)
 
 
 def _with_increase(
     total: dict[str, Any], before: dict[str, Any], now: dict[str, Any]
 ) -> dict[str, Any]:
-    """A histogram, with the calls that a member has added between two of its own."""
+    """The ring's ``total`` histogram, plus the calls that one member has answered between its two
+    histograms ``before`` and ``now``."""
     calls = Counter(now["calls"])
     if calls >= Counter(before["calls"]):
         calls.subtract(before["calls"])

@@ -43,9 +43,10 @@ class Adapters:
     def refuse_if_shared(self, adapter: object, call: str) -> None:
         """Raise ``ConfigError`` if this call would delete the keys of another adapter."""
         if self.sharers(adapter):
+            _, prefix = self._known[adapter]
             raise ConfigError(
                 f"{call} of a {type(adapter).__name__} would also delete the keys of another one, "
-                f"because both use {self._known[adapter][1]!r} in the same ring: give each its own "
+                f"because both use {prefix!r} in the same ring: give each its own "
                 f"{self._setting}, or use one object for both"
             )
 
@@ -63,11 +64,13 @@ class Adapters:
         if id(adapter) not in known:
             return []
         store, prefix = known.pop(id(adapter))
-        return [
-            it
-            for it in alive
-            if (other := known.get(id(it))) and other[1] == prefix and is_same_ring(store, other[0])
-        ]
+        matching = []
+        for other in alive:
+            if id(other) in known:
+                other_store, other_prefix = known[id(other)]
+                if other_prefix == prefix and is_same_ring(store, other_store):
+                    matching.append(other)
+        return matching
 
 
 def is_same_ring(one: Any, other: Any) -> bool:

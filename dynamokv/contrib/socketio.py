@@ -51,7 +51,7 @@ HANDED_OVER_MAX: Final = 16
 for their number and their bytes."""
 
 _REGISTERS: Final = "pre_connect" if hasattr(PubSubManager, "pre_connect") else "connect"
-"""The method by which a server registers a client. Older releases have only the second."""
+"""The method by which a server registers a client. Older python-socketio has only ``connect``."""
 
 
 class _Host:

@@ -50,8 +50,8 @@ SHOWN: Final[Mapping[str, tuple[str, ...]]] = {
     "/indexes.json": ("indexes",),
     "/": (),
 }
-"""Each path, and the questions whose answers it shows. Indexes have their own, because reading them
-takes a majority of owners, and the status has to work without one."""
+"""Each path, and the reports of the store that it shows. Indexes have a path of their own, because
+reading them takes a majority of owners, and the status has to work without one."""
 
 PROBES: Final = ("/livez", "/readyz")
 
@@ -70,7 +70,8 @@ class Response(NamedTuple):
 
 
 def question(store: Any, name: str) -> Callable[[], Any]:
-    """What answers a question of ``SHOWN``: as a rule, the store's method of that name."""
+    """The function that returns a report named in ``SHOWN``: as a rule, the store's method of that
+    name. Indexes are read from the ring, or are an empty list for an object that is no store."""
     if name == "indexes" and not hasattr(store, name):
         return Internals(store).stored_indexes if isinstance(store, BaseStore) else list
     return cast("Callable[[], Any]", getattr(store, name))
@@ -90,7 +91,7 @@ def readiness(ready: bool, reason: str) -> Response:
 
 def verdict(probe: Response) -> Response:
     """The answer of a probe without its reason, which may name addresses and paths."""
-    if probe.status == 200:  # it has none
+    if probe.status == 200:  # a success has no reason
         return probe
     return _json(probe.status, json.loads(probe.body) | {"reason": ""})
 

@@ -45,7 +45,8 @@ def refuse_shared_cache(source: Any, prefix: str) -> None:
 
 
 refuse_shared_cache_once: Final = lru_cache(refuse_shared_cache)
-"""The same, but it remembers those that have passed. Django may make a cache for each request."""
+"""``refuse_shared_cache``, but only once for arguments that pass. Django may make a cache object
+for each request."""
 
 setting_changed.connect(lambda **_: refuse_shared_cache_once.cache_clear(), weak=False)
 
@@ -103,7 +104,8 @@ def _layers() -> dict[str, tuple[Any, str]]:
     for alias, layer in _ours(getattr(settings, "CHANNEL_LAYERS", {}), "channels"):
         config = layer.get("CONFIG") or {}
         if cache := ours.get(config.get("cache", "default")):
-            found[alias] = cache[0], config.get("prefix", "asgi")
+            source, _ = cache
+            found[alias] = source, config.get("prefix", "asgi")
     return found
 
 

@@ -10,7 +10,9 @@ import re
 from typing import Final
 
 _TOKEN: Final = re.compile(rb"\[(\^?)((?:\\.|[^\]]-.|[^\]])*)\]?|\\?(.)", re.DOTALL)
+"""One token of a pattern: a set in brackets, with its ``^`` and its content, or else one byte."""
 _IN_SET: Final = re.compile(rb"\\(.)|(.)-(.)|(.)", re.DOTALL)
+"""One item of such a set: an escaped byte, a range, or a plain byte."""
 _SPECIAL: Final = re.compile(r"[*?\[\\]")
 
 
@@ -54,5 +56,5 @@ def _one_byte(token: re.Match[bytes]) -> bytes:
         ends = b"".join(item.groups(b""))
         ranges += rb"\x%02x-\x%02x" % (min(ends), max(ends))
     if not ranges:
-        return b"." if negated else b"(?!)"
+        return b"." if negated else b"(?!)"  # ``[^]`` matches any byte, and ``[]`` none.
     return b"[%b%b]" % (negated, ranges)

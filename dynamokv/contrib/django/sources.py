@@ -68,7 +68,7 @@ class Source(ABC):
 
     def __init__(self, live_in_tests: bool) -> None:
         self._live_in_tests = live_in_tests
-        self._of_tests: dict[forks.HomeProcess, dynamokv.Node] = {}
+        self._of_tests: dict[forks.HomeProcess, dynamokv.Node] = {}  # each process's test ring
 
     def start(self) -> None:
         """This process serves requests: begin to open the store, and do not wait for it."""
@@ -240,7 +240,8 @@ class Configured(Source):
 
 
 _sources: Final[list[tuple[object, Source]]] = []
-"""With their settings, which cannot be hashed."""
+"""The sources of this process, each with its settings. It is no dict, because settings cannot be
+hashed."""
 
 
 def source_of(

@@ -42,8 +42,9 @@ def merged(stored: dict[Any, Any], identify: Callable[[Any], Any]) -> dict[Any, 
     found: dict[Any, tuple[Any, Any]] = {}
     for data, value in stored.items():
         member = identify(data)
-        if twin := found.pop(member, None):
-            member = SerializedInteger.of(member, *_encodings(twin[0]), data)
+        if earlier := found.pop(member, None):
+            twin, _ = earlier
+            member = SerializedInteger.of(member, *_encodings(twin), data)
         found[member] = member, value
     return dict(found.values())
 

@@ -126,9 +126,13 @@ class RedisEncoding(_Encoding):
         is_short = kind == SORTED_SET and len(text) <= _BINARY_INTEGER_BYTES_MAX
         if is_short or text.removeprefix(b"-").isdigit():
             with ignoring(Exception):  # A member of another serializer must not fail the call.
-                if type(number := self.load(data)) is int and (
-                    self.serialized(number) == data if kind == SORTED_SET else int(text) == number
-                ):
+                if type(number := self.load(data)) is not int:
+                    return data
+                if kind == SORTED_SET:
+                    has_same_bytes = self.serialized(number) == data
+                else:
+                    has_same_bytes = int(text) == number
+                if has_same_bytes:
                     return SerializedInteger.of(number, data)
         return data
 

@@ -227,8 +227,8 @@ class SetMethods(CollectionCache):
 
     def _take(self, key: str, version: int | None, edit: Callable[[Members], T]) -> T:
         """``_change`` for an edit that removes or claims members. It waits for their claims."""
-        since: dict[bytes, float] = {}
-        overdue: set[bytes] = set()
+        since: dict[bytes, float] = {}  # by the token of a claim, when it was first in the way
+        overdue: set[bytes] = set()  # the tokens of claims that are no longer waited for
 
         def checked(members: Members) -> T:
             claims = {it: token for it, token in members.items() if token and token not in overdue}

@@ -77,7 +77,7 @@ class CollectionCache(DynamoCache):
             return {}
         if type(data) is not list or data[0] != kind:
             raise wrong_type(data, kind)
-        members: Members = data[1]
+        members: Members = data[1]  # The list is ``[kind, members]``.
         # Unless the serializer encodes all types differently, as pickle does, two stored members
         # may be the same one for Redis. ``merged`` makes one of them.
         if kind == HASH or self._encoding.keeps_types:
