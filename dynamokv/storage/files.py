@@ -1,5 +1,10 @@
 """POSIX file system access: durable writes, the lock on a data directory, and file ownership.
 
+A write that has returned is not on the disk yet, and neither is the name of a new file. The calls
+that make them durable differ between systems, and fail in surprising ways. So the engines use files
+only through ``RealFiles``, which tests can replace by a simulated disk. ``DirectoryLock`` keeps a
+second engine out of a data directory, and ``open_private`` creates files for the right owner.
+
 Rules:
 
 - No other module syncs, so that "is it on the disk?" has one answer.

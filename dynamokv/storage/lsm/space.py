@@ -391,6 +391,7 @@ class Space:
             headroom = self.headroom_bytes
             written = self._log.written_bytes
             view = self._store.view
+            # While this stays the same, so does the garbage, and the last estimate still holds.
             state = (written, view.active.size_bytes, view.tree)
             files = self._storage_bytes()
             cache_bytes = self._cache_bytes(files)
@@ -403,15 +404,7 @@ class Space:
             else:
                 data = self._measured_bytes = min(files, self._estimate_data_bytes())
                 self._measured_state = state
-                garbage_bytes = files - data
-                # At the cache bound, a purge must be worth its cost: it needs a minimum share of
-                # garbage. With less, the files may grow beyond the limit first.
-                purge_at = cache_bytes if garbage_bytes >= files * TABLE_SHARE else limit
-                excess_bytes = files + needed_bytes - purge_at
-                if min(garbage_bytes, excess_bytes) >= headroom / 4:
-                    self._want_purge(
-                        data, files, is_quick=self._room.is_enforced and not needed_bytes
-                    )
+                self._purge_if_too_large(data, files, needed_bytes, cache_bytes)
             used = data if self._room.is_enforced else max(data, files - headroom / 2)
             self._written_bytes = written
             self._replaced_bytes = 0
@@ -426,6 +419,21 @@ class Space:
             if self.full != full:
                 self.full = full
                 self._on_full(full)
+
+    def _purge_if_too_large(
+        self, data_bytes: float, files_bytes: int, needed_bytes: int, cache_bytes: float
+    ) -> None:
+        """Make a purge due if garbage carries the files a quarter of the headroom beyond their
+        bound, counting a write that needs ``needed_bytes``."""
+        garbage_bytes = files_bytes - data_bytes
+        # At the cache bound, a purge must be worth its cost: it needs a minimum share of garbage.
+        # With less, the files may grow beyond the limit first.
+        is_worthwhile = garbage_bytes >= files_bytes * TABLE_SHARE
+        bound_bytes = cache_bytes if is_worthwhile else self.limit_bytes
+        excess_bytes = files_bytes + needed_bytes - bound_bytes
+        if min(garbage_bytes, excess_bytes) >= self.headroom_bytes / 4:
+            is_quick = self._room.is_enforced and not needed_bytes
+            self._want_purge(data_bytes, files_bytes, is_quick=is_quick)
 
     def check_cache_entries(self, batch: Sequence[Row]) -> None:
         """Raise ``DiskFull`` if these rows would bring cache entries far beyond the limit. A full
