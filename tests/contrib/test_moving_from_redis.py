@@ -5,6 +5,7 @@ import io
 import json
 import pickle
 import random
+import uuid
 import zlib
 from datetime import UTC, datetime
 
@@ -182,6 +183,9 @@ def test_django_reads_what_django_redis_has_wrapped(node, server, django_caches,
     assert "5 values were decompressed" in caplog.text
 
 
+PAGE = "<p>tea</p>" * 50
+
+
 def evictable_keys(node):
     backup.export_to(node, file := io.BytesIO(), share=1)
     return {it["key"] for it in map(json.loads, file.getvalue().splitlines()) if it.get("evict")}
@@ -192,8 +196,8 @@ def test_imported_entries_may_be_evicted_but_no_sessions_or_counters(node, serve
     """Imported pages that nobody read took the room of new ones until they expired."""
     session, copy = "django.contrib.sessions.cacheabc", "django.contrib.sessions.cached_dbabc"
     login = {"_auth_user_id": "1"}
-    django_caches()[0].set_many({"page": "", "n": 1, session: {}, copy: login, "hashed": login})
-    for key, value in {"view": "", "session:a": {}, "renamed": {"_permanent": True}}.items():
+    django_caches()[0].set_many({"page": PAGE, "n": 1, session: {}, copy: login, "hashed": login})
+    for key, value in {"view": PAGE, "session:a": {}, "renamed": {"_permanent": True}}.items():
         server.client.set(f"flask_cache_{key}", b"!" + pickle.dumps(value))
     server.client.set("celery-task-meta-1", "{}")
     for adapter in ("django", "flask-caching", "celery"):
@@ -203,6 +207,22 @@ def test_imported_entries_may_be_evicted_but_no_sessions_or_counters(node, serve
         main(["import", node.address, server.url, "--for=django", "--overwrite", "--no-evict"]) == 0
     )
     assert evictable_keys(node) == {"view"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("dumps", [pickle.dumps, lambda it: json.dumps(it).encode()])
+def test_imported_locks_and_sessions_of_any_prefix_are_never_evicted(node, server, dumps):
+    """A full cache dropped the carts of anonymous users, and the marks that ``add`` had set."""
+    cart = {"cart": PAGE}
+    entries = {f"shop{'k7' * 16}": cart, "sent:7": True, "lock": str(uuid.uuid4())}
+    entries |= {"product:7": cart, "k7" * 16: PAGE}
+    for key, value in entries.items():
+        server.client.set(f":1:{key}", dumps(value))
+        server.client.set(f"flask_cache_{key}", b"!" + pickle.dumps(value))
+    for adapter in ("django", "flask-caching"):
+        assert backup.import_for(node, server.url, adapter).written == len(entries)
+    cached = {"product:7", "k7" * 16}
+    assert evictable_keys(node) == cached | {f":1:{it}" for it in cached}
 
 
 def test_django_with_a_key_function_and_json(node, server, django_caches, caplog):

@@ -31,6 +31,17 @@ HASHED_KEY: Final = "long key, of which the ring has only a hash"
 WINDOW: Final = "moving or sliding window"
 CHORD: Final = "running chord"
 
+EVICTABLE_BYTES_MIN: Final = 256
+"""Smaller values are never evicted after an import. Redis does not record whether ``add`` wrote a
+value, and the locks and marks that ``add`` stores are small: a flag, a time or a task's id.
+Evicting such a value would free little more space than its tombstone takes."""
+
+_DICT: Final = re.compile(rb"!?\x80[\x02-\x05](\x95.{8})?\}|\s*\{", re.DOTALL)
+"""The beginning of a dict, as a pickle or in JSON."""
+
+_RANDOM_ID: Final = re.compile(rb"[\w+/-]{16}")
+"""Part of a key that could be a session's id, or a hash of it."""
+
 _INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,4000}")
 _PICKLE: Final = re.compile(rb"\x80[\x02-\x05].+\.", re.DOTALL)
 _NOT_JSON: Final = object()
@@ -97,7 +108,7 @@ class Layout(ABC):
         return False
 
     def may_evict(self, key: bytes, value: Any) -> bool:
-        """Whether the adapter's ``set`` would mark this value for eviction. ``key`` is the key in
+        """Whether this value is a cached one, and no session or lock. ``key`` is the key in
         Redis, because the ring may have only its hash."""
         return False
 
@@ -180,10 +191,11 @@ class Django(Layout):
     def may_evict(self, key: bytes, value: Any) -> bool:
         if type(value) is not bytes:
             return False
-        # A ``KEY_FUNCTION`` may hide the name of a session, but not the login in it.
-        is_session = b"django.contrib.sessions.cache" in key or b"_auth_user_id" in value
         # A session of the engine ``cached_db`` may be evicted, because the database has it too.
-        return not is_session or b"django.contrib.sessions.cached_db" in key
+        if b"django.contrib.sessions.cached_db" in key:
+            return True
+        is_session = b"django.contrib.sessions.cache" in key or b"_auth_user_id" in value
+        return not (is_session or _may_be_session_or_lock(key.removeprefix(self.prefix), value))
 
 
 class Cachelib(Layout):
@@ -216,7 +228,9 @@ class Cachelib(Layout):
         # its values have the field ``_permanent``.
         is_named = key.startswith(self.prefix + b"session:")
         is_session = is_named or b"session" in (self.prefix + self.bucket).lower()
-        return type(value) is bytes and not is_session and b"_permanent" not in value
+        if type(value) is not bytes or is_session or b"_permanent" in value:
+            return False
+        return not _may_be_session_or_lock(key.removeprefix(self.prefix), value)
 
 
 class FlaskCaching(Cachelib):
@@ -388,6 +402,12 @@ LAYOUTS: Final[dict[str, type[Layout]]] = {
 def adapter_of(key: bytes, data: bytes) -> str | None:
     """The name of the adapter whose library seems to have written this string."""
     return next((name for name, kind in LAYOUTS.items() if kind.resembles(key, data)), None)
+
+
+def _may_be_session_or_lock(key: bytes, data: bytes) -> bool:
+    """Whether an entry has the shape of a lock, or of a session: a dict under a random id. The
+    application may give sessions any prefix, or hash its keys, so their names prove nothing."""
+    return len(data) < EVICTABLE_BYTES_MIN or bool(_DICT.match(data) and _RANDOM_ID.search(key))
 
 
 def _cached(data: bytes, mark: bytes) -> int | bytes:
