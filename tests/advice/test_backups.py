@@ -123,9 +123,11 @@ def test_all_siblings_are_restored_after_the_named_command(ring, tmp_path):
         assert sorted(small[0].read("busy").values) == [0, 1, 2]
 
 
-def test_a_large_entry_is_imported_after_the_bucket_that_the_error_names(ring, new):
+@pytest.mark.parametrize("ttl", [None, 3600], ids=["result", "session"])
+def test_a_large_entry_is_imported_after_the_bucket_that_the_error_names(ring, new, ttl):
+    """A large session without its parts was counted as expired, and the import succeeded."""
     page = Random(0).randbytes(3 << 20)
-    LargeBucket(ring[0].atomic("pages"), is_lasting=True).put("home", page)
+    LargeBucket(ring[0].atomic("pages"), is_lasting=not ttl).put("home", page, ttl=ttl)
     pages = LargeBucket(new[0].atomic("pages"), is_lasting=True)
     pages.put("home", "old")
     lines = exported(ring[0]).readlines()
