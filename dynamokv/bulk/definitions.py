@@ -46,6 +46,11 @@ def living(catalog: BucketCatalog) -> list[StoredIndex]:
     return [it for it in catalog.indexes if it.state != "dropping"]
 
 
+def is_tracked(catalog: BucketCatalog) -> bool:
+    """Whether writers keep an index or a feed, which limits the values that the bucket takes."""
+    return bool(living(catalog)) or any(it.is_kept for it in catalog.feeds)
+
+
 def definitions_in(name: bytes, record: bytes) -> tuple[Key, BucketCatalog]:
     """The bucket of a catalog's row, and the catalog. Raises ``UsageError``."""
     catalog = catalog_from(atomic_calls.decode(_SCOPE, records.decode(record).versions[0].value))

@@ -1,10 +1,11 @@
-"""Finds out in a dry run whether the ring's indexes would refuse an item.
+"""Finds out in a dry run whether the ring's indexes or feeds would refuse an item.
 
 The dry run passes each atomic key that it would write or delete to ``note``. Only after the last
 one is it known whether an item that has a saved unique value, its *holder*, gives that value up.
 
 Rules:
     - A bucket with an index by a function takes no write from a process without that function.
+    - A bucket with an index or a feed takes no value that is evictable or stored in parts.
     - Each index must be able to read the saved value. It may have been created after the backup.
     - A saved item gets its unique value if no other item that is written has it too, and if its
       present holder is written or deleted.
@@ -19,9 +20,10 @@ from itertools import chain, islice
 from dynamokv.api.atomic.bucket_catalog import load
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.indexes.index_entries import IndexEntries
+from dynamokv.api.indexes.index_upkeep import UNFIT
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.serializers.key_names import shown
-from dynamokv.bulk.definitions import living
+from dynamokv.bulk.definitions import is_tracked, living
 from dynamokv.bulk.pace import Pacer
 from dynamokv.bulk.ring_indexes import REFUSALS_LOGGED, needs_function
 from dynamokv.bulk.ring_rows import ask_atomic, described
@@ -43,7 +45,8 @@ class IndexForecast:
         # By bucket, its indexes by fields, and the name of an index by a function.
         self._by_fields: dict[bytes, list[IndexEntries]] = {}
         self._by_function: dict[bytes, str] = {}
-        self._lacks_function = ""
+        self._tracked: set[bytes] = set()  # the buckets with an index or a feed
+        self._obstacle = ""  # a refusal that no change of an item in the ring would end
         self._refused: dict[bytes, str] = {}  # the first items, with the reasons
 
     @cached_property
@@ -62,7 +65,9 @@ class IndexForecast:
         for bucket in sorted(buckets - self._by_fields.keys()):
             scope = self._scope.atomic(bucket, None, None)
             self._by_fields[bucket] = []
-            for it in living(self._pace.run(partial(load, scope))):
+            if is_tracked(catalog := self._pace.run(partial(load, scope))):
+                self._tracked.add(bucket)
+            for it in living(catalog):
                 if it.definition:
                     self._by_fields[bucket].append(IndexEntries(it.definition, scope))
                 else:
@@ -72,7 +77,13 @@ class IndexForecast:
         """Take a key that would get this content, which is empty for a delete."""
         bucket = split_name(name)[0]
         if index := self._by_function.get(bucket):
-            self._lacks_function = needs_function(shown(bucket), index)
+            self._obstacle = needs_function(shown(bucket), index)
+        elif bucket in self._tracked and content.startswith(UNFIT):
+            self._obstacle = (
+                f"{described(name)} was saved as evictable or as a large entry, and a bucket with "
+                "indexes or feeds takes neither. Drop those, or restore other keys, or --into "
+                "another bucket"
+            )
         elif indexes := self._by_fields[bucket]:
             self._written.update([name], [name])
             for entries in indexes:
@@ -102,8 +113,8 @@ class IndexForecast:
 
     def refusal(self) -> str:
         """After the last key, why the writes would fail; else empty. Logs further reasons."""
-        if self._lacks_function or not any(self._by_fields.values()):
-            return self._lacks_function
+        if self._obstacle or not any(self._by_fields.values()):
+            return self._obstacle
         reasons = [*islice(chain(self._refused.values(), self._taken()), REFUSALS_LOGGED)]
         if not reasons:
             return ""

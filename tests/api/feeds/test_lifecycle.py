@@ -338,6 +338,46 @@ def test_a_restore_into_a_new_ring_is_a_gap(saved, tmp_path, is_started):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_dropped", [False, True])
+def test_a_restore_brings_the_indexes_to_a_bucket_with_a_feed(tmp_path, is_dropped):
+    """An application that created its feed in the new ring got its items back without indexes."""
+    with Ring(1) as ring:
+        users = ring[0].atomic("users")
+        users.create_index(dynamokv.Index("mail", field="mail", unique=True))
+        users["ada"] = {"mail": "a"}
+        backup.create(ring[0], tmp_path)
+    with Ring(1) as ring:
+        users = ring[0].atomic("users")
+        users.create_feed("search")
+        if is_dropped:
+            users.drop_feed("search")
+        backup.restore(ring[0], tmp_path)
+        assert [it.key for it in users.query("mail", "a")] == ["ada"]
+        with pytest.raises(dynamokv.UniqueViolation):
+            users["bob"] = {"mail": "a"}
+        if not is_dropped:
+            assert copy_from(drained(users)) == {"ada": {"mail": "a"}}
+
+
+@pytest.mark.slow
+def test_a_restore_that_a_feed_would_refuse_writes_nothing(tmp_path):
+    """The dry run saw no obstacle, and the restore failed after it had written the other keys."""
+    with Ring(1) as ring:
+        kv = ring[0]
+        pages = kv.atomic("pages")
+        kv.atomic("pages", evict=True)["cached"] = "x"
+        pages["kept"] = "y"
+        backup.create(kv, tmp_path)
+        pages.clear()
+        pages.create_feed("search")
+        assert "'cached'" in backup.restore(kv, tmp_path, dry_run=True).refusal
+        with pytest.raises(UsageError, match=r"'cached'.*--into"):
+            backup.restore(kv, tmp_path)
+        assert not list(pages.keys())
+        assert backup.restore(kv, tmp_path, bucket="pages", into="beside").added == 2
+
+
+@pytest.mark.slow
 def test_a_feed_needs_a_finished_upgrade(saved, tmp_path):
     with founded_earlier(), Ring(1) as ring:
         orders = ring[0].atomic("orders")
