@@ -217,7 +217,7 @@ def import_arguments(parser: argparse.ArgumentParser) -> None:
         "--dry-run",
         action="store_true",
         help="show the first keys and values as they would be stored, and check the whole file; "
-        "RING may be left out",
+        "RING may be left out if you name SOURCE, which is - for standard input",
     )
     _add_table(parser)
 
