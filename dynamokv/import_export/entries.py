@@ -51,7 +51,7 @@ from dynamokv.bulk import counters, definitions, sets
 from dynamokv.bulk.bucket_scope import bucket_scope
 from dynamokv.bulk.plain_values import JSON_TYPES, plain, stored, stored_in, value_of
 from dynamokv.bulk.ring_rows import single_version, split_prefix
-from dynamokv.bulk.ring_writes import DELETED, check_limits, copied_versions
+from dynamokv.bulk.saved_records import DELETED, check_limits, copied_versions
 from dynamokv.causality.vector_clock import Version
 from dynamokv.errors import SerializationError, UsageError, ValueTooLarge
 from dynamokv.import_export.advice import NeedsOption

@@ -11,7 +11,7 @@ import pytest
 
 from dynamokv import TooManySiblings, UsageError, backup, limits
 from dynamokv.api.sets.calls import SET_BYTES_MAX
-from dynamokv.bulk import ring_writes, sets
+from dynamokv.bulk import ring_writes, saved_records, sets
 from dynamokv.bulk.ring_rows import single_version
 from dynamokv.import_export.exports import FORMATS
 from dynamokv.testing.ring import Ring
@@ -132,7 +132,7 @@ def lines_of(*entries):
 
 @pytest.mark.slow
 def test_the_largest_set_is_imported_whole_and_a_larger_one_is_refused():
-    size = ring_writes.IMPORTED_SET_BYTES_MAX // 32
+    size = saved_records.IMPORTED_SET_BYTES_MAX // 32
     fitting, larger = ([f"{n:02}" + "x" * it for n in range(32)] for it in (size - 30, size))
     with Ring(1, partitions=4) as ring:
         with pytest.raises(UsageError, match=r"^line 2: the set has .* over several keys"):
