@@ -73,6 +73,20 @@ def django_misplaced_option(app, stepped):
         expect(caches["default"].get("home"), "<html>")
 
 
+@row("ConfigError", "prefix")
+def channel_layers_same_prefix(app, stepped):
+    from channels.layers import get_channel_layer
+    from django.test import override_settings
+
+    layer = {"BACKEND": "dynamokv.contrib.channels.DynamoChannelLayer"}
+    chat = (layer | {"CONFIG": {"prefix": "chat"}}) if stepped else layer
+    with (
+        django_caches(default={"LOCATION": f"dynamokv://{app.kv.address}"}),
+        override_settings(CHANNEL_LAYERS={"default": layer, "chat": chat}),
+    ):
+        expect(get_channel_layer("chat") is get_channel_layer(), False)
+
+
 @row("JoinTimeout")
 def django_migrate(_, stepped):
     from django.core.management import call_command

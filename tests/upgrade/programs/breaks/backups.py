@@ -5,12 +5,17 @@ import io
 import json
 from contextlib import contextmanager
 from datetime import datetime
+from functools import partial
 from random import Random
+from shutil import copytree, ignore_patterns
 from unittest import mock
 from zoneinfo import ZoneInfo
 
+import dynamokv
 from dynamokv import Index, backup
+from tests.support.ports import free_addresses
 from tests.upgrade.programs.breaks.rows import command, expect, gets, member, row
+from tests.waiting import SECONDS, until
 
 EMAIL = Index("email", field="email", unique=True)
 USERS = {"ada": {"email": "a@x"}, "bob": {"email": "b@x"}}
@@ -82,6 +87,25 @@ def require_snapshot(app, stepped):
 def restore_without_snapshot(app, stepped):
     with member() as kv:
         command("restore", kv.address, app.folder, *flag("--accept-no-snapshot", stepped))
+        expect(dict(kv.atomic("users").items()), USERS)
+
+
+def crash_two_members(app):
+    """Copies their directories while they run. At a clean stop, one hands over to the other."""
+    first, second = free_addresses(2)
+    running, join = app.folder / "running", partial(dynamokv.join, seeds=[first], partitions=2)
+    with join(first, data_dir=running / "a") as kv, join(second, data_dir=running / "b"):
+        until(lambda: kv.status()["replicas"] == 2, "both members own all keys")
+        kv.atomic("users").batch_put(USERS, timeout=SECONDS).raise_for_errors()
+        copytree(running, app.folder, ignore=ignore_patterns("*.sock"), dirs_exist_ok=True)
+
+
+@row("NoSnapshot", stored=crash_two_members)
+def rescue_of_minority(app, stepped):
+    directories = [app.folder / name for name in ("ab" if stepped else "a")]
+    command("rescue", *directories, app.folder / "rescued")
+    with member() as kv:
+        backup.restore(kv, app.folder / "rescued")
         expect(dict(kv.atomic("users").items()), USERS)
 
 
@@ -206,6 +230,18 @@ def cut_export(app, stepped):
     expect(len([*app.bucket().keys()]), 2)
 
 
+@row("UsageError", "--accept-missing")
+def empty_file(app, stepped):
+    app.command("import", app.file("empty.jsonl", ""), *flag("--accept-missing", stepped))
+    expect([*app.bucket().keys()], [])
+
+
+@row("UsageError", "empty")
+def empty_csv(app, stepped):
+    app.command("import", app.file("empty.csv", "key,value\n" if stepped else ""))
+    expect([*app.bucket().keys()], [])
+
+
 @contextmanager
 def redis_with(keys):
     from tests.support.redis_server import redis_server
@@ -221,6 +257,15 @@ def redis_hashes(app, stepped):
         redis.client.hset("cart:ada", "tea", 1)
         backup.import_redis(app.kv, redis.url, bucket=app.name, match="user:*" if stepped else "*")
     expect(dict(app.bucket().items()), {"user:ada": b"tea"})
+
+
+@row("BackupError", "primary")
+def redis_replica(app, stepped):
+    with redis_with({"ada": "tea"}) as redis:
+        if not stepped:
+            redis.client.replicaof(*free_addresses(1)[0].split(":"))
+        backup.import_redis(app.kv, redis.url, bucket=app.name)
+    expect(dict(app.bucket().items()), {"ada": b"tea"})
 
 
 @row("UsageError", "--key-prefix")
@@ -245,6 +290,13 @@ def ttl_as_unix_time(app, stepped):
     file = app.file("sessions.csv", f"key,value,ttl\nada,tea,{tomorrow}\n")
     app.command("import", file, *flag("--expires-column=ttl", stepped))
     expect(app.bucket()["ada"], "tea")
+
+
+@row("UsageError", "--expires-column")
+def ttl_in_table(app, stepped):
+    file = app.file("hosts.csv", "host,ttl\nexample.org,300\n")
+    app.command("import", file, "--key-column=host", *flag("--expires-column=", stepped))
+    expect(app.bucket()["example.org"], {"host": "example.org", "ttl": "300"})
 
 
 @row("UsageError", "--as-listed")
@@ -276,6 +328,13 @@ def put_keeps_expiry(app, stepped):
     app.bucket().put("ada", "tea", ttl=3600)
     app.command("put", "ada", "milk", *flag("--no-ttl", stepped))
     expect(app.bucket().read("ada").ttl is not None, False)
+
+
+@row("status 2", "--ordinary")
+def new_key_among_other_kinds(app, stepped):
+    app.atomic().put("bob", "atomic")
+    app.command("put", "ada", "tea", *flag("--ordinary", stepped))
+    expect(app.bucket()["ada"], "tea")
 
 
 @row("status 2", "--ordinary")

@@ -41,6 +41,15 @@ def declared_index(app, stepped):
     expect(keys_of(users.query("city", "Rome", timeout=2)), ["ada"])
 
 
+@row("IndexNotReady")
+def staged_index(app, stepped):
+    """The first of two deploys: it only declares the index."""
+    staged = {"staged": True} if stepped else {}
+    users = app.atomic(indexes=[Index("name", lambda it: it["name"], unique=True, **staged)])
+    users.put("ada", {"name": "Ada"}, timeout=2)
+    expect(users["ada"], {"name": "Ada"})
+
+
 @row("UsageError", "city", stored=items(CITY, ada={"city": "Rome"}))
 def class_lacks_field(app, stepped):
     @dataclass
@@ -54,6 +63,23 @@ def class_lacks_field(app, stepped):
     users = app.atomic(type=User if stepped else Renamed)
     users.update("ada", lambda it: it)
     expect([*vars(users["ada"]).values()], ["Rome"])
+
+
+@row("UsageError", "city", stored=items(CITY, ada={"city": "Rome"}))
+def classes_share_bucket(app, stepped):
+    @dataclass
+    class User:
+        city: str
+
+    @dataclass
+    class Group:
+        title: str
+
+    users = app.atomic(type=User | Group if stepped else User)
+    groups = app.atomic(type=User | Group if stepped else Group)
+    users["bob"] = User("Oslo")
+    groups["chess"] = Group("Chess")
+    expect((keys_of(users.query("city", "Oslo")), groups["chess"]), (["bob"], Group("Chess")))
 
 
 @row("UsageError", "rewrite", stored=items(CITY, ada={"city": "Rome"}, bob={}))
