@@ -27,7 +27,7 @@ from dynamokv.api.indexes.index_definitions import keys_in
 from dynamokv.api.indexes.index_entries import IndexEntries
 from dynamokv.api.indexes.index_readers import ABANDONED_MS, IndexReader, IndexReaders, ReadersKey
 from dynamokv.api.indexes.index_samples import SAMPLE_ITEMS, sample
-from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.calls import Call, Key
 from dynamokv.api.plumbing.key_errors import describe_key
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.serializers.values import TypedSerializer
@@ -49,6 +49,8 @@ class ClassAdmission:
     Attributes:
         problem: after ``load``, the text of the error for any write or query; empty if it has none.
         is_proven: the class may rely on the index, without a call of ``prove``.
+        proofs_begun: how many calls of ``prove`` have begun.
+        latest_proof: the number of the latest of these calls that has succeeded.
     """
 
     def __init__(self, entries: IndexEntries, stored: StoredIndex) -> None:
@@ -64,16 +66,14 @@ class ClassAdmission:
         self._other_readers: dict[str, IndexReader] = {}
         self.problem = ""
         self.is_proven = reading is None
+        self.proofs_begun = 0
+        self.latest_proof = 0
+        self._kept_notes: dict[Key, int] = {}
 
     @property
     def is_final(self) -> bool:
         """False if it has to be loaded again now and then, because its problem may be mended."""
         return not self.problem
-
-    @property
-    def has_passed(self) -> bool:
-        """Whether ``prove`` has only notes left to read."""
-        return self._is_sampled and self._needs_no_pass()
 
     def load(self, session: Access, *, is_creator: bool = False) -> Call[ClassAdmission]:
         """Compare the class with the index's record, and bring that up to date. A creator may also
@@ -109,6 +109,7 @@ class ClassAdmission:
             return
         if problem := self.problem or misfit_of(self._entries, reading):
             raise errors.UsageError(problem)
+        self.proofs_begun = number = self.proofs_begun + 1
         proof = self._proof_of(reading)
         if not self._needs_no_pass():
             self._use((yield from proof.pass_items(session, self._check_items, pace)))
@@ -117,8 +118,9 @@ class ClassAdmission:
             yield from self._check_items(items)
         self._is_sampled = True
         if reader := proof.reader_in(self._record):  # some may be left, although notes are off
-            yield from proof.read_notes(session, reader, self.check_item, pace)
+            yield from proof.read_notes(session, reader, self._check_items, pace, self._kept_notes)
         self.is_proven = self._needs_no_pass() and not (reader and reader.noted_ms)
+        self.latest_proof = max(self.latest_proof, number)
 
     def prove_for_successor(self, session: Access, pace: Pace) -> Call[None]:
         """If only a serializer stores an indexed field, the next deploy will declare that field.
@@ -136,23 +138,25 @@ class ClassAdmission:
         new = IndexReader.of(reading, self._stored)
         return ClassProof(self._entries, self._stored, reading.fingerprint, new)
 
-    def _check_items(self, items: dict[bytes, bytes]) -> Call[None]:
-        for item, content in items.items():
-            self.check_item(item, content)
+    def _check_items(self, items: dict[bytes, bytes]) -> Call[list[bytes]]:
+        unread = [item for item, content in items.items() if not self.check_item(item, content)]
         yield 0.0  # a lone member answers at once, so this lets the event loop run
+        return unread
 
-    def check_item(self, item: bytes, content: bytes) -> None:
-        """Raise ``UsageError`` if the class reads other keys from an item than are stored."""
+    def check_item(self, item: bytes, content: bytes) -> bool:
+        """Raise ``UsageError`` if the class reads other keys from an item than are stored. Returns
+        whether it can read the item at all."""
         entries = self._entries
         as_read = entries.entries_as_read(item, content) if content else None
         if not as_read and self._rules.lost and not self._rules.renamed:
-            return  # an older class keeps the field that it does not read
+            return as_read is not None  # an older class keeps the field that it does not read
         if as_read not in (None, entries.present_entries(item, content)):
             raise errors.UsageError(
                 f"{entries.misfit}, which reads other keys from {describe_key(item)} than are "
                 "stored, as by a default, an alias or a validator: call rewrite() on the bucket, "
                 "once all writers have this class"
             )
+        return as_read is not None
 
     def check_match(self, item: bytes, content: bytes, value: object) -> None:
         """``check_item`` for the match of a query, which the class has read as this value."""

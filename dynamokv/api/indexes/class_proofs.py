@@ -5,8 +5,12 @@ and take a unique value twice. A sample cannot rule that out, because a single i
 the class reads all items once, and then those that other writers have noted (``index_readers.py``).
 
 Rules:
-    - An item that the class cannot read proves nothing. A later class may have written it, and a
-      query that meets it raises.
+    - An item that the class cannot read does not stop it, because a query that meets the item
+      raises. But a later class with the same reading may be able to read it, as when another field
+      gains a default. So such an item gets a note, which stays until some class has read the item.
+    - Notes are read without a transaction, which would compete with the writers and with all other
+      readers. A note is read before its item, and deleted only if its version is still the same.
+      So a write in between keeps its note.
     - The pass begins once all writers know of its reader. So each item is listed or noted.
     - The pass saves its cursor, and any caller goes on from there. Neither the cursor nor a note
       moves past an item that is read with other keys, so the class is refused until that is mended.
@@ -15,21 +19,28 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from dynamokv import errors, limits
-from dynamokv.api.atomic import calls
+from dynamokv.api.atomic import batches, calls
 from dynamokv.api.atomic.bucket_catalog import StoredIndex
 from dynamokv.api.atomic.ranges import AtomicRangePages
-from dynamokv.api.indexes.index_entries import NO_ENTRY, IndexEntries
-from dynamokv.api.indexes.index_readers import NOTES_ON_MS, IndexReader, IndexReaders, ReadersKey
+from dynamokv.api.indexes.class_rules import types_in
+from dynamokv.api.indexes.index_entries import IndexEntries
+from dynamokv.api.indexes.index_readers import (
+    NOTES_ON_MS,
+    IndexReader,
+    IndexReaders,
+    ReadersKey,
+    sort_key_of_note,
+)
 from dynamokv.api.indexes.index_samples import contents_by_name
 from dynamokv.api.listings.listing import Pages
-from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.calls import Call, Key
+from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.api.plumbing.sessions.access import Access
-from dynamokv.api.transactions.commit import attempt_of, run_transaction
-from dynamokv.api.transactions.workspace import Workspace
 from dynamokv.records.keys import split_name
 
 STEP_ITEMS: Final = 1024
@@ -39,8 +50,9 @@ Pace: TypeAlias = Callable[[int], Call[None]]
 """Gets the number of items that are done, before each further step. It raises to end the proof."""
 
 
-CheckItems: TypeAlias = Callable[[dict[bytes, bytes]], Call[None]]
-"""Gets the contents of some items, and raises if the class reads other keys from one."""
+CheckItems: TypeAlias = Callable[[dict[bytes, bytes]], Call[list[bytes]]]
+"""Gets the contents of some items, and raises if the class reads other keys from one. Returns the
+items that the class cannot read."""
 
 
 class ClassProof:
@@ -49,11 +61,13 @@ class ClassProof:
     def __init__(
         self, entries: IndexEntries, stored: StoredIndex, fingerprint: str, new: IndexReader
     ) -> None:
+        self._entries = entries
         self._items = entries.items
         self._stored = stored
         self._fingerprint = fingerprint
         self._new = new
         self._key = ReadersKey(entries.items, stored.name)
+        self._notes = self._key.notes_for(fingerprint)
 
     def reader_in(self, record: IndexReaders) -> IndexReader | None:
         """Its reader, if the record has one for this very index."""
@@ -73,11 +87,15 @@ class ClassProof:
                 raise
             # A full ring has to answer queries. It takes no new value, so a pass needs no reader.
             reader = self._new
-            while (reader := (yield from self._step(session, check, reader))).cursor is not None:
-                yield from pace(reader.passed)
+            while reader.cursor is not None:
+                if reader.passed:
+                    yield from pace(reader.passed)
+                reader, _ = yield from self._step(session, check, reader)
             return (yield from self._key.read(self._stored))
         while not self.has_passed(record):
-            done = yield from self._step(session, check, self.reader_in(record) or self._new)
+            reader = self.reader_in(record) or self._new
+            done, unread = yield from self._step(session, check, reader)
+            yield from self._leave_notes(unread)
             record = yield from self._change(partial(self._advanced, done))
             if not self.has_passed(record):
                 yield from pace(done.passed)
@@ -87,60 +105,77 @@ class ClassProof:
         self,
         session: Access,
         reader: IndexReader,
-        check: Callable[[bytes, bytes], None],
+        check: CheckItems,
         pace: Pace,
+        kept: dict[Key, int],
     ) -> Call[None]:
-        """Pass each item that other writers have noted to ``check``, with its content, and delete
-        the notes."""
-        notes = self._key.notes_for(self._fingerprint)
+        """Check the noted items, and delete their notes. ``kept`` collects the versions of the
+        notes whose items this class cannot read, so that it does not try those again."""
         if 0 < reader.noted_ms < self._items.clock.wall_ms() - NOTES_ON_MS:
             yield from self._change(lambda it: it and it._replace(noted_ms=0))
-        pages = AtomicRangePages(notes)
+        pages = AtomicRangePages(self._notes)
         count = 0
         while not pages.over:
-            names = [notes.name(it) for it in (yield from pages.keys(session))]
-            for first in range(0, len(names), limits.TRANSACTIONS_AT_ONCE):
+            # While notes are off, none gets a new version.
+            notes = [
+                it for it in (yield from pages.keys(session)) if reader.noted_ms or it not in kept
+            ]
+            for first in range(0, len(notes), limits.CALLS_AT_ONCE):
                 if count:
                     yield from pace(count)
-                some = names[first : first + limits.TRANSACTIONS_AT_ONCE]
-                attempt = partial(self._take_notes, some, check)
-                yield from run_transaction(notes, notes.budget_ms, attempt)
+                some = notes[first : first + limits.CALLS_AT_ONCE]
+                yield from self._take_notes(session, some, check, kept)
                 count += len(some)
 
     def _take_notes(
-        self, notes: list[bytes], check: Callable[[bytes, bytes], None], space: Workspace
-    ) -> Call[Any]:
-        """An attempt of the transaction that checks the items of these notes, and deletes them."""
-        scope = self._key.notes_for(self._fingerprint)
+        self, session: Access, notes: list[Key], check: CheckItems, kept: dict[Key, int]
+    ) -> Call[None]:
+        reads = [calls.read(self._notes, it, default=None, timeout=None) for it in notes]
+        found = dict(zip(notes, (yield from together(reads)), strict=True))
+        items = {
+            note: self._items.prefix + it.value
+            for note, it in found.items()
+            if it.exists and it.version != kept.get(note)
+        }
+        unread = yield from self._check(session, check, [*items.values()])
+        kept |= {note: found[note].version for note, item in items.items() if item in unread}
+        done = [note for note, item in items.items() if item not in unread]
+        with suppress(errors.QuorumError):  # the next reader deletes those that are left
+            yield from together(
+                [calls.delete(self._notes, it, version=found[it].version) for it in done]
+            )
 
-        def item_of(note: bytes) -> bytes:
-            key: bytes = calls.decode(scope, space[note].content)
-            return self._items.prefix + key
+    def _leave_notes(self, items: list[bytes]) -> Call[None]:
+        keys = [split_name(it)[1] for it in items]
+        written = yield from batches.batch_put(
+            self._notes, {sort_key_of_note(it): it for it in keys}, ttl=None, timeout=None
+        )
+        for error in written.errors.values():
+            raise error
 
-        def step(space: Workspace) -> None:
-            items = {it: item_of(it) for it in notes if space[it].content}
-            for item, content in [(it, space[it].content) for it in items.values()]:
-                check(item, content)
-            space.writes |= dict.fromkeys(items, NO_ENTRY)
+    def _check(self, session: Access, check: CheckItems, items: list[bytes]) -> Call[list[bytes]]:
+        """Check these items. Returns those that the class cannot read, unless their stored types
+        show that any class with this reading takes them as they are."""
+        contents = yield from contents_by_name(session, self._items, items)
+        unread = yield from check(contents)
+        return [it for it in unread if not self._new.takes(types_in(self._entries, contents[it]))]
 
-        # The step would read its keys one by one. It reads again those for which this fails.
-        yield from space.read_all(notes)
-        yield from space.read_all([item_of(it) for it, at in [*space.reads.items()] if at.content])
-        return (yield from attempt_of(step)(space))
-
-    def _step(self, session: Access, check: CheckItems, reader: IndexReader) -> Call[IndexReader]:
-        """Check the next items, and return the reader behind them."""
+    def _step(
+        self, session: Access, check: CheckItems, reader: IndexReader
+    ) -> Call[tuple[IndexReader, list[bytes]]]:
+        """Check the next items. Returns the reader behind them, and the items that need a note."""
         pages = Pages(self._items.of_any_kind(), b"", reader.cursor or None)
         names: list[bytes] = []
         while len(names) < STEP_ITEMS and not pages.over:
             names += yield from pages.names(session)
         is_last = pages.over and len(names) <= STEP_ITEMS
         names = names[:STEP_ITEMS]
+        unread: list[bytes] = []
         for first in range(0, len(names), limits.CALLS_AT_ONCE):  # the values may be large
             some = names[first : first + limits.CALLS_AT_ONCE]
-            yield from check((yield from contents_by_name(session, self._items, some)))
+            unread += yield from self._check(session, check, some)
         cursor = None if is_last else split_name(names[-1])[1]
-        return reader._replace(passed=reader.passed + len(names), cursor=cursor)
+        return reader._replace(passed=reader.passed + len(names), cursor=cursor), unread
 
     def _advanced(self, done: IndexReader, found: IndexReader | None) -> IndexReader:
         """The reader after a step. If it was given up meanwhile, its pass begins again."""

@@ -80,8 +80,9 @@ class FunctionTrial:
         ):
             raise errors.UsageError(self.problem)
 
-    def _compare(self, items: dict[bytes, bytes], listed: dict[bytes, bytes]) -> Call[None]:
-        """``listed`` has an entry that points at the item, for some of them."""
+    def _compare(self, items: dict[bytes, bytes], listed: dict[bytes, bytes]) -> Call[list[bytes]]:
+        """``listed`` has an entry that points at the item, for some of them. Returns the items
+        that prove nothing."""
         entries = self._entries
         results = {item: self._entries_of(item, content) for item, content in items.items()}
         wanted = {item: own for item, own in results.items() if own is not None}
@@ -97,6 +98,7 @@ class FunctionTrial:
             ):
                 self._note(f"gets other keys for {describe_key(item)} than the index has")
                 raise _Differs
+        return [*items.keys() - wanted.keys()]
 
     def _differs(self, item: bytes, listed: bytes | None, space: Workspace) -> bool:
         """Looks again in a transaction, because a write or a drop may have come in between."""

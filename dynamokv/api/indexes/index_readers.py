@@ -177,7 +177,7 @@ class ReadersKey:
     def note_of(self, fingerprint: str, item: bytes) -> tuple[bytes, KeyCopy]:
         """The storage name and the state of a note. Its value is the item's key."""
         key = split_name(item)[1]
-        return self.notes_for(fingerprint).name(xxh3_128_hexdigest(key)), self._copy_of(key)
+        return self.notes_for(fingerprint).name(sort_key_of_note(key)), self._copy_of(key)
 
     def notes_for(self, fingerprint: str) -> Scope:
         """The settings of a reader's notes, which are the items of one partition key."""
@@ -211,6 +211,11 @@ class ReadersKey:
 
     def _copy_of(self, value: object) -> KeyCopy:
         return KeyCopy(version=1, content=calls.encode(self._scope, value))
+
+
+def sort_key_of_note(key: bytes) -> str:
+    """That of the note of the item with this stored key, which may be too long for a sort key."""
+    return xxh3_128_hexdigest(key)
 
 
 def _record_in(value: Any) -> IndexReaders:

@@ -10,7 +10,7 @@ raises ``Untried``, and leaves in ``wanted`` what has to be done before it is re
 Rules:
     - The handle remembers each result, so that the usual write or query makes no further request.
     - The calls of one handle take turns at a trial. Otherwise each write of a first batch would
-      read the whole bucket.
+      read the whole bucket, and each call would read the same notes.
     - A result with a problem is doubted by the next call, because the problem may be mended.
 """
 
@@ -211,10 +211,11 @@ class IndexTrials:
 
     def _prove(self, admission: ClassAdmission, session: Access) -> Call[None]:
         pace = self._pace(PROOF_SHARE)
+        begun = admission.proofs_begun
         with TransactionTurn(self._scope) as turn:
-            if not admission.has_passed:
-                yield from self._wait_for(turn)
-            if not admission.is_proven:
+            yield from self._wait_for(turn)
+            # A proof that began after this call has seen all the notes that concern this call.
+            if not admission.is_proven and admission.latest_proof <= begun:
                 yield from admission.prove(session, pace)
         self._proven.add(admission)
 

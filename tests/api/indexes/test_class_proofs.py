@@ -1,5 +1,6 @@
 """A class relies on an index by fields only once it has read every item."""
 
+import asyncio
 from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
 from enum import Enum
@@ -10,7 +11,7 @@ import pytest
 from pydantic import AfterValidator, BaseModel, Field, field_validator, model_serializer
 
 from dynamokv import Index, IndexNotReady, UniqueViolation, UsageError, sort_key
-from dynamokv.api.atomic import bucket_catalog
+from dynamokv.api.atomic import bucket_catalog, calls
 from dynamokv.api.indexes import class_proofs
 from dynamokv.testing import Ring
 from tests.support.handles import scope_of
@@ -189,6 +190,83 @@ def test_a_required_field_that_gains_a_default_is_proven(ring, is_earlier):
         [*new.query("plan", "free")]
     new.rewrite()
     assert [it.key for it in new.query("plan", "free")] == ["ada", "bob"]
+
+
+class LoweredAccount(Lowered):
+    plan: str
+
+
+class LoweredWithDefault(Lowered):
+    plan: str = "free"
+
+
+@pytest.mark.parametrize("is_before_the_pass", [False, True])
+def test_an_unreadable_item_is_checked_by_the_class_that_can_read_it(
+    ring, monkeypatch, is_before_the_pass
+):
+    """Another field gained a default. Then a query missed the item, and its address was taken."""
+    monkeypatch.setattr("dynamokv.api.indexes.class_admission.sample", no_sample)
+    strict = users_of(ring, LoweredAccount)
+    if not is_before_the_pass:
+        strict.create_index(EMAIL)
+    users_of(ring, User)["zed"] = User(email="Zed@x")
+    strict.create_index(EMAIL)
+    strict["ada"] = LoweredAccount(email="ada@x", plan="free")
+    assert found(strict, "ada@x") == ["ada"]
+    users = users_of(ring, LoweredWithDefault)
+    eve = LoweredWithDefault(email="zed@x")
+    for call in lambda: found(users, "zed@x"), lambda: users.put("eve", eve):
+        with pytest.raises(UsageError, match=r"'zed'.*rewrite"):
+            call()
+    users.rewrite()
+    assert found(users, "zed@x") == ["zed"]
+
+
+def test_an_unreadable_item_is_checked_again_once_it_is_replaced(ring):
+    users, plain = users_of(ring, LoweredAccount), users_of(ring, None)
+    assert not found(users, "zed@x")
+    plain["zed"] = {"email": "Zed@x"}
+    assert not found(users, "zed@x")
+    plain["zed"] = {"email": "Zed@x", "plan": "free"}
+    with pytest.raises(UsageError, match="rewrite"):
+        found(users, "zed@x")
+
+
+def test_a_write_while_its_note_is_read_keeps_that_note(ring, monkeypatch):
+    old, new = users_of(ring, User), users_of(ring, Lowered)
+    assert not found(new, "zed@x")
+    old["zed"] = User(email="zed@x")
+    assert found(new, "zed@x") == ["zed"]
+    old["zed"] = User(email="zed@y")
+    check = class_proofs.ClassProof._check
+
+    def check_and_write(*arguments):
+        unread = yield from check(*arguments)
+        yield from calls.write(scope_of(ring[0].atomic("users")), "zed", {"email": "Zed@x"})
+        return unread
+
+    with monkeypatch.context() as patches:
+        patches.setattr(class_proofs.ClassProof, "_check", check_and_write)
+        assert not found(new, "ada@x")
+    with pytest.raises(UsageError, match="rewrite"):
+        found(new, "zed@x")
+
+
+def test_concurrent_queries_share_the_reading_of_notes(ring, monkeypatch):
+    new = users_of(ring, Lowered)
+    assert not found(new, "a")
+    fill(ring, 2)
+    assert not found(new, "a")
+    made, read = [], class_proofs.ClassProof.read_notes
+    monkeypatch.setattr(
+        class_proofs.ClassProof, "read_notes", lambda *it: made.append(it) or read(*it)
+    )
+
+    async def queries():
+        return await asyncio.gather(*(anext(new.asyncio.query("email", "1@x")) for _ in range(20)))
+
+    assert [it.key for it in asyncio.run(queries())] == ["u1"] * 20
+    assert 1 <= len(made) <= 2
 
 
 def test_a_number_that_is_read_as_another_one_is_noticed(ring):
