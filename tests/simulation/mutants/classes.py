@@ -221,6 +221,26 @@ _PROOFS = (
         _PROVEN + "a_note_that_is_left_counts_after_notes_are_turned_off",
     ),
     Mutant(
+        "a pass forgets the items that its class cannot read",
+        Edit(_PROOF + "pass_items", "_leave_notes(unread)", "_leave_notes([])"),
+        _PROVEN + "an_unreadable_item_is_checked_by_the_class_that_can_read_it",
+    ),
+    Mutant(
+        "a class deletes the note of an item that it cannot read",
+        Edit(_PROOF + "_take_notes", " if item not in unread", ""),
+        _PROVEN + "an_unreadable_item_is_checked_by_the_class_that_can_read_it",
+    ),
+    Mutant(
+        "a class deletes a note that was written again meanwhile",
+        Edit(_PROOF + "_take_notes", "version=found[it].version", "version=None"),
+        _PROVEN + "a_write_while_its_note_is_read_keeps_that_note",
+    ),
+    Mutant(
+        "a call relies on a proof that began before it",
+        Edit(_TRIALS + "_prove", "latest_proof <= begun", "latest_proof < begun"),
+        _LATER_ITEM,
+    ),
+    Mutant(
         "running writers do not learn of a class",
         Edit(_READERS + "ReadersKey._announce", "if index.created <=", "if False and 0 <="),
         _PROVEN + "a_running_writer_without_a_class_learns_of_the_first_class",
