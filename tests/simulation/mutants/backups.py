@@ -76,7 +76,7 @@ BACKUPS = (
     ),
     Mutant(
         "a listing ignores images",
-        Edit(_IMAGES + "heads", "in images if it is not None", "in images if False"),
+        Edit(_IMAGES + "heads", "in images if image is not None", "in images if False"),
         _OF_IMAGES + "pages_show_the_cut_while_rows_come_and_go",
     ),
     # --- each partition is read from one fixed majority
