@@ -109,7 +109,9 @@ class FunctionTrial:
             return False
         if own:
             return not all(entries.points_at(space[it].content, item) for it in own)
-        return listed is not None and entries.points_at(space[listed].content, item)
+        if listed is None or entries.may_have_outlived_item(space[listed]):
+            return False
+        return entries.points_at(space[listed].content, item)
 
     def _entries_of(self, item: bytes, content: bytes) -> set[bytes] | None:
         """None if the item is gone, the class cannot read it, or the function raises."""

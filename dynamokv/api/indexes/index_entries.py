@@ -146,6 +146,11 @@ class IndexEntries:
         key: bytes = calls.decode(self.scope, entry_content)
         return self.items.prefix + key
 
+    def may_have_outlived_item(self, entry: KeyCopy) -> bool:
+        """An entry outlives its item by ``MARGIN_MS``. So one that is about to expire may point at
+        an item that is gone, or that was stored again with other keys, without any fault."""
+        return 0 < entry.expires_ms <= self.scope.clock.wall_ms() + 2 * MARGIN_MS
+
     def points_at(self, entry_content: bytes, item: bytes) -> bool:
         """Whether an entry exists, and points at this item."""
         return bool(entry_content) and self.item_in(entry_content) == item

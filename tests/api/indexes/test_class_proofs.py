@@ -421,6 +421,17 @@ def test_a_validator_that_changes_a_single_key_of_a_function_is_noticed(ring, mo
         new.create_index(index) if creates else new.put("eve", Lowered(email="zed@x"))
 
 
+def test_the_entry_of_an_expired_item_is_no_sign_of_a_changed_function(ring):
+    index = Index("i", lambda it: it["email"], unique=True)
+    users = indexed(ring[0], "expiring", [index])
+    users.put("ada", {"email": "a@x"}, ttl=1)
+    ring.advance(2)  # the entry outlives its item by some seconds
+    users["ada"] = {"email": None}
+    restarted = ring.client().atomic("expiring", indexes=[index])
+    restarted["bob"] = {"email": "b@x"}
+    assert [it.key for it in restarted.query("i", "b@x")] == ["bob"]
+
+
 def test_a_drop_removes_the_readers_and_their_notes(ring):
     assert not found(users_of(ring, Lowered), "a")
     users_of(ring, User)["a"] = User(email="a")
