@@ -28,14 +28,12 @@ class PendingWrite:
         earlier: the write of the same key that was under way when this one began.
         is_indexed: it waits in its key's queue, or is about to. This is also true of a reserved
             write in a bucket without indexes. Later writes must not be sent past it.
-        is_patient: it is reserved, or queued behind a reserved write. So it waits for its turn
-            until its timeout, however long the writes ahead take.
         is_over: its call has ended, with whatever outcome.
         turn: its ``TransactionTurn``, once it is in the key's queue.
     """
 
     earlier: PendingWrite | None = None
-    is_indexed = is_patient = is_over = False
+    is_indexed = is_over = False
     turn: Any = None
 
     @property
@@ -88,7 +86,7 @@ class PendingWrites(threading.local):
         """``link``, for writes that are sent later."""
         links = self.link(names)
         for link in links.values():
-            link.is_indexed = link.is_patient = True
+            link.is_indexed = True
         return links
 
     def __reduce__(self) -> tuple[Any, ...]:

@@ -13,6 +13,7 @@ Rules:
       after its own call began. Otherwise the value could be stale.
     - A caller that keeps the others waiting for ``TURN_SECONDS`` loses its turn, and continues
       concurrently. Its function may be waiting for another caller, or its loop may have stopped.
+      The exception is a turn that ``is_kept``, because a later write must not overtake its caller.
     - Only the next in line wakes after ``TURN_SECONDS``, or thousands of callers would fill the
       event loop. A caller further back sleeps until it is next, or until its deadline. It also
       wakes when all callers ahead should have lost their turns, in case their loops have stopped.
@@ -27,7 +28,7 @@ import asyncio
 import threading
 from collections.abc import Callable
 from functools import partial
-from itertools import count, takewhile
+from itertools import count
 from math import inf
 from threading import get_ident
 from typing import Final
@@ -94,9 +95,14 @@ class Turn:
     Attributes:
         wake: set by a caller that waits; any thread calls it when the turn may have come.
         is_refused: ``enter`` has found that too many tasks wait already.
+        is_kept: the callers behind may not take this turn away, however long it lasts.
+        is_lost: a caller behind has taken this turn away.
     """
 
-    __slots__ = ("_is_queued", "_key", "_now", "_number", "_queue", "is_refused", "thread", "wake")
+    __slots__ = (
+        "_is_queued", "_key", "_now", "_number", "_queue", "is_kept", "is_lost", "is_refused",
+        "thread", "wake",
+    )  # fmt: skip
 
     def __init__(
         self, session: object, name: bytes, now: Callable[[], float] = real_time.monotonic
@@ -105,7 +111,7 @@ class Turn:
         self.wake: Callable[[], object] | None = None
         self.thread = get_ident()
         self._is_queued = False  # a search of a long queue by each caller would stall them all
-        self.is_refused = False
+        self.is_refused = self.is_kept = self.is_lost = False
         self._number = next_number()
         self._key = session, name
         self._queue = _queues.setdefault(self._key, _Queue())
@@ -163,7 +169,10 @@ class Turn:
                 yield ForTurn(self, place, seconds)
                 left -= seconds
             if self.place == place:
-                for stuck in [*takewhile(lambda it: it is not self, self._queue[:turns])]:
+                for stuck in self._queue[:turns]:
+                    if stuck is self or stuck.is_kept:
+                        break
+                    stuck.is_lost = True
                     stuck.leave()
 
     @property

@@ -53,10 +53,8 @@ class TransactionTurn:
         timeout: as its caller gave it.
     """
 
-    def __init__(
-        self, scope: Scope, timeout: Duration | None = None, *, patience: float = TURN_SECONDS_MAX
-    ) -> None:
-        self.patience = patience
+    def __init__(self, scope: Scope, timeout: Duration | None = None) -> None:
+        self.patience = TURN_SECONDS_MAX
         self._handle = scope.pending  # serves only as an identity, of which each handle has one
         self._now = scope.clock.monotonic
         self.timeout = timeout
@@ -86,6 +84,16 @@ class TransactionTurn:
     def is_first(self) -> bool:
         """Whether it has the turn, and has not lost it."""
         return self._turn is not None and self._turn.front[:1] == [self._turn]
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether a caller behind it has run out of patience, and taken its turn away."""
+        return self._turn is not None and self._turn.is_lost
+
+    def keep(self) -> None:
+        """From now on, no caller behind it can take its turn away."""
+        assert self._turn is not None
+        self._turn.is_kept = True
 
     def offer(self, write: object) -> None:
         """Show a write to the other callers of its queue."""

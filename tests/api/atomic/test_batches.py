@@ -7,10 +7,10 @@ import pytest
 import dynamokv
 from dynamokv import limits
 from dynamokv.api.atomic import batches as atomic_batches
-from dynamokv.api.indexes import indexed_writes
 from dynamokv.api.plumbing.atomic_batch import ask_all
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.api.plumbing.drivers import Wait
+from dynamokv.api.transactions import queueing
 from dynamokv.runtime.calls.pending import REJOINING, Calls
 from dynamokv.testing import Ring
 from tests.api.simulated_stores import FACES, Face, face_of
@@ -125,7 +125,7 @@ def test_a_write_waits_for_a_slow_batch_also_after_another_has_given_up(node, ke
         return await bucket.get("9")
 
     monkeypatch.setattr(atomic_batches, "ask_all", slow)
-    monkeypatch.setattr(indexed_writes, "TURN_SECONDS_MAX", 0.001)
+    monkeypatch.setattr(queueing, "TURN_SECONDS_MAX", 0.001)
     monkeypatch.setattr(limits, "BATCH_ITEMS_MAX", 3)
     assert asyncio.run(write(node.atomic(key).asyncio)) == {"by": "put"}
 

@@ -8,6 +8,20 @@ _TEST = "api/indexes/test_shared_commits.py::test_"
 
 SHARED_COMMITS = (
     Mutant(
+        "a slow indexed write loses its turn to the next write of its thread",
+        Edit("dynamokv.api.plumbing.turns:Turn.wait", " or stuck.is_kept", ""),
+        "api/indexes/test_write_order.py::test_a_slow_write_is_not_overtaken",
+    ),
+    Mutant(
+        "an indexed write does not wait for an earlier one that has lost its turn",
+        Edit(
+            "dynamokv.api.indexes.indexed_writes:IndexedWrite._enter_queue",
+            " or write.turn.is_lost",
+            "",
+        ),
+        "api/indexes/test_write_order.py::test_a_slow_write_is_not_overtaken",
+    ),
+    Mutant(
         "the writes of one key in a commit get one version",
         Edit(
             _COMMIT + "_commit",

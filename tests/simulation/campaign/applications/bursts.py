@@ -7,7 +7,7 @@ Rules:
       those whose outcome is unknown.
     - No two puts of a seat have one version. A seat has the put with the highest one.
     - A write of a key comes after each one that had ended before it began. In one process, it comes
-      after each that had begun before it, unless it has waited long enough to pass that one.
+      after each that had begun before it.
     - A refused put is never seen, and the index agrees with the seats.
 """
 
@@ -19,9 +19,7 @@ from math import inf
 from typing import Final
 
 from dynamokv import Index, IndexNotReady
-from dynamokv.api.transactions.queueing import TURN_SECONDS_MAX
 from tests.simulation.campaign.applications.transactions import NOT_APPLIED, TransactionUsers
-from tests.support.handles import scope_of
 
 COUNTERS: Final = ("hits", "misses")
 SEATS: Final = ("1a", "1b", "2a")
@@ -36,14 +34,12 @@ class Write:
     number: int
     process: object
     began: float
-    patience: float
     ended: float = inf
     result: int | None = None
     is_refused: bool = False
 
     def must_follow(self, earlier):
-        is_queued = self.process is earlier.process and self.ended - self.began < self.patience
-        return is_queued or earlier.ended < self.began
+        return self.process is earlier.process or earlier.ended < self.began
 
 
 class Bursts(TransactionUsers):
@@ -75,8 +71,7 @@ class Bursts(TransactionUsers):
             self.start(kv.session.process, partial(self._write, key))
 
     async def _write(self, key, kv):
-        patience = min(TURN_SECONDS_MAX, scope_of(kv).budget_ms / 2000) * 0.8
-        write = Write(next(self._numbers), kv.session.process, self.world.now_ns / 1e9, patience)
+        write = Write(next(self._numbers), kv.session.process, self.world.now_ns / 1e9)
         self._writes[key].append(write)
         seat = {"number": write.number, "guest": self.random.choice(GUESTS)}
         try:

@@ -1,0 +1,49 @@
+"""One process's writes of a key keep their order in a bucket with indexes, however slow one is."""
+
+import asyncio
+
+import pytest
+
+from dynamokv import Index
+from dynamokv.api.indexes.indexed_writes import IndexedWrite
+from dynamokv.api.plumbing.drivers import Wait
+from dynamokv.api.transactions import queueing
+
+
+class Gate(Wait):
+    """Holds up the first write before its commit, as a slow owner would."""
+
+    def __init__(self):
+        self.is_reached, self.is_open = asyncio.Event(), asyncio.Event()
+
+    async def wait_async(self):
+        self.is_reached.set()
+        await self.is_open.wait()
+
+
+@pytest.mark.parametrize("is_passed_by_a_thread", [False, True])
+def test_a_slow_write_is_not_overtaken(node, key, monkeypatch, is_passed_by_a_thread):
+    users = node.atomic(key)
+    users.create_index(Index("by", field="by"))
+    users["ada"] = {"by": "nobody"}
+    gate = Gate()
+
+    def slow_at_first(write, request, commit=IndexedWrite._commit):
+        if not gate.is_reached.is_set():
+            yield gate
+        return (yield from commit(write, request))
+
+    async def write():
+        first = asyncio.ensure_future(users.asyncio.put("ada", {"by": "first"}))
+        await gate.is_reached.wait()
+        if is_passed_by_a_thread:  # calls of different threads have no order
+            await asyncio.to_thread(users.put, "ada", {"by": "thread"})
+        second = asyncio.ensure_future(users.asyncio.put("ada", {"by": "second"}))
+        await asyncio.wait([second], timeout=0.1)
+        gate.is_open.set()
+        await asyncio.gather(first, second)
+
+    monkeypatch.setattr(IndexedWrite, "_commit", slow_at_first)
+    monkeypatch.setattr(queueing, "TURN_SECONDS_MAX", 0.001)
+    asyncio.run(write())
+    assert users["ada"] == {"by": "second"}
