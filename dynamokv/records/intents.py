@@ -103,8 +103,9 @@ def intent_in(content: bytes) -> WriteIntent | None:
 
 
 def is_held_record(record: bytes) -> bool:
-    """Whether this record of an atomic key, or its head, has an intent."""
-    return last_expiry_ms(record) == HELD_MS
+    """Whether this record of an atomic key, or its head, has an intent. The record of a key that
+    was never written is empty."""
+    return bool(record) and last_expiry_ms(record) == HELD_MS
 
 
 def without_values(content: bytes) -> bytes:

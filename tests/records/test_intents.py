@@ -12,6 +12,7 @@ from dynamokv.records.intents import (
     WriteIntent,
     grows_only_briefly,
     intent_in,
+    is_held_record,
     without_values,
 )
 from dynamokv.records.keys import RECEIPT_BUCKET, atomic_name, name_of, row_key
@@ -105,3 +106,8 @@ def test_a_register_remembers_the_versions_of_its_last_requests():
     empty = Register(b"", 1, 0, 0, b"", b"")
     register = empty._replace(applied=empty.requests_with(bytes(16), 7, 0, 0, 64)[1])
     assert [*map(register.remembers, (1, 7))] == [False, True]
+
+
+def test_a_key_that_was_never_written_is_not_held():
+    """A batch whose first key had no record crashed the member that released its answer."""
+    assert not is_held_record(b"")
