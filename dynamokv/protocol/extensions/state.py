@@ -1,7 +1,7 @@
 """The state of a member with its extensions: where Paxos and read leases attach to the Dynamo.
 
 Every member runs on an ``ExtendedState``. The Dynamo's code sees only the base class, and calls its
-*extension points*, which do next to nothing there. This file overrides them for two extensions:
+extension points, which do next to nothing there. This file overrides them for two extensions:
 
 - A *read lease* lets its holder answer reads from cached copies, and *lend* those to other
   processes. So a write is answered only when older copies are dropped, and lent ones *recalled*.
@@ -58,8 +58,8 @@ class ExtendedState(NodeState):
     def acknowledge(
         self, operation: Coordinated, done: Message, records: AcknowledgedRecords
     ) -> list[Effect]:
-        # Sends the reply ``done``, once no lease lets a process show anything older than
-        # ``records``.
+        """Send the reply ``done``, once no lease lets a process show anything older than
+        ``records``."""
         leases = self.leases
         # This member has granted leases, holds some itself, or is still recalling lent copies.
         if (leases.granted or leases.leased or leases.recalls) and records.keys:
@@ -69,7 +69,7 @@ class ExtendedState(NodeState):
     def after_read(
         self, began: float, keys: list[bytes], records: list[bytes], owners: Iterable[bytes]
     ) -> None:
-        # A majority, ``owners``, has confirmed these records, so a holder may serve them alone.
+        """A majority, ``owners``, has confirmed these records, so a holder may serve them alone."""
         if self.leases.leased:
             self.leases.copies.after_read(began, keys, records, owners)
 

@@ -124,7 +124,7 @@ STALE_READS = (
     Mutant(
         "the lease of one other owner is enough",
         Edit(
-            "dynamokv.protocol.extensions.leases.holder.holder:LeaseHolder._complete",
+            "dynamokv.protocol.extensions.leases.holder.holder:LeaseHolder._leased_partitions",
             "owners - without <= granted",
             "owners & granted",
         ),
@@ -151,8 +151,8 @@ STALE_READS = (
         "a write keeps the copy",
         Edit(
             "dynamokv.protocol.extensions.leases.holder.leased_records:LeasedCopies._on_stage",
-            "if leased and self.table",
-            "if False and self.table",
+            "if leased and table",
+            "if False and table",
         ),
         "leases",
     ),

@@ -1,14 +1,14 @@
 """The leader's part in emptying a cache: adds clear marks to the topology, and removes them again.
 
 A *mark* is a range tombstone: it hides the values with a key prefix that were written before it.
-The coordinator of a clear sends the leader its *wish* for one (``WantClear``). Each member then
-*sweeps*: in repeated passes it deletes the hidden values, and *reports* whether a pass was *clean*,
-that is, found none (``Swept``). A *round* ends when every owner has reported a clean pass.
+The coordinator of a clear asks the leader for one (``WantClear``). Each member then deletes the
+hidden values in repeated passes over its store, and reports whether a pass was *clean*: whether it
+found none (``Swept``). A *round* ends when every owner has reported a clean pass.
 
 Whenever the leader has no other change to propose, it asks ``next_record``.
 
 Rules:
-    - A wish or a report counts only for the record that follows its epoch. A late wish would clear
+    - A request or a report counts only under the epoch that it names. A late request would clear
       what was written after its call had returned.
     - The marks go when every owner has found no cleared value, for several rounds, and no partition
       moves. One round is not enough, because repair may copy a value behind an owner's sweep.

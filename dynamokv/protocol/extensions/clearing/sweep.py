@@ -57,6 +57,7 @@ ROWS_AT_ONCE: Final = 64
 """Rows of one step. Their deletes keep an owner busy for a few milliseconds."""
 
 PARTS_AT_ONCE: Final = 4
+"""Parts of large entries that one step deletes."""
 
 STEP_SECONDS: Final = 0.004
 

@@ -1,12 +1,14 @@
 """Backpressure in a nearly full store: a write that does not fit waits while eviction makes room.
 
+Eviction runs in the background, so a burst of writes can outrun it. Refusing those writes would
+make a cache fail just because it is full, which is its normal state. So they wait a moment.
+
 A *share* is a part of the store's size limit, its *bound*. A value is *marked* if the application
-has written it as a cache entry. Only those may be evicted before they expire. The ``Evictor``
-removes them in the background. Its ``has_hope`` is false once it has searched in vain, and waiting
-would then be useless.
+has written it as a cache entry. Only those may be evicted before they expire. The evictor's
+``has_hope`` is false once it has searched in vain, and waiting would then be useless.
 
 Near the bound, the router passes each write to ``hold`` first, which may defer it. It comes there
-again once its ``_ForRoom`` lets it go.
+again once its ``_WaitingWrite`` lets it go.
 
 The messages that write are the requests of callers (``PutRequest``, ``AtomicRequest``,
 ``AtomicBatch``), and those by which a coordinator sends its records to a replica. A write *grows*
@@ -21,7 +23,7 @@ Rules:
     - Writes count while they are queued for the disk, and from their admission until the store has
       changed. Otherwise a burst would pass the bound at once, and its refused commit would fail the
       small writes beside it.
-    - A write waits for half of its time at most. Then it is treated as without an evictor.
+    - A write waits for at most half of its timeout. Then it goes on, and a full store refuses it.
 """
 
 from __future__ import annotations
@@ -64,7 +66,7 @@ WRITES: Final = frozenset({m.PutRequest, atomic.AtomicRequest, atomic.AtomicBatc
 """The messages that may have to wait."""
 
 
-class _ForRoom(WaitCondition):
+class _WaitingWrite(WaitCondition):
     """A write that may have to wait.
 
     Attributes:
@@ -80,7 +82,7 @@ class _ForRoom(WaitCondition):
         self.message = message
         self.size_bytes = size_bytes
         self.share_max = MARKED_MAX if _is_marked(message) else 1.0
-        half_its_time = message.budget_ms / 2000
+        half_its_time = message.budget_ms / 1000 / 2
         self.until = now + min(half_its_time, WAIT_SECONDS_MAX)
 
     def may_go(self) -> bool:
@@ -111,7 +113,7 @@ class WaitingWrites:
         evictor: Evictor,
         pending: PendingRequests[ExtendedState],
     ) -> None:
-        self.writes: dict[_ForRoom, None] = {}
+        self.writes: dict[_WaitingWrite, None] = {}
         self.released: set[Origin] = set()
         self._state = state
         self._store = store
@@ -155,7 +157,7 @@ class WaitingWrites:
             return None
         keys = message.keys if isinstance(message, _OF_REPLICAS) else message.names
         evictor.expect(size_bytes / len(keys))  # the size of the values that need room
-        write = _ForRoom(self, origin, message, size_bytes, now)
+        write = _WaitingWrite(self, origin, message, size_bytes, now)
         if not self.keep_waiting(write):
             return self._admit(origin, message, size_bytes)
         state.counters["waited_for_room"] += 1
@@ -181,7 +183,7 @@ class WaitingWrites:
         self._admitted_bytes = max(self._admitted_bytes, queued_bytes)
         return share + (self._admitted_bytes + size_bytes) / self._store.limit_bytes
 
-    def keep_waiting(self, write: _ForRoom) -> bool:
+    def keep_waiting(self, write: _WaitingWrite) -> bool:
         """Decide whether a write waits: it does not fit yet, and there is hope. This also updates
         the evictor's ``has_hope``, and makes it hurry for a write that waits."""
         evictor = self._evictor

@@ -115,10 +115,10 @@ class ExpirySweep(BackgroundTask):
             left -= page.cost  # the time that the read took, as a number of small rows
             for key, record in page.rows:
                 # ``is_passing``: all its versions expire, or are tombstones. It decodes nothing.
-                it = candidate_of(key, record) if record and records.is_passing(record) else None
+                value = candidate_of(key, record) if record and records.is_passing(record) else None
                 # A small value is left to collection, because its tombstone would free no room.
-                if it is not None and it.has_expired(self._before_ms) and not it.is_small:
-                    self._expired[key] = it
+                if value is not None and value.has_expired(self._before_ms) and not value.is_small:
+                    self._expired[key] = value
 
     def _page(self, count: int) -> BorrowedPage | None:
         """The next rows, listed ones first; ``None`` if they cannot be read now."""
@@ -142,12 +142,12 @@ class ExpirySweep(BackgroundTask):
             index = state.trees.expiry_index(partition)
             # The ``coordinator`` of a partition is its first owner that is up.
             if index is not None and state.proposer.coordinator(partition) == state.node_id:
-                # The listed rows that have expired by ``horizon``, without those read before. Spans
-                # are scanned only if that promises enough such rows; ``at`` is a span's earliest
-                # expiry.
+                # The listed rows that have expired by ``horizon``, without those read before.
                 self._keys = index.dead(horizon, self._read_up_to.get(partition, -1))
                 self._read_up_to[partition] = horizon
+                # Spans are scanned only if they promise enough expired rows. ``at`` is the earliest
+                # expiry in a span.
                 is_worth = index.is_worth_sweeping(horizon, state.settings.tombstone_grace)
                 spans = index.spans() if is_worth else ()
-                self._ranges = [it.within(partition) for it in spans if it.at <= horizon]
+                self._ranges = [span.within(partition) for span in spans if span.at <= horizon]
         return bool(self._keys or self._ranges)

@@ -1,5 +1,8 @@
 """Admission by size: an entry that no eviction could make room for is refused before any begins.
 
+Otherwise a 200 MiB entry, written to a cache of 100 MiB, would evict all other entries, and still
+fail in the end.
+
 A store has a size limit, its *room*. Near it, eviction removes *marked* values, which the
 application has written as cache entries, and expired ones. All other data *stays*. A large entry is
 written as several keys, its *parts*, whose names tell the size of the whole.
@@ -12,7 +15,8 @@ Rules:
       would fit, and the last would find the cache empty.
     - A marked entry has to fit beside the data that stays, below the share at which eviction ends.
       Otherwise it would evict all others, and then itself.
-    - An unmarked one is refused only if it cannot be stored anyway, and others would go for it.
+    - An unmarked entry is refused only if it cannot be stored anyway, and the attempt would evict
+      other values.
     - The data that stays is estimated by a short scan, the *survey*: rather too low than too high.
 """
 
@@ -121,22 +125,23 @@ class Oversize:
                 size = len(key) + len(record)
                 rows += 1
                 read += size
-                it = candidate_of(key, record)
-                if it is not None and (it.is_marked or it.has_expired(wall_ms)):
+                value = candidate_of(key, record)
+                if value is not None and (value.is_marked or value.has_expired(wall_ms)):
                     removable += size
                 elif _has_value(key, record, wall_ms):
                     staying += size
                     sample += record[: PACKED_BYTES - len(sample)]
                     self._staying.add(key[ROW_PREFIX_BYTES:])
         used = self._store.used_share * self._store.limit_bytes
-        # The rows' lengths are too high if the store compresses them. So take what it has ``used``,
-        # less the other rows, but at least the compressed size of the staying rows (``least``), and
-        # at most their length, because ``used`` may count garbage too.
-        least = staying * len(zlib.compress(sample)) / max(1, len(sample))
-        of_all = min(staying, max(least, used - (read - staying)))
+        # The rows' lengths are too high if the store compresses them. So take what the store has
+        # used, less the other rows. That is capped by the staying rows' length, because ``used``
+        # may count garbage too, and cannot be less than their compressed size.
+        compressed = staying * len(zlib.compress(sample)) / max(1, len(sample))
+        other_rows = read - staying
+        seen_staying = min(staying, max(compressed, used - other_rows))
         # A survey that has reached its size limit is extrapolated to the whole store. One that has
         # run out of time is too small a sample, so only what it has seen counts.
-        self._staying_bytes = of_all if scanner.turns or is_late else used * staying / read
+        self._staying_bytes = seen_staying if scanner.turns or is_late else used * staying / read
         self._removable_bytes = removable
 
 

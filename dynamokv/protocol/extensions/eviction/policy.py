@@ -1,7 +1,9 @@
 """The eviction policy: hyperbolic caching, with a protected segment as in segmented LRU.
 
-A value's priority is its rate of use, divided by the square root of its size. The whole size would
-give the most hits, but a large value also costs more to make again. The lowest priorities go first.
+Plain LRU lets one scan of many keys push out the values that are read all the time. So a value's
+priority is its rate of use, divided by the square root of its size, and the lowest priorities go
+first. Dividing by the whole size would give the most hits, but a large value also costs more to
+make again.
 
 The evictor calls ``rate`` for each *marked* value (a cache entry) in a sample of rows, and then
 ``lowest`` for the victims. A value is *reused* after two uses, and *busy* after ``BUSY_USES``.
@@ -10,8 +12,9 @@ Rules:
     - A single use counts little, so a scan mostly displaces itself.
     - Busy values are protected. Neither new values nor their tombstones take that room.
     - The protected segment is bounded, so that other values can become busy.
-    - Protection ends early if a value's reads have stopped, and newer values are being reused. Then
-      the demand has changed. A scan or a pause does not show that.
+    - A busy value loses its protection early if its reads have stopped while newer values are being
+      reused, because the demand has changed then. A scan reuses nothing, and neither does an idle
+      application, so neither ends any protection.
 
 Source: Blankstein, Sen and Freedman, "Hyperbolic Caching", USENIX ATC 2017.
 """
@@ -37,7 +40,7 @@ PROTECTED_SHARE: Final = 4 / 5
 """The most that protected values may take of the room which is left beside the unmarked data."""
 
 DEMAND_SHARE: Final = 1 / 32
-"""Reused values that take this share of the room show a demand."""
+"""The demand has changed once newer values that are reused take this share of the room."""
 
 LOWEST_SHARE: Final = 1 / 4
 """The part of a sample that may go, by count and by size. So an eviction costs the scan of four
@@ -85,17 +88,18 @@ def lowest(values: Sequence[Rated], room_bytes: float) -> list[Rated]:
     demand_ms = _latest_demand_ms(values, room_bytes * DEMAND_SHARE)
     # A busy value is protected, unless it was due to be read before the newer demand arose.
     busy_bytes = sum(it.size_bytes for it in values if it.due_ms > demand_ms)
-    surplus_bytes = busy_bytes - room_bytes * PROTECTED_SHARE  # so many may go all the same
+    # Busy values beyond the protected segment may go all the same.
+    surplus_bytes = busy_bytes - room_bytes * PROTECTED_SHARE
     left_bytes = sum(it.size_bytes for it in values) * LOWEST_SHARE
     found: list[Rated] = []
-    for it in sorted(values):
+    for value in sorted(values):  # the lowest priority first
         if left_bytes < 0 or len(found) > len(values) * LOWEST_SHARE:
             break
-        is_busy = it.due_ms > demand_ms
+        is_busy = value.due_ms > demand_ms
         if not is_busy or surplus_bytes > 0:
-            found.append(it)
-            left_bytes -= it.size_bytes
-            surplus_bytes -= it.size_bytes if is_busy else 0
+            found.append(value)
+            left_bytes -= value.size_bytes
+            surplus_bytes -= value.size_bytes if is_busy else 0
     return found
 
 

@@ -1,9 +1,12 @@
 """Removal of evicted and expired values from all owners, by requests that a member makes itself.
 
-Eviction chooses the *victims*: values that have expired, or are *marked*, which means that the
-application wrote them with a prefix that says "cache entry". Each is *judged* as it was at that
-moment, and has to stay if it is written meanwhile. The caller passes them to ``begin``, and calls
-``poll`` until ``victims`` is empty.
+An owner cannot just drop its row, because repair would bring the value back from the others. And an
+ordinary delete could destroy a value that was written after the eviction had chosen its victim. So
+a removal leaves a tombstone that replaces exactly the chosen version.
+
+The *victims* are values that have expired, or are *marked*: the application wrote them with a
+prefix that says "cache entry". The caller passes them to ``begin``, and calls ``poll`` until
+``victims`` is empty.
 
 An ordinary key's removal builds on two rules of the store. A *touch* extends a version's expiry and
 keeps its dot, so two copies of one dot may differ. Their merge keeps the one that expires later,
@@ -12,9 +15,10 @@ dropped (*collected*) once the partition's horizon has passed all its times. The
 horizon only while they hold the same records.
 
 Rules:
-    - A marked atomic key gets a delete with the condition that it still has the judged version. For
-      an unmarked one, the delete has a condition that never holds. But any request makes the key's
-      coordinator erase a value that has expired by its clock, so a touched one stays.
+    - A marked atomic key gets a delete with the condition that it still has the chosen version. An
+      unmarked one gets a delete whose condition never holds. That is enough, because any request
+      makes the key's coordinator erase a value that has expired by its clock. A value that was
+      touched meanwhile has not expired, and stays.
     - An ordinary value becomes a tombstone *with its own dot*. A new dot would hide a concurrent
       write, as a delete does. No version at all would uncover an older sibling.
     - The tombstone of a marked value never expires, so it wins every merge with that value. That of
@@ -24,7 +28,7 @@ Rules:
     - That time must not postpone the collection of a value that expires. An owner that has
       collected the value refuses the tombstone, whose dot is below its horizon. If the others kept
       the tombstone for a later horizon, the records would differ, and that horizon never come.
-    - The own store says what came of the requests, and nobody reads their answers.
+    - Nobody reads the answers to the requests. ``poll`` finds their results in the own store.
 """
 
 from __future__ import annotations
@@ -85,7 +89,6 @@ def conditional_delete(state: NodeState, name: bytes, *, expected: int) -> Atomi
 
 def batch_of(requests: list[AtomicRequest]) -> AtomicBatch:
     """These requests as one. Their keys need the same owners and the same coordinator."""
-    # Receivers ignore ``confirmed``.
     return AtomicBatch(
         id=0,
         version=0,
@@ -123,15 +126,15 @@ class Remover:
         # The tickets of the requests that were sent, and when the last of them times out.
         self._tickets: list[int] = []
         self._deadline = 0.0
-        self._may_retry = False  # atomic deletes may still be repeated one by one
+        self._may_repeat_deletes = False  # atomic deletes may still be repeated one by one
         self._is_cold = False  # the victims' rows were not in memory, so ``begin`` is repeated
 
     def begin(self, victims: Sequence[Candidate], now: float) -> list[Effect]:
         """Send the requests, in batches. A victim with a ``version`` is an atomic key."""
         self.victims = victims
-        self._may_retry = self._may_write()
+        self._may_repeat_deletes = self._may_write()
         self._is_cold = not self._has_rows()
-        if not self._may_retry or self._is_cold:
+        if not self._may_repeat_deletes or self._is_cold:
             return []
         effects: list[Effect] = []
         for part in self._groups([it for it in victims if it.version]):
@@ -156,11 +159,13 @@ class Remover:
             return []
         self._tickets = []
         left = [it for it in self.victims if is_unchanged(state.store, it)]
-        if self._may_retry and (again := [it for it in left if it.version]):
+        if self._may_repeat_deletes and (again := [it for it in left if it.version]):
             # A batch is refused as a whole, for example if its coordinator has no ballot yet.
-            self._may_retry = False
-            requests = map(self._delete, again)
-            return [it for one in requests for it in self._coordinate(self._origin(now), one)]
+            self._may_repeat_deletes = False
+            effects: list[Effect] = []
+            for request in map(self._delete, again):
+                effects += self._coordinate(self._origin(now), request)
+            return effects
         wall_ms = state.clock.wall_ms()
         for victim in self.victims:
             if victim not in left and _has_no_value(state.store, victim):
@@ -176,10 +181,11 @@ class Remover:
     def _groups(self, victims: list[Candidate]) -> list[list[Candidate]]:
         """By their owners. A batch of atomic keys also needs one coordinator."""
         groups = dict[object, list[Candidate]]()
-        for it in victims:
-            coordinator = self._state.proposer.coordinator_of(it.name) if it.version else None
-            # ``locate`` returns the row key and the owners.
-            groups.setdefault((self._state.ring.locate(it.name)[1], coordinator), []).append(it)
+        for victim in victims:
+            name = victim.name
+            coordinator = self._state.proposer.coordinator_of(name) if victim.version else None
+            _, owners = self._state.ring.locate(name)
+            groups.setdefault((owners, coordinator), []).append(victim)
         return [*groups.values()]
 
     def _origin(self, now: float) -> Origin:
@@ -229,7 +235,7 @@ class FreeOp(PutOp):
 
     def _create_versions(self, state: NodeState, keys: list[bytes]) -> WriteSet:
         """The hook by which ``PutOp`` gets the records that it stores and sends to the other
-        owners. A victim is left out if it has changed since it was judged, or if only its head can
+        owners. A victim is left out if it has changed since it was chosen, or if only its head can
         be read."""
         freed = []
         made = []

@@ -1,7 +1,8 @@
 """Sampling: a scan collects candidates, and the ``policy`` says which of them may be evicted.
 
-The hash scatters the keys, so any run of rows is a random sample. A small store is one sample, and
-its order is exact. No index is kept, so memory does not grow with the number of keys.
+An exact ranking would need an index of all keys, whose memory grows with the store. A sample needs
+none: the hash scatters the keys, so any run of rows is a random sample. A small store is one
+sample, and its order is exact.
 
 A *candidate* is a value that has expired, or is *marked*: the application has written it as a cache
 entry. A value is *small* if it takes less room than its tombstone will.
@@ -19,8 +20,8 @@ Rules:
     - A sample is read in steps of a few milliseconds, between which requests are served.
     - A candidate is judged again when its turn comes. One that was written or read since is spared.
     - A sample is not used for long, because values expire that it does not know.
-    - Cleared values count as expired. A sample that has some offers no live value, because the next
-      one has more of them. A clear outdates the samples before it.
+    - Cleared values count as expired. A sample that has some offers no live value as a victim,
+      because the next sample will find more cleared ones. A clear outdates the samples before it.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ CROWDED_SHARE: Final = 1 / 8
 
 FRESH_SECONDS: Final = 1.0
 FRESH_SCANS: Final = 20
-"""A sample is used for the longer of that time, and this many times as long as it took."""
+"""A sample is used for 1 second, or for 20 times as long as its scan took if that is longer."""
 
 SKEW_MS: Final = 1000
 """An unmarked value counts as expired this much later, for a member whose clock is behind."""
@@ -139,7 +140,8 @@ class Sample:
         self._uses = uses
         self._began_ms = clock.wall_ms()
         self._clears = ring.clears  # the caches that are being cleared
-        self._end = scanner.turns + 1, scanner.position[1]  # the scanner's position a turn later
+        turns, self._first_key = scanner.position
+        self._end = turns + 1, self._first_key  # the scanner's position one turn later
         # The bytes of all rows read, of those that only await collection, and of those that stay.
         self._read_bytes = self._dead_bytes = self._unmarked_bytes = 0
         self._found: dict[bytes, Candidate] = {}  # the candidates not taken yet, by row
@@ -153,7 +155,7 @@ class Sample:
         """Read the next page."""
         for key, record in self._scanner.page():
             # The last page of a turn overlaps the first.
-            if self._scanner.position <= self._end or key < self._end[1]:
+            if self._scanner.position <= self._end or key < self._first_key:
                 self._add(key, record)
         enough = FEW_CANDIDATES if self._read_bytes >= SAMPLE_BYTES else SAMPLE_CANDIDATES
         if len(self._found) >= enough or self._scanner.position >= self._end:
@@ -168,20 +170,20 @@ class Sample:
         self._read_bytes += size_bytes
         is_dead = records.latest_value(record, self._began_ms) is None
         # A cache may have more tombstones than values, so they are not decoded.
-        it = None if is_dead and len(record) < SMALL_BYTES else candidate_of(key, record)
-        if it is not None and self._clears and has_cleared_value(self._clears, key, record):
-            self._add_cleared(it, record)
-        elif it is not None and it.is_marked:
-            self._found[key] = it
-            self.marked[key] = self._rate(it, size_bytes)
-        elif it is not None and it.has_expired(self._began_ms - SKEW_MS):
-            self._found[key] = it
+        value = None if is_dead and len(record) < SMALL_BYTES else candidate_of(key, record)
+        if value is not None and self._clears and has_cleared_value(self._clears, key, record):
+            self._add_cleared(value, record)
+        elif value is not None and value.is_marked:
+            self._found[key] = value
+            self.marked[key] = self._rate(value, size_bytes)
+        elif value is not None and value.has_expired(self._began_ms - SKEW_MS):
+            self._found[key] = value
         elif is_dead:
             self._dead_bytes += size_bytes
         else:
             self._unmarked_bytes += size_bytes
 
-    def _add_cleared(self, it: Candidate, record: bytes) -> None:
+    def _add_cleared(self, value: Candidate, record: bytes) -> None:
         """Make a cleared value a candidate. Of a large entry's head, only note the parts. The head
         is left to the clear's background sweep, which needs it to find all of those parts."""
         if parts := parts_of(record):
@@ -190,10 +192,10 @@ class Sample:
             # It counts as expired long ago, and as unmarked. The delete of an unmarked value has a
             # condition that never holds, so the key's coordinator removes the value only if it
             # finds it cleared or expired itself.
-            self._found[it.key] = it._replace(expires_ms=CLEARED_MS, is_marked=False)
+            self._found[value.key] = value._replace(expires_ms=CLEARED_MS, is_marked=False)
 
-    def _rate(self, it: Candidate, size_bytes: int) -> policy.Rated:
-        return policy.rate(it, size_bytes, self._uses.history(it.name), self._began_ms)
+    def _rate(self, value: Candidate, size_bytes: int) -> policy.Rated:
+        return policy.rate(value, size_bytes, self._uses.history(value.name), self._began_ms)
 
     @property
     def is_crowded(self) -> bool:
@@ -210,9 +212,10 @@ class Sample:
         lowest = policy.lowest([*self.marked.values()], room_bytes)
         self._cutoff = lowest[-1].priority if lowest else 0.0
         ranked = [it.candidate for it in reversed(lowest)]
-        for key, it in self._found.items() if self._cleared_parts else ():
-            if it.is_marked and it.name in self._cleared_parts:
-                self._found[key] = it._replace(expires_ms=CLEARED_MS)
+        if self._cleared_parts:
+            for key, value in self._found.items():
+                if value.is_marked and value.name in self._cleared_parts:
+                    self._found[key] = value._replace(expires_ms=CLEARED_MS)
         expiring = [it for it in self._found.values() if it.expires_ms]
         expiring.sort(key=lambda it: -it.expires_ms)
         self._lowest = [it for it in ranked if with_small or not it.is_small]
@@ -233,22 +236,23 @@ class Sample:
         return rated.priority > self._cutoff or rated.due_ms > before.due_ms
 
     def victims(self, *, spares: bool) -> Iterator[Candidate]:
-        """Take the victims that are as they were: expired ones, then those of the lowest priority.
-        ``spares``: without those that have risen."""
+        """Take the victims that were not written since the scan: expired ones, then those of the
+        lowest priority. ``spares``: leave out those whose rank has risen by further reads."""
         while True:
             if self._has_expired():
-                it = self._expiring.pop()
+                victim = self._expiring.pop()
             elif self._lowest:
-                it = self._lowest.pop()
-                if spares and self.has_risen(it):
+                victim = self._lowest.pop()
+                if spares and self.has_risen(victim):
                     continue
             else:
                 return
-            # A row that is not in memory is checked by the removal, once it has been fetched.
-            if self._found.pop(it.key, None) and (
-                not self._store.has_head(it.key) or is_unchanged(self._store, it)
+            # ``_found`` lacks a victim that was in both lists, and is taken already. A row that is
+            # not in memory is checked by the removal, once it has been fetched.
+            if self._found.pop(victim.key, None) and (
+                not self._store.has_head(victim.key) or is_unchanged(self._store, victim)
             ):
-                yield it
+                yield victim
 
 
 def is_unchanged(store: ReplicaStore, candidate: Candidate) -> bool:

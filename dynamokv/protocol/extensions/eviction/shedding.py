@@ -10,8 +10,8 @@ a page for *marked* values (cache entries), or polls the ``Remover`` that delete
 owners.
 
 Rules:
-    - Only as many orphans are shed as would be late at the pace so far. It begins with the last,
-      because the next owners begin with the first.
+    - Only as many orphans are shed as would be late at the pace so far. Shedding begins with the
+      highest partition, because the new owners begin to copy at the lowest.
     - Of the owners that are up, the first one sheds for all.
     - A small entry stays, because its eviction would take longer than its copy.
 """
@@ -36,7 +36,8 @@ from dynamokv.ring.record import MemberState, MovePhase
 
 START_SHARE: Final = 1 / 4
 FINISH_SHARE: Final = 2 / 3
-"""Shares of the grace period: when the pace is known, and when all copies should be made."""
+"""The pace of copying is known after a quarter of the grace period. All partitions should be copied
+after two thirds."""
 
 ENTRY_BYTES_MIN: Final = 2 * KiB
 

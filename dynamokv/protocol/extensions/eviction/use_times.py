@@ -1,7 +1,8 @@
 """When and how often keys were read: a set-associative table, indexed by the hash of a key's name.
 
-It costs the same for any number of keys. It also knows keys without a value, so a popular one is
-recognized as soon as it is written again.
+Eviction has to know which values are in use. Storing that with each value would turn each read into
+a write, and a dict would grow with the number of keys. This table has a fixed size. It also knows
+keys without a value, so a popular one is recognized as soon as it is written again.
 
 Cache eviction ranks values by it. The member calls ``note`` for each read, and ``history`` for each
 value that it ranks. Owners exchange their histories by ``report`` and ``learn``.
@@ -90,7 +91,7 @@ class UseTimes:
             more = max(stamp & COUNT_MASK, at_least) - counted_already
             if more > 0:
                 self._store(tag, at, reads + more, first_ms or read_ms, max(last_ms, read_ms))
-                known = self._find(name, wall_ms)[2]
+                _, _, known = self._find(name, wall_ms)
         return History(*known)
 
     def report(self, id: int, names: Iterable[bytes]) -> Reads:

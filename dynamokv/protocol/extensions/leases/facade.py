@@ -1,12 +1,13 @@
 """The state of read leases, as ``state.leases``: all that the rest of the core needs of them.
 
-Rule: only ``extensions/leases/`` and ``extensions/state.py`` use the parts, and the status reads
-them. So a change of the rules for leases stays within these.
-
 The *holder* of a read lease may show a *copy*, a record known to be the latest, without a quorum.
 The *grantor* therefore holds back the answer to a write until each holder has confirmed it. This
-class builds the objects that keep the state of these roles, and passes on what the core reports.
-Most of that ends some copies, because the own store may no longer have the latest record.
+class builds the objects that keep the state of these roles, and passes on what the core reports,
+such as lost writes or a damaged partition. Most such reports end some copies, because the own store
+may no longer have the latest record.
+
+Only ``extensions/leases/`` and ``extensions/state.py`` use those objects, and the status reads
+them. So a change of the rules for leases stays within these files.
 """
 
 from __future__ import annotations

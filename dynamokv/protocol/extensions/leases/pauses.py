@@ -57,5 +57,6 @@ class Pauses(dict[Key, tuple[float, float]]):
 
     def left_ms(self, key: Key, now: float) -> int:
         """What is left of a pause; 0 without one."""
-        left = self.get(key, (now, 0))[0] - now
+        until, _ = self.get(key, (now, 0))
+        left = until - now
         return round(left * 1000) + 1 if left > 0 else 0

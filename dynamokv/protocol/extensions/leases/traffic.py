@@ -42,7 +42,10 @@ class TrafficWindow:
         """Keep these totals. The window begins with the first read, so that the writes which have
         filled the ring before do not count against it."""
         noted = self._noted
-        while noted and (noted[0][0] < now - WINDOW_SECONDS or noted[0][1].reads == totals.reads):
+        while noted:
+            oldest_at, oldest = noted[0]
+            if oldest_at >= now - WINDOW_SECONDS and oldest.reads != totals.reads:
+                break
             noted.popleft()
         noted.append((now, totals))
 

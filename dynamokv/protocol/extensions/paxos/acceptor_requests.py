@@ -129,10 +129,9 @@ def agrees(state: ExtendedState, message: PrepareAll) -> bool:
         if not ballot == acceptor.durable.get(partition) == acceptor.promised(partition):
             return False
         try:
-            if (
-                awaits_repair(state, key)
-                or records.digest(state.reader.visible_head(key)) != digest
-            ):
+            if awaits_repair(state, key):
+                return False
+            if records.digest(state.reader.visible_head(key)) != digest:
                 return False
         except StorageError:
             return False

@@ -1,6 +1,7 @@
 """One round of CASPaxos for several calls, whose atomic keys have the same owners (acceptors).
 
-::
+A round for each key of a batch would cost a message and a disk write for each. So the keys share
+one round::
 
     start -> _prepare -> _on_promised -> _decide -> _accept -> _on_accepted
 
@@ -212,7 +213,9 @@ class AtomicBatchOp(PaxosRound):
     def _on_accepted(self, state: ExtendedState) -> list[Effect]:
         changed = self.changed
         calls = zip(self.keys, self.outcomes, strict=True)
-        shown = {key: changed.get(key) or self.records[key] for key, it in calls if it != ALONE}
+        shown = {
+            key: changed.get(key) or self.records[key] for key, outcome in calls if outcome != ALONE
+        }
         # ``shown`` has the records on which the answer rests. The last phase has covered them all,
         # unless it was an Accept that left out unchanged keys.
         is_covered = not changed or len(changed) == len(shown)

@@ -114,9 +114,9 @@ class AtomicCoordinator:
         now = state.clock.monotonic()
         operation = kind(state.new_id(), origin, request, now, self.updater)
         # The member is busy if large records fill their share of memory, or if incoming messages
-        # have been waiting long to be read (``late_since``). In the latter case ``pending.start``
-        # may refuse a peer's request as overload, but never one that has waited for memory. Calls
-        # on large values can cause that delay by themselves, so they are paced instead of refused.
+        # have been waiting long to be read (``late_since``). With such a backlog, ``pending.start``
+        # may refuse a peer's request as overload. But calls on large values can cause the backlog
+        # by themselves, so they wait for memory instead, and are not refused after that wait.
         is_busy = state.load.large_records.is_busy or state.load.queue_delay.late_since is not None
         return self._in_turn(operation) if is_busy else pending.start(operation, now)
 
@@ -128,8 +128,8 @@ class AtomicCoordinator:
         reserved for it. The router then passes the request in again, which makes a new operation.
         ``_forget`` runs just before, so that the request is not dropped as a duplicate.
         """
-        request = *operation.origin, operation.request.version
-        return start_in_turn(self._pending, operation, partial(self._forget, request))
+        seen_as = *operation.origin, operation.request.version
+        return start_in_turn(self._pending, operation, partial(self._forget, seen_as))
 
     def _forget(self, request: tuple[bytes, int, int]) -> None:
         for seen in self._seen:

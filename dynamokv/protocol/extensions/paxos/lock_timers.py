@@ -90,7 +90,8 @@ class LockTimers:
     def start(self, key: bytes, register: Register, left_ms: int) -> None:
         """Let a lease end after ``left_ms``, unless the timer of this renewal runs already."""
         timers = self._timers
-        if key in timers and timers[key][:2] == (register.version, register.expires_ms):
+        timer = timers.get(key)
+        if timer and timer.version == register.version and timer.expires_ms == register.expires_ms:
             return
         timers.pop(key, None)
         if ttl_ms_of(register):
@@ -101,10 +102,12 @@ class LockTimers:
             if len(timers) > TIMERS_MAX:
                 del timers[next(iter(timers))]
 
-    def localize(self, key: bytes, register: Register, wall_ms: int, *, own: bool) -> Register:
+    def localize(
+        self, key: bytes, register: Register, wall_ms: int, *, is_sole_writer: bool
+    ) -> Register:
         """Return the register with ``expires_ms`` set to the present (``wall_ms``) plus what is
-        left on its timer. ``own`` says that this node is the *sole writer*: it is the key's only
-        owner, and was so when the lease was written."""
+        left on its timer. ``is_sole_writer``: this node is the key's only owner, and was so when
+        the lease was written."""
         ttl_ms = ttl_ms_of(register)
         if not ttl_ms:
             return register
@@ -112,7 +115,8 @@ class LockTimers:
         # the whole ``ttl`` from now. Only a sole writer trusts the stored time, which is of its own
         # clock. Without that exception, a program that embeds the only member, and runs for less
         # than the ``ttl`` each time, would never see the lease end.
-        self.start(key, register, min(ttl_ms, register.expires_ms - wall_ms) if own else ttl_ms)
+        full_ms = min(ttl_ms, register.expires_ms - wall_ms) if is_sole_writer else ttl_ms
+        self.start(key, register, full_ms)
         left_ms = ceil((self._timers[key].deadline - self._clock.monotonic()) * 1000)
         return register._replace(expires_ms=wall_ms + max(0, left_ms))
 

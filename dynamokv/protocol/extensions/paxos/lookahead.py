@@ -63,17 +63,18 @@ class Lookahead:
         self._version = 0
         self._retry_at = -inf
         # The partitions in which new keys have needed a Prepare, under this topology version.
-        self._cold: tuple[int, set[int]] = 0, set()
+        self._cold: set[int] = set()
+        self._cold_version = 0
 
     def on_new_key(self, partition: int) -> list[Effect]:
         """Note a partition that was not prepared for a new key. Begin a pass after enough."""
-        if self._cold[0] != self._state.ring.version:
-            self._cold = self._state.ring.version, set()
-        _, partitions = self._cold
-        partitions.add(partition)
-        if len(partitions) < COLD_PARTITIONS_MIN:
+        if self._cold_version != self._state.ring.version:
+            self._cold_version = self._state.ring.version
+            self._cold.clear()
+        self._cold.add(partition)
+        if len(self._cold) < COLD_PARTITIONS_MIN:
             return []
-        partitions.clear()
+        self._cold.clear()
         return self.begin()
 
     def begin(self) -> list[Effect]:

@@ -75,16 +75,18 @@ class PaxosRound(QuorumOperation[ExtendedState]):
             sent: the Prepare of a read, or the Accept of a write.
             own: for a read, the local ballot, record and register; for a write, its outcomes.
         """
-        it = cls(fast.id, fast.origin, fast.request, fast.began, updater)
-        it.epoch = fast.epoch
-        it.quorum = quorum
-        it.turn = fast.turn
-        it.spare = [Send(to, sent) for to in fast.owners if to not in (*fast.yes, *fast.asked)]
+        operation = cls(fast.id, fast.origin, fast.request, fast.began, updater)
+        operation.epoch = fast.epoch
+        operation.quorum = quorum
+        operation.turn = fast.turn
+        operation.spare = [
+            Send(owner, sent) for owner in fast.owners if owner not in (*fast.yes, *fast.asked)
+        ]
         if isinstance(sent, Accept | AcceptAll):
-            it.stage = RoundStage.ACCEPTING
-            it.proposed = True
-        it._restore(fast.keys, sent, own)
-        return it
+            operation.stage = RoundStage.ACCEPTING
+            operation.proposed = True
+        operation._restore(fast.keys, sent, own)
+        return operation
 
     # --- what a subclass decides ------------------------------------------------------------------
 
@@ -199,11 +201,13 @@ class PaxosRound(QuorumOperation[ExtendedState]):
         # (``yes``), and whose answers in this phase would show that (``asked``).
         unasked = [*self.quorum.failed, *[prepare.peer for prepare in self.spare]]
         asked = [owner for owner in self.quorum.owners if owner not in unasked]
-        yes, asked = (self.quorum.yes, asked) if is_covered else ([state.node_id], [])
-        # ``reads`` lets this member serve the result again under its own read leases. If it goes
-        # without the lease of an absent owner, that is safe only if a majority holds the result.
-        reads = not is_write(self.request) and (is_covered or not state.leases.lacks_a_grantor)
+        yes = self.quorum.yes
+        if not is_covered:
+            yes, asked = [state.node_id], []
+        # ``is_read`` lets this member serve the result again under its own read leases. If it lacks
+        # the lease of an absent owner, that is safe only if a majority holds the result.
+        is_read = not is_write(self.request) and (is_covered or not state.leases.lacks_a_grantor)
         held = AcknowledgedRecords(
-            keys, [shown[it] for it in keys], yes, asked, is_read=reads, is_new=self.proposed
+            keys, [shown[key] for key in keys], yes, asked, is_read=is_read, is_new=self.proposed
         )
         return state.acknowledge(self, done, held)

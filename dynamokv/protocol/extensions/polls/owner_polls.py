@@ -125,10 +125,9 @@ class OwnerPolls:
         owner = call.peer
         link = self._links[owner]
         self._all_wait = False
-        if (
-            type(message) is not News
-            or (confirmed := link.poller.answered(call.request, message)) is None
-        ):
+        # ``confirmed`` is also ``None`` if the answer to an earlier poll is missing.
+        confirmed = link.poller.answered(call.request, message) if type(message) is News else None
+        if type(message) is not News or confirmed is None:
             self._fail(owner)
             return []
         link.was_answered = True

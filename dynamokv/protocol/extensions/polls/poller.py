@@ -74,10 +74,11 @@ class Poller:
 
     def next_poll(self, now: float, hold: float) -> Poll | None:
         """The poll to send now, if any. The member may keep it waiting for ``hold`` seconds."""
-        waiting = self._unanswered.values()
-        # A second poll is sent only to add names, and only if the one that waits adds none.
-        if waiting and (not self._added or len(waiting) > 1 or next(iter(waiting))[0].names):
-            return None
+        if self._unanswered:
+            # A second poll is sent only to add names, and only if the one that waits adds none.
+            waiting, _ = next(iter(self._unanswered.values()))
+            if not self._added or waiting.names or len(self._unanswered) > 1:
+                return None
         if not (self.names or self._dropped):
             if self._number:
                 self.restart()  # the member forgets a session that is not polled

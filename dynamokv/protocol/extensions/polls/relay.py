@@ -13,8 +13,8 @@ Rules:
     - A session stays with its member. After a failure, the next session goes to another one.
     - A poll is never sent twice. Its subscriber begins a new session instead.
     - A member that is cut off from the other owners still answers, but confirms nothing. If that
-      lasts, its session is ended, so that another member is tried. Subscriptions that are behind
-      one after the other do not count: each new one is for a moment.
+      lasts, its session is ended, so that another member is tried. The same subscription has to
+      stay behind for that, because every new subscription is behind for a moment.
 """
 
 from __future__ import annotations

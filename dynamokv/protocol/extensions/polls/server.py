@@ -1,8 +1,8 @@
 """The mechanism that serves watches of keys and publish/subscribe channels, by long polling.
 
 A subscriber keeps a ``Poll`` waiting until there is ``News``. Its series of polls is a *session*.
-An application polls any member, and that member polls the owners. So a member serves four *kinds*,
-or kinds of subscription, and has an object for the sessions of each::
+An application polls any member, and that member polls the owners. So a member serves four kinds of
+poll, and has an object for the sessions of each::
 
     kind              polled by       its news
     KEYS              applications    the state of a key on which a majority of its owners agrees

@@ -144,7 +144,7 @@ def lease(version, ttl_ms=5_000, expires_ms=99):
 
 def test_a_stored_lease_without_its_ttl_ends_at_its_wall_time():
     timers = LockTimers(NodeClock(Schedule()))
-    assert timers.localize(b"job", lease(1, ttl_ms=1), 500, own=False).expires_ms == 99
+    assert timers.localize(b"job", lease(1, ttl_ms=1), 500, is_sole_writer=False).expires_ms == 99
 
 
 def test_the_oldest_timer_is_dropped_and_its_lease_lasts_longer(monkeypatch):
@@ -154,8 +154,8 @@ def test_the_oldest_timer_is_dropped_and_its_lease_lasts_longer(monkeypatch):
     for key in (b"a", b"b", b"c"):
         timers.start(key, lease(1), 5_000)
     schedule.run_until(2 * SECOND)
-    assert timers.localize(b"c", lease(1), 100, own=False).expires_ms == 3_100
-    assert timers.localize(b"a", lease(1), 100, own=False).expires_ms == 5_100
+    assert timers.localize(b"c", lease(1), 100, is_sole_writer=False).expires_ms == 3_100
+    assert timers.localize(b"a", lease(1), 100, is_sole_writer=False).expires_ms == 5_100
 
 
 def test_the_timer_of_an_abandoned_lease_goes_with_its_row_and_no_sooner():
@@ -177,7 +177,7 @@ def test_the_timer_of_an_abandoned_lease_goes_with_its_row_and_no_sooner():
         timers.start(key, lease(1), 5_000)
         schedule.run_until(seconds * SECOND)
         timers.start(b"another", lease(1), 5_000)
-        assert timers.localize(key, lease(1), 0, own=False).expires_ms == left_ms
+        assert timers.localize(key, lease(1), 0, is_sole_writer=False).expires_ms == left_ms
 
 
 def test_a_lease_is_kept_by_the_later_of_wall_clock_and_hybrid_time():

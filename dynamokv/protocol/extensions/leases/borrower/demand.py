@@ -1,8 +1,11 @@
 """Which keys a process reads from others again and again, and should borrow a copy of.
 
-Readers only append the names that they miss. The borrower counts them at each renewal of its loans.
+A borrowed copy saves a round trip at each read, but delays each write of its key. So only a key
+that is read several times is worth borrowing. This file counts *misses*: reads that found no copy
+in the process's cache, and so had to ask an owner.
 
-A *miss* is a read that found no copy in the process's read table, and so had to ask an owner.
+Readers run in any thread, and must stay quick, so they only append the names that they miss. The
+borrower counts them later, at each renewal of its loans.
 """
 
 from __future__ import annotations

@@ -5,9 +5,9 @@ Usually the coordinator waits for the holders of read leases. But it does not kn
 - The replica's own *borrowers*, which cache its records. They are told to drop the key (a *recall*)
   while the replica's disk writes.
 - Holders that have no lease from this coordinator, because it seemed to be away (it is *left out*).
-  Each quorum of that coordinator includes such a holder or an owner that has granted it a lease,
-  and that owner waits for it. So the coordinator needs no rule, and may be slow, or cut off from
-  the holder.
+  Each quorum of that coordinator includes the holder, or an owner that has granted the holder a
+  lease and now waits for it. So the coordinator itself needs no special rule, and may be slow, or
+  cut off from the holder.
 
 For example, the holder H cannot reach the owner C, and so has a lease only from this member, which
 notes C in ``grants.left_out``. C coordinates a put, and does not wait for H. If this member
@@ -64,10 +64,9 @@ def delayed(state: ExtendedState, peer: bytes, request: Any, effects: list[Effec
     # Nothing waits unless a holder goes without this coordinator's lease, or a recall is open.
     if not (peer in state.leases.grants.left_out or state.leases.recalls):
         return effects
-    # Any other purpose is repair or a regional write.
-    if getattr(request, "purpose", CALL) not in (CALL, EXPIRY) or all(
-        map(is_lock_row, request.keys)
-    ):
+    # Repair and regional writes have other purposes, and promise nothing to local readers.
+    is_for_a_caller = getattr(request, "purpose", CALL) in (CALL, EXPIRY)
+    if not is_for_a_caller or all(map(is_lock_row, request.keys)):
         return effects
     # The recalls that the handler's write has queued are sent first.
     diverted = state.leases.loans.flush()

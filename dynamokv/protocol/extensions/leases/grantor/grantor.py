@@ -106,7 +106,8 @@ class Grantor:
         now = state.clock.monotonic()
         # Both need the same topology, and it has to be on the disk, so that this member knows after
         # a restart whose leases to assume.
-        if not request.epoch == ring.epoch == ring.stored_epoch or not ring.is_member(holder):
+        has_same_topology = request.epoch == ring.epoch == ring.stored_epoch
+        if not (has_same_topology and ring.is_member(holder)):
             return []
         # A holder for which an answer has waited too long gets no renewal, so that the wait ends.
         # Nor is anything granted while the own disk is stalled or far behind.

@@ -1,16 +1,19 @@
 """The read leases that one member has granted, and the slow holders to which it grants none.
 
-A lease promises its *holder* that this member answers no write without the holder's confirmation,
-until the lease runs out. Renewals keep its *generation*. After a write has ended without the
-holder, the next lease has a new one, at which the holder stops trusting its store. A holder may go
-*without* the lease of an absent owner; this member then waits for it in that owner's writes too.
+A lease lets another owner, its *holder*, answer reads without a quorum. It promises that this
+member answers no write without the holder's confirmation, until the lease runs out. Renewals keep
+the lease's *generation* number. After a write has ended without the holder, the next lease has a
+new number, which tells the holder to stop trusting its store. A holder may do without the lease of
+an absent owner. This member then also waits for the holder in the writes which that owner
+coordinates.
 
 The grantor calls ``on_request`` for each renewal, ``unconfirmed`` before each answer, and ``end``
 when a lease is returned or has run out.
 
 Rules:
-    - A lease belongs to one *run* (one start) of its holder. Another run gets one when that has
-      ended, so no late message of an earlier run can return it.
+    - A lease belongs to one *run* (one start) of its holder. After a restart, the holder gets a new
+      lease only when the old one has ended. So a late ``LeaseReturned`` of the earlier run cannot
+      end the new lease.
     - A lease is granted only under a topology that is on the disk. After a restart, this member
       then knows whom it may have granted one, and all writes of earlier topologies are visible.
     - A grant that leaves out a further owner waits for the writes that are on their way to the
@@ -45,8 +48,8 @@ STRIKES_MAX: Final = 4
 many."""
 
 STALLS_SHARE: Final = 1 / 20
-"""A holder may stall answers for this share of the time. It is refused once it has exceeded that by
-a lease time."""
+"""A holder may delay answers for this share of the time, 50 ms in each second. It is refused once
+its delays beyond that add up to one lease time."""
 
 PAUSE_SECONDS: Final = 2.0
 """The first pause of a slow holder."""

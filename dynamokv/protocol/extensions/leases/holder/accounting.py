@@ -26,7 +26,8 @@ class Usage(NamedTuple):
         misses: reads that no copy could answer.
         table_hits: reads that the read table has answered.
         other_hits: reads that a copy in the store has answered, and those of borrowers.
-        unsettling: those of the writes, mostly atomic ones, after which a key is no longer a copy.
+        unsettling: the writes after which a key cannot be read locally for a while. Most of them
+            are writes of atomic keys.
     """
 
     misses: int = 0
@@ -74,7 +75,12 @@ class Accounting:
     def report(
         self, partitions_by_others: Mapping[frozenset[NodeId], Sized], grantors: int, now: float
     ) -> Usage:
-        """Tell the balance of the reads and writes since the last renewal, and return them."""
+        """Tell the balance of the reads and writes since the last renewal, and return them.
+
+        Args:
+            partitions_by_others: the holder's partitions, grouped by their other owners.
+            grantors: how many owners it has asked to renew a lease.
+        """
         copies = self._copies
         total = Usage(
             misses=self.misses,
@@ -90,7 +96,7 @@ class Accounting:
             self._stakes = balance.stakes_of(trips, self._state.ring, partitions_by_others)
             self._distances_of_stakes = trips.distances
         self.balance.stakes = self._stakes
-        if copies.partitions:
+        if copies.partitions:  # some partitions have their leases
             self.balance.count(new.table_hits + new.other_hits, new.writes, grantors, now)
             earned = copies.allowance + new.table_hits
         else:

@@ -1,6 +1,9 @@
 """Whether a holder's read leases pay: the reads that they save, against what they cost.
 
-The holder reports its reads and writes at each renewal, and asks for leases while ``pays`` is true.
+A lease makes reads local, but every write has to wait for its holder. A member that mostly writes
+would only lose by holding leases. So the holder reports its reads and writes at each renewal, and
+asks for leases only while ``pays`` is true.
+
 The account is kept in *units*: one is what a quorum read takes in a local network.
 
 - A read that a lease has saved earns one unit, plus the time to a majority if that is far.
@@ -28,6 +31,7 @@ UNIT_SECONDS: Final = 0.001
 """About what a quorum read takes in a local network."""
 
 RENEWAL_COST: Final = 0.25
+"""The cost of asking one owner to renew its lease."""
 
 DELAY_COST: Final = 0.25
 """The cost of each unit of time by which a far holder delays a write."""

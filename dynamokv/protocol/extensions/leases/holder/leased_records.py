@@ -1,8 +1,14 @@
 """The *copies* of a lease holder: the records that it may show without a quorum.
 
-These are the records of *settled* keys, whose latest write the own store is known to have. The read
-table caches some of them for other threads and processes, and borrowers cache some that were lent.
-This file keeps all three true as writes, reads and messages of the other owners come in.
+A read lease promises that the holder misses no write from now on. That does not make each stored
+record safe to show: it may be older than the lease, or be a Paxos proposal that is never chosen. So
+only the records of *settled* keys are copies: keys whose latest write the own store is known to
+have.
+
+The read table caches some copies for other threads and processes, and borrowers cache those that
+were lent to them. This file keeps the settled keys, the table and the loans correct as writes,
+reads and messages of the other owners come in. A write is *staged* while it is on its way to the
+disk.
 
 For example, an atomic key is in the table, and is then written:
 
@@ -28,8 +34,8 @@ Rules:
       Merkle branch is not settled, only the table remembers that.
     - A read that began before ``since`` settles nothing. It may have missed a write that this
       holder lacks, and that has been answered meanwhile.
-    - Nor does a read in which an absent owner has counted. That owner may be about to store a write
-      for which the others have waited already.
+    - A read also settles nothing if its quorum includes an owner whose lease the holder lacks. That
+      owner may be about to store a write for which the others have waited already.
     - The news that an atomic write was answered settles its record, unless the holder has missed a
       write of the key. The key returns to the table only if it was there, so keys that are only
       written take no room.
@@ -81,7 +87,7 @@ class LeasedCopies:
         distrust_borrowed: drops the borrowed copy of a key, by its name.
         partitions: those that have all the leases they need, though these may have run out.
         until: when the first of these leases ends, in monotonic seconds and in wall milliseconds.
-        without: the owners whose leases it goes without.
+        without: the absent owners, from which the holder has no lease.
         since: reads that began before this time settle no key; in the clock's monotonic seconds.
         writes: counts the rows that were staged since ``follow_writes`` began.
         unsettling: counts those of them that have unsettled their keys.
@@ -136,7 +142,8 @@ class LeasedCopies:
         # A key that only a write has taken out of the table returns to it for no allowance.
         is_back = key in self.settled.was_cached
         if (is_back or self.allowance) and key not in self._reader.staged:
-            self.allowance -= 0 if is_back else 1
+            if not is_back:
+                self.allowance -= 1
             self.settled.was_cached.discard(key)
             self.table.put(name, copy)
         return copy
@@ -251,6 +258,8 @@ class LeasedCopies:
             self.loans.recall(dict(rows))
         settled = self.settled
         leased = self.partitions
+        table = self.table
+        assert table is not None  # only a holder follows writes, and a holder has a table
         now = self._clock.monotonic()
         for key, record in rows:
             # Without leases no branch is current, so only atomic keys have a state that lasts.
@@ -258,7 +267,7 @@ class LeasedCopies:
             if is_atomic_row(key) or (leased and (record is None or key in settled.unsettled)):
                 settled.unsettled[key] = now
                 self.unsettling += 1
-            if leased and self.table.drop(key[ROW_PREFIX_BYTES:]):  # type: ignore[union-attr]
+            if leased and table.drop(key[ROW_PREFIX_BYTES:]):
                 partition = partition_of(key)
                 # Note that it may return to the table after the write.
                 if partition in leased and partition not in settled.damaged:
@@ -267,7 +276,8 @@ class LeasedCopies:
             settled.was_cached.clear()
 
     def drop_others(self, keys: Sequence[bytes], digests: Sequence[int]) -> None:
-        """Drop the copies of those keys of which this holder lacks the record with this digest."""
+        """Drop the copy of each key whose stored record has another digest than the given one. Such
+        a key counts as missed: a write of it may end without this holder."""
         if not self.partitions:
             return
         assert self.table is not None
@@ -284,7 +294,8 @@ class LeasedCopies:
     def after_read(
         self, began: float, keys: Iterable[bytes], found: Iterable[bytes], quorum: Iterable[bytes]
     ) -> None:
-        """Settle the records that a quorum read has found."""
+        """Settle the records that a quorum read has found. The read ``began`` at that time, and
+        ``quorum`` are the owners whose answers it has counted."""
         if began > self.since and self.without.isdisjoint(quorum):
             for key, shown in zip(keys, found, strict=False):
                 # Nothing to do: the key is not unsettled, and the table may take no new key.
@@ -315,9 +326,8 @@ class LeasedCopies:
 
     def after_forwarded_read(self, began: float, key: bytes, done: AtomicDone) -> None:
         """Take a coordinator's read for an own one, if the key has not changed meanwhile."""
-        # ``record`` is false if the key was unsettled after the read began, or has no durable
-        # record.
-        record = self.settled.unsettled.get(key, -inf) < began and self.durable(key)
+        is_unchanged = self.settled.unsettled.get(key, -inf) < began
+        record = self.durable(key) if is_unchanged else None
         # ``done`` is the coordinator's reply: an id, and then the fields of a copy. Its quorum is
         # unknown, so all owners are taken to have counted.
         if record and self._copy_of(key, record) == encode_outcome(*done[1:]):

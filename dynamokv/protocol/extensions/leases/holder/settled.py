@@ -1,8 +1,9 @@
 """Which records of a lease holder's store may be shown without a quorum: those of *settled* keys.
 
-It does not list those keys. It keeps two bits for each *branch* of a partition's Merkle tree (a
-32nd of its keys), and lists only the exceptions, as Hermes lists its invalid keys (Katsarakis and
-others, ASPLOS 2020).
+A read lease lets its holder answer reads alone, but only for keys whose latest write it is known to
+have. A list of those keys would grow with the store. So this file keeps two bits for each *branch*
+of a partition's Merkle tree (a 32nd of its keys), and lists only the exceptions, as Hermes lists
+its invalid keys (Katsarakis and others, ASPLOS 2020).
 
 The holder asks ``key in settled`` before each local read. Comparisons of Merkle trees with the
 other owners report to ``on_compared``. The holder enters the exceptions itself, in ``unsettled``,
@@ -52,7 +53,8 @@ class SettledKeys:
         missed: those of them of which a write may have ended without this holder.
         was_cached: keys that have left the read table only because a write of them was staged.
         damaged: partitions in which a read has failed, and no branch has been found equal since.
-        losses: how often it has lost knowledge. A comparison from before that proves nothing.
+        losses: how often ``distrust`` or ``forget`` was called, or partitions have got new leases.
+            A comparison that began under a lower count proves nothing.
     """
 
     def __init__(self) -> None:
@@ -65,7 +67,7 @@ class SettledKeys:
         self.damaged: set[int] = set()
 
     def __contains__(self, key: bytes) -> bool:
-        """Whether the key of this row is settled. That of a lock never is."""
+        """Whether the key of this row is settled. A lock never is."""
         if key in self.unsettled:
             return False
         partition = partition_of(key)

@@ -1,9 +1,11 @@
 """The lender: a holder of read leases lets clients and other members cache some of its records.
 
-A *borrower* renews its *loan* several times in a lease time. Each ``LoanRequest`` names the keys
-that it wants, and the grant carries their *copies*. Before a lent key changes, the lender *recalls*
-it. A borrower is known by its *run*, an id that is new at each start. The stored *lending row*
-tells this member after a restart that loans may be running.
+Only owners can hold read leases, so each read of any other process would cost a round trip. A
+*loan* extends the lender's leases to such a process, the *borrower*, which renews it several times
+in a lease time. Each ``LoanRequest`` names the keys that the borrower wants, and the grant carries
+their copies. Before a lent key changes, the lender *recalls* it. A borrower is known by its *run*,
+an id that is new at each start. Loans are kept in memory, so one stored row, the *lending row*,
+tells this member after a restart that some may be running.
 
 A request has a rising ``number``, the ``wanted`` keys, the borrowed ones that were ``used`` since,
 with their ``hits``, and the ``unused`` ones that the borrower has dropped. If the lending row is
@@ -13,7 +15,8 @@ Only what this member may read locally can be lent. A borrower's reads count as 
 request that is refused for lack of leases may make it ask for them.
 
 Rules:
-    - A loan ends with the lender's leases. The borrower is told less, by the margin for its clock.
+    - A loan ends with the lender's leases. The borrower is told a shorter time, because its clock
+      may run slower.
     - No loan is granted before the lending row is durable, or renewed while a recall is overdue.
     - A key is lent only if it has not changed while the borrower read it several times. So a
       counter is never lent, nor a session that changes with each request.
@@ -66,7 +69,8 @@ OUTWEIGHED_MS: Final = 2000
 begin leases that do not pay."""
 
 GAP_LEASES: Final = 4
-"""A loan that has run out can be renewed for this long, unless a key was recalled meanwhile."""
+"""A loan that has run out can be renewed for this many lease times, unless a key was recalled
+meanwhile."""
 
 
 class Lender:
@@ -198,19 +202,20 @@ class Lender:
         return self._loans.end(loan) if loan is not None and loan.number <= message.number else []
 
     def upkeep(self, now: float) -> list[Effect]:
-        """Forget the loans that nobody renews, and delete the lending row once nobody reads. That
-        waits until the disk is in use anyway: a row that is left over only makes the run after a
-        crash wait for one lease time."""
+        """Forget the loans that nobody renews, and delete the lending row once nobody reads.
+
+        An idle disk is not woken for that delete. A row that is left over does little harm: after a
+        crash, writes wait for one lease time.
+        """
         loans = self._loans
         effects = list[Effect]()
         forgotten_before = now - GAP_LEASES * self._lease_seconds
         for loan in [it for it in loans.running.values() if it.until < forgotten_before]:
             effects += loans.end(loan)
-        # A busy member keeps storing a *ceiling*, which is ``CLOCK_CEILING_STEP_MS`` ahead of its
-        # clock. An idle one stops that, and writes nothing. So the disk is taken to be at rest once
-        # the last ceiling was stored ``CLOCK_CEILING_SYNC_MS`` ago.
-        rests_from_ms = wall_ms_of(self._state.hybrid.ceiling) + limits.CLOCK_CEILING_SYNC_MS
-        is_resting = self._state.clock.wall_ms() >= rests_from_ms - limits.CLOCK_CEILING_STEP_MS
+        # A busy member keeps storing a ceiling for its hybrid clock, a little ahead of the time. An
+        # idle one writes nothing. So the age of the last ceiling tells whether the disk is at rest.
+        ceiling_stored_ms = wall_ms_of(self._state.hybrid.ceiling) - limits.CLOCK_CEILING_STEP_MS
+        is_resting = self._state.clock.wall_ms() >= ceiling_stored_ms + limits.CLOCK_CEILING_SYNC_MS
         is_kept = loans.running or self._copies.partitions or is_resting
         return effects if is_kept else effects + self.close()
 

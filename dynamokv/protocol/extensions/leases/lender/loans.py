@@ -25,9 +25,10 @@ Rules:
     - A borrower is paused if it is late once by much, or often by a little. All its keys are
       recalled then, so it delays no further write. Stalls of the lender itself do not count: it
       notices them by a timer that comes late.
-    - If one borrower after the other is outwaited, new ones are paused: they may be one process
-      that is killed again and again. One that was paused before does not count for that.
-    - A member that starts with the lending row takes all keys for recalled, for one lease time.
+    - If one borrower after the other is outwaited, all new borrowers are paused: they may be one
+      process that is killed again and again. A borrower that was paused before does not count.
+    - A member that finds the lending row at its start does not know what it has lent. So writes of
+      all keys wait for one lease time.
 """
 
 from __future__ import annotations
@@ -47,19 +48,23 @@ from dynamokv.wire.messages.loans import Recall, Recalled
 LENDING: Final = b"\x01"
 
 QUICK_SHARE: Final = 1 / 25
-"""A recall that takes longer than this share of the lease time has stalled a write by the rest."""
+"""A borrower has this share of the lease time to answer a recall. Only the time beyond that counts
+as a delay of the write."""
 
 STALLS_SHARE: Final = 1 / 50
+"""A borrower may delay writes for this share of the time: 20 ms in each second."""
+
 STALLED_SHARE_MAX: Final = 1 / 5
-"""A borrower may stall writes for the first share of the time, plus the second share of a lease
+"""A borrower is paused once its delays beyond ``STALLS_SHARE`` add up to this share of a lease
 time."""
 
 PAUSE_SECONDS: Final = 5.0
 """The first pause of a slow borrower."""
 
 SERIES_LEASES: Final = (2, 120)
-"""Two outwaited loans are a series if this many lease times lie between them, at least and at most.
-Closer ones had a common cause."""
+"""Detects a borrower in a crash loop, which would delay writes after each restart. If two loans run
+out with unanswered recalls, 2 to 120 lease times apart, new borrowers are refused for a while. Two
+that run out closer together probably come from one failure."""
 
 NEWCOMERS: Final = -1
 """Stands for the runs of all borrowers without a loan."""
@@ -124,7 +129,7 @@ class Loans:
         self._lease_seconds = state.settings.read_lease
         # For ``after``: the ids of the awaited recalls, and what follows them.
         self._waiting: list[tuple[set[int], Callable[[], list[Effect]]]] = []
-        self._outwaited = -inf  # when a loan was last outwaited
+        self._outwaited_at = -inf  # when a loan last ran out during a recall
         self._own_stalls = 0.0  # the seconds by which this member's ticks have come late
 
     def row(self) -> Row:
@@ -198,6 +203,7 @@ class Loans:
         return effects
 
     def _note_own_stall(self, now: float) -> None:
+        """Count a late tick as a stall of this member, for which no borrower is to blame."""
         if now > self.due:
             self._own_stalls += now - self.due
             self.due = now
@@ -210,7 +216,10 @@ class Loans:
     def recalls_of_keys(self, keys: Collection[bytes]) -> set[int]:
         """The ids of the open recalls that may concern these rows; without rows, of all."""
         recalls = self.recalls.items()
-        return {id for id, it in recalls if not (keys and it.keys and it.keys.isdisjoint(keys))}
+        if not keys:
+            return set(self.recalls)
+        # A recall whose keys are unknown may concern any row.
+        return {id for id, recall in recalls if not recall.keys or not recall.keys.isdisjoint(keys)}
 
     def recalls_of_earlier_leases(self) -> set[int]:
         """The ids of the open recalls of copies that were made under earlier leases."""
@@ -255,7 +264,7 @@ class Loans:
         effects = self.flush()
         is_over = self.recalls.keys().isdisjoint
         ready = [then for recalls, then in self._waiting if is_over(recalls)]
-        self._waiting = [it for it in self._waiting if not is_over(it[0])]
+        self._waiting = [(recalls, then) for recalls, then in self._waiting if not is_over(recalls)]
         return effects + [effect for then in ready for effect in then()]
 
     def end(self, loan: Loan) -> list[Effect]:
@@ -277,10 +286,11 @@ class Loans:
         return effects
 
     def _on_outwaited(self, loan: Loan, now: float) -> None:
+        """Pause a borrower whose loan has run out during a recall, and detect a crash loop."""
         least, most = SERIES_LEASES
         self._state.counters["loan_waits"] += 1
         if loan.run not in self.pauses:
-            if least < (now - self._outwaited) / self._lease_seconds < most:
+            if least < (now - self._outwaited_at) / self._lease_seconds < most:
                 self.pauses.begin(NEWCOMERS, now)
-            self._outwaited = now
+            self._outwaited_at = now
         self._state.counters["loan_pauses"] += int(self.pauses.begin(loan.run, now))

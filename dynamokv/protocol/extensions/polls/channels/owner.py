@@ -18,9 +18,10 @@ Rules:
       subscribers on the larger side of a network partition miss nothing that was acknowledged on
       the smaller side, once the partition is noticed.
     - If the previous message has not passed through this owner, ``previous`` gets the flag
-      ``ELSEWHERE``. Otherwise a subscriber that has had nothing of that publisher could not tell
-      whether the previous message was lost, or was published before it subscribed. With the flag,
-      it reports a gap if it may have been subscribed by then.
+      ``ELSEWHERE``. Say that a subscriber's first message from a publisher names a predecessor.
+      Without the flag, the predecessor passed through here before the subscription began, and
+      nothing is lost. With the flag, the subscriber reports a gap if it may have been subscribed by
+      then.
 """
 
 from __future__ import annotations

@@ -57,10 +57,9 @@ def owners_in_order(ring: RingMap, name: bytes) -> list[NodeId]:
     partition = partition_of(ring.locate(name)[0])
     groups = ring.groups(partition)
     owners = list(dict.fromkeys(chain(ring.owners[partition], *groups)))
-    # In a joint move, ``groups`` is (old owners, next owners). Those in both sort first, then those
-    # that are only next owners, and then those that are only old ones.
-    if len(groups) > 1:
-        owners.sort(key=lambda owner: (owner not in groups[1], owner not in groups[0]))
+    if len(groups) > 1:  # the partition is moving
+        old_owners, next_owners = groups
+        owners.sort(key=lambda owner: (owner not in next_owners, owner not in old_owners))
     return owners
 
 
@@ -282,11 +281,9 @@ class WorkerPublisher(ChannelPublisher):
         if call.tried or not self._member():
             call.tried.clear()
             call.paused_until = now + LOOK_SECONDS
-        return (
-            self._send(call, self._member(), now)
-            if self._member() and now >= call.paused_until
-            else []
-        )
+        if not self._member() or now < call.paused_until:
+            return []
+        return self._send(call, self._member(), now)
 
     def _has_choice(self, call: PendingPublish, member: bytes) -> bool:
         return False

@@ -2,7 +2,10 @@
 channels, passes the messages on, and marks where some may be missing.
 
 A *channel* has owners like a key. A publisher sends each message to the first owner that it
-reaches. Both hops from there are long polls, and each series of polls is a *session*::
+reaches, so this member has to listen at all of them. Messages are stored nowhere, and a lost one
+cannot be fetched again. So this member tells the application wherever one may be missing.
+
+Both hops from the owner are long polls, and each series of polls is a *session*::
 
     publisher --Publish--> owner --News--> this member --News--> application
 
@@ -158,8 +161,8 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
         behind = [
             handle
             for channel in self._behind
-            for its, handle in (*channel.subscribers, *channel.newcomers)
-            if its is session
+            for subscriber, handle in (*channel.subscribers, *channel.newcomers)
+            if subscriber is session
         ]
         return Contents(now, handles, records, seals=[], behind=behind)
 
@@ -261,8 +264,8 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
         )
 
     def _is_gone(self, owner: NodeId) -> bool:
-        """Whether neither this member reaches an owner, nor those that it has asked to try. Gossip
-        tells the latter: the states from ``SUSPECT`` on say that their probes have failed too."""
+        """Whether neither this member reaches an owner, nor those that it has asked to try. A
+        gossiped state from ``SUSPECT`` on says that their probes have failed too."""
         if owner in self.state.peers.up:
             return False
         gossiped = self._reach.gossiped_state(owner)

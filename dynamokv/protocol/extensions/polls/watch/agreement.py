@@ -4,6 +4,9 @@ A *watch* tells an application of each change of a key. The member that serves i
 owner separately, and calls these pure functions whenever one reports its copy. One record is
 *later* than another if merging the two, by their vector clocks, gives the first.
 
+Showing the latest copy would be wrong: only one owner may have it, and a ``get`` could then still
+return the older state. So a watch shows the agreed record.
+
 A record is *agreed* if a majority has it or a later one, and a majority has it or an earlier one.
 Of three owners, that is the median.
 

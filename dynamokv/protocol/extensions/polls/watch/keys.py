@@ -1,6 +1,9 @@
 """The coordinator's side of watches: a member watches keys at their owners, for its own
 application, its workers and its clients. All of them share its sessions at the owners.
 
+A watch must never show a state that a later ``get`` could go back on, so the news of one owner is
+not enough. This member polls all owners, and compares their copies.
+
 A key is *confirmed* up to a time if its state includes every write that was acknowledged at
 ``QUORUM`` before then. Each answer of an owner confirms all its unchanged keys at once.
 
@@ -32,8 +35,9 @@ Rules:
       silent owner may have a value whose tombstone was collected since.
     - If an owner stays ahead of the majority, its record is sent to the others, as in read repair.
       The write may have been acknowledged together with an owner that is now gone.
-    - Keys without a majority are named in each answer, and do not hold back the others. A busy
-      key is always a little behind. It lowers the answer's time, or it would never be confirmed.
+    - Each answer says up to which time its keys are confirmed. Keys without a majority are named as
+      *behind*, so that they do not hold back the others. A busy key always lags a little, and would
+      be behind for ever. So the answer's time is lowered to that key's time instead.
 """
 
 from __future__ import annotations
@@ -77,7 +81,7 @@ class KeyWatch:
         record: the state that is shown; None before the owners have agreed on one.
         confirmed: up to when it is confirmed, whatever the owners report from now on. While its
             witnesses go on answering, ``_time_of`` gives a later time.
-        witnesses: the owners whose copies are not ahead of it.
+        witnesses: the owners whose copies are not ahead of ``record``.
         sample: waits until a majority has it, while the copies keep differing.
         sampled_after: the state that was shown when the sample was taken.
         subscribers: the handles under which each session gets its states.
@@ -210,7 +214,7 @@ class KeySessions(PollSessions[KeyWatch]):
                 else:
                     behind += sorted(watch.subscribers[session])
         waiting = (newcomer for watch in self._starting for newcomer in watch.newcomers)
-        return confirmed, behind + [handle for its, handle in waiting if its is session]
+        return confirmed, behind + [handle for newcomer, handle in waiting if newcomer is session]
 
     # --- owners -----------------------------------------------------------------------------------
 

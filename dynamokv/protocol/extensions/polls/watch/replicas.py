@@ -33,7 +33,7 @@ from dynamokv.records.keys import partition_of
 from dynamokv.wire.messages import Failed, FailedCode
 
 COLD_KEYS: Final = 256
-"""A session with cold rows is answered again once so many of them have been fetched."""
+"""A session with cold rows is answered again once the first 256 of them have been fetched."""
 
 MOVED: Final = "partitions have new owners since the session began"
 
@@ -58,7 +58,8 @@ class WatchedReplicas(PollSessions[bytes]):
     def flush(self, now: float) -> list[Effect]:
         """Also answer the sessions whose cold rows have arrived."""
         has = self.state.reader.working_set.has
-        for session, handles in [*self._cold.items()] if now >= self.due else ():
+        cold = [*self._cold.items()] if now >= self.due else []
+        for session, handles in cold:
             wanted = [it for it in handles if it in session.subjects]
             if has([session.subjects[it] for it in wanted[:COLD_KEYS]]):
                 del self._cold[session]
