@@ -23,11 +23,13 @@ ANY_KEY: Final = "*"
 
 
 class NewForms:
-    """Those of one bucket. Raises ``UsageError`` unless ``drop`` is a list of paths."""
+    """Computes the new forms of a bucket's values. Raises ``UsageError`` unless ``drop`` is a list
+    of paths."""
 
     def __init__(self, scope: Scope, drop: Iterable[str]) -> None:
         serializer = scope.serializer
         self._typed = serializer if type(serializer) is TypedSerializer else None
+        # A wrong argument becomes a path with an empty step, which is refused below.
         is_list = isinstance(drop, Iterable) and not isinstance(drop, (str, bytes))
         names = [*drop] if is_list else [None]
         self._paths = [it.split(".") if isinstance(it, str) else [""] for it in names]
@@ -43,7 +45,9 @@ class NewForms:
 
     def plain_of(self, value: Any) -> Any:
         """The plain form to store for a value or a ``Revision``."""
-        plain = self._typed.forms(value)[0] if self._typed else value
+        plain = value
+        if self._typed:
+            plain, _ = self._typed.forms(value)
         for path in self._paths:
             if _drop(plain, path) and self._typed and _is_stored_by(self._typed, plain, path):
                 raise errors.UsageError(

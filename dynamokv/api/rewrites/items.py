@@ -31,11 +31,12 @@ from dynamokv.records.context import for_rewrite
 from dynamokv.records.set_values import SET_HEADER
 
 WRITES_MAX: Final = 16
-"""Of one ordinary key. A concurrent ``update`` wins, and keeps the fields that it has read."""
+"""The most writes of one ordinary key. It may need several, because a concurrent ``update`` wins,
+and brings back the old fields that it has read."""
 
 
 class AtomicRewrite:
-    """That of one atomic key, which is given as it is stored."""
+    """The rewrite of one atomic key. ``key`` is in its stored form."""
 
     def __init__(self, session: Access, scope: Scope, forms: NewForms, key: bytes) -> None:
         self._session = session
@@ -50,6 +51,7 @@ class AtomicRewrite:
         return attempts.run(self._change, ttl_ms=0)
 
     def _change(self, content: bytes) -> tuple[bytes | None, bool]:
+        """The key's new content, or None to leave it alone; and the result of ``run``."""
         if not content:
             return None, False
         value = atomic_calls.decode(self._scope, content)
@@ -62,7 +64,7 @@ class AtomicRewrite:
 
 
 class OrdinaryRewrite:
-    """That of one ordinary key, which is given as it is stored."""
+    """The rewrite of one ordinary key. ``key`` is in its stored form."""
 
     def __init__(self, scope: Scope, forms: NewForms, key: bytes) -> None:
         self._scope = scope

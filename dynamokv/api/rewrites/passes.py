@@ -1,5 +1,9 @@
 """The pass of ``rewrite`` over a bucket: one listing of its plain keys and ordered items.
 
+After a class has renamed or retyped a field, old values still have the old form. ``rewrite`` reads
+each value with the present class, and writes it back, while the application goes on. This file
+lists the keys, and ``items.py`` rewrites each.
+
 Rules:
     - The *cursor* is the stored key up to which all keys are done. A listing has a fixed
       order, so any process can go on from there.
@@ -41,7 +45,7 @@ NOT_LATEST: Final = (
     "class that reads both forms, or change each key by update()"
 )
 
-_OF_THE_VALUE: Final = (
+_ERRORS_OF_ONE_VALUE: Final = (
     errors.SerializationError,
     errors.ValueTooLarge,
     errors.UniqueViolation,
@@ -109,7 +113,7 @@ class Rewrite:
     def _noting_errors(self, key: bytes, start: Callable[[], Call[bool]]) -> Call[bool]:
         try:
             return (yield from start())
-        except _OF_THE_VALUE as error:
+        except _ERRORS_OF_ONE_VALUE as error:
             name_key(error, self._scope.name(key), "rewriting")
             self._first_error = self._first_error or error
             self._failures += 1

@@ -1,5 +1,6 @@
-"""The parts of a value that contain no others, beyond numbers and strings: times, dates, decimals
-and UUIDs. This module is imported for the first value that has one, because most have none.
+"""*Atoms*: the times, dates, decimals and UUIDs in a stored value.
+
+This module is imported for the first value that has an atom, because most have none.
 
 CBOR's own forms lose something of a few atoms. Such an atom has a *detail*, a text that is stored
 behind the CBOR item (``details.py``)::

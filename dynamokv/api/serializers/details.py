@@ -1,7 +1,8 @@
-"""The details of a value: what CBOR's own forms lose of some atoms (``atoms.py``).
+"""Stores what CBOR's own forms lose of a time or a decimal, such as the name of a time zone.
 
-They are stored behind the CBOR item, as a map from each detail to the places of its atoms. A place
-is an offset in the item's bytes, given as the distance from the previous place of that detail::
+Such a value is an *atom*, and the text that CBOR lacks is its *detail* (``atoms.py``). Details are
+stored behind the CBOR item, as a map from each detail to the places of its atoms. A place is an
+offset in the item's bytes, given as the distance from the previous place of that detail::
 
     [09:00 in Berlin, Decimal("Infinity"), 10:00 in Berlin]
     {"[Europe/Berlin]": [1, 31], "Infinity": [29]}
@@ -38,11 +39,15 @@ def dump(value: object, encoders: dict[type, Any]) -> tuple[bytes, bytes]:
     """The CBOR item of a value, and its encoded details."""
     quoting = encoders | {datetime: _encode_quoted, Decimal: _encode_quoted}
     parts = cbor2.dumps(value, encoders=quoting).split(_QUOTE)
+    # Each detail stands between two quotes, so the pieces of the item and the details alternate.
     pieces, details = parts[::2], parts[1::2]
     places: dict[bytes, list[int]] = {}
     for detail, place in zip(details, accumulate(map(len, pieces)), strict=False):
         places.setdefault(detail, [0]).append(place)
-    distances = {it.decode(): [b - a for a, b in pairwise(some)] for it, some in places.items()}
+    distances = {
+        detail.decode(): [place - previous for previous, place in pairwise(offsets)]
+        for detail, offsets in places.items()
+    }
     return b"".join(pieces), cbor2.dumps(distances, encoders=encoders)
 
 

@@ -23,16 +23,15 @@ _KEPT: Final = PLAIN | {dict, list, tuple, set, datetime, date, Decimal, UUID}
 """The classes that the default serializer brings back."""
 
 STORABLE: Final = (*_KEPT, frozenset)
-"""It stores these and their subclasses."""
+"""The default serializer stores these classes and their subclasses."""
 
 
 def lost_class(value: object, serializer: Serializer) -> type | None:
     """The class of a part that would be read back as another. None if there is no such part, or if
     the value cannot be stored at all."""
     given = _classes_in(value)
-    if _keeps_exact_classes(serializer, value) and not any(
-        issubclass(it, STORABLE) for it in given.keys() - _KEPT
-    ):
+    has_subclass = any(issubclass(kind, STORABLE) for kind in given.keys() - _KEPT)
+    if _keeps_exact_classes(serializer, value) and not has_subclass:
         return None
     with ignoring(SerializationError, ValueTooLarge):
         back = _classes_in(decode_value(encode_value(value, serializer), serializer))

@@ -77,22 +77,24 @@ def check_repeats(value: object, most: float = REPEATS_MAX) -> None:
 
 def _measure(value: object, repeats_max: float, text_unit: int) -> tuple[int, int]:
     """The size of a value with all its repetitions, and the size of those alone. An item counts as
-    1, and so do ``text_unit`` bytes of text. It stops once the second exceeds ``repeats_max``."""
+    1, and so do ``text_unit`` bytes of text. It stops once the repetitions exceed
+    ``repeats_max``."""
     total = repeats = 0
-    # By id. Each part is kept, so that no other object gets its id.
-    # It has the size of each part, or 1 while the pass is still within that.
+    # By id: the size of each part (1 while the pass is still inside it), and the part itself, which
+    # is kept so that no other object gets its id.
     known: dict[int, tuple[int, object]] = {}
     # The parts that are entered: the rest of their items, the part, and the total before it.
     stack: list[tuple[Iterator[Any], object, int]] = [(iter((value,)), None, 0)]
     while stack and repeats <= repeats_max:
-        for part in stack[-1][0]:
+        items, _, _ = stack[-1]
+        for part in items:
             kind = type(part)
             if kind is str and len(part) < _SHORT:
                 total += len(part) // text_unit or 1
             elif kind in _SCALARS or (kind is int and part.bit_length() < _SHORT):
                 total += 1
             elif id(part) in known:
-                size = known[id(part)][0]
+                size, _ = known[id(part)]
                 total += size
                 repeats += size
                 if repeats > repeats_max:

@@ -21,10 +21,10 @@ Rules:
       value instead of an error.
     - The default mark is a trailer, so a CBOR decoder that stops at the end of the item can read
       the value.
-    - Stored values without a mark stay readable. Their CBOR item must end
-      where the value ends, which is the only evidence that they are CBOR.
-    - If a mark would take a value over the size limit, it is left out. The header of a value that
-      may be evicted never is, because the value would stay for ever.
+    - Stored values without a mark stay readable. Their CBOR item must end where the value ends,
+      which is the only evidence that they are CBOR.
+    - If a mark would take a value over the size limit, it is left out. The header that allows
+      eviction is never left out, because the value would then stay for ever.
     - A part that is shared is written once for each reference. A value that would be too large for
       that reason is refused before it is encoded (``value_size.py``).
     - CBOR has one kind of array. The shape has one bit for each array outside of sets, in the order
@@ -146,7 +146,10 @@ def _decimal_of() -> Callable[[Any], object]:
     return decimal_of
 
 
-_DECODERS = dict.fromkeys(_FOREIGN_TAGS, _refuse_tag) | {4: lambda parts, _: _decimal_of()(parts)}
+_DECIMAL_TAG: Final = 4
+_DECODERS = dict.fromkeys(_FOREIGN_TAGS, _refuse_tag) | {
+    _DECIMAL_TAG: lambda parts, _: _decimal_of()(parts)
+}
 _NO_VALUES = (cbor2.CBORSimpleValue, type(cbor2.undefined))
 
 
@@ -184,9 +187,10 @@ class _Survey:
         known: the larger parts that were checked, by id: their depth, shape and size. Each is kept
             too, so that no other object gets its id.
         is_plain: the value has only dicts, lists and ``PLAIN`` types.
-        keeps_details: what CBOR does not hold of an atom is stored, or else the value is refused.
-        has_details: an atom has such a detail.
-        converted: the atoms that some reader gets with another class or time zone.
+        keeps_details: the details of *atoms* (times, dates, decimals and UUIDs) have to be stored.
+            A value whose details cannot be stored is refused.
+        has_details: some atom has a detail, such as the name of its time zone.
+        converted: how many atoms some reader would get with another class or time zone.
     """
 
     bytes_max: float
@@ -213,9 +217,10 @@ def _dump_large(value: bytes, bytes_max: float) -> bytes:
 
 def _load_large(data: bytes) -> Any:
     """The byte string that ``_dump_large`` has stored, with its mark."""
-    end = len(_LARGE_HEAD) + 4 + int.from_bytes(data[1:5])
-    whole = data[:1] == _LARGE_HEAD and end == len(data) - _MARK_BYTES
-    return data[len(_LARGE_HEAD) + 4 : end] if whole else _loads(data)
+    start = len(_LARGE_HEAD) + _LENGTH_BYTES
+    end = start + int.from_bytes(data[1:start])
+    is_only_item = data[:1] == _LARGE_HEAD and end == len(data) - _MARK_BYTES
+    return data[start:end] if is_only_item else _loads(data)
 
 
 class CborSerializer:
@@ -450,7 +455,8 @@ def _keeps_shared_parts(serializer: Serializer) -> bool:
 def decode_value(data: bytes, serializer: Serializer) -> Any:
     """The value of its stored form. Raises ``SerializationError`` if the serializer cannot read
     it."""
-    if data > EVICTABLE:  # the cheapest test that nearly all other values fail
+    # A quick test for the header: nearly all values without it sort before it.
+    if data > EVICTABLE:
         data = data.removeprefix(EVICTABLE)
     try:
         if serializer is CBOR:
@@ -530,12 +536,14 @@ def _check(value: Any, depth: int, found: _Survey) -> int:
         if not isinstance(value, _CONTAINERS):
             return _check_atom(value, found)
     shape = found.shape
-    # The earlier check holds only if the part is nested no deeper here than it was there.
-    if found.known and (earlier := found.known.get(id(value))) and depth <= earlier[0]:
-        shape += earlier[1]
-        if len(shape) > found.bytes_max:
-            raise _Oversized(len(shape))
-        return earlier[2]
+    if found.known and (earlier := found.known.get(id(value))):
+        earlier_depth, earlier_shape, earlier_size, _ = earlier
+        # The earlier check holds only if the part is nested no deeper here than it was there.
+        if depth <= earlier_depth:
+            shape += earlier_shape
+            if len(shape) > found.bytes_max:
+                raise _Oversized(len(shape))
+            return earlier_size
     if depth == limits.VALUE_DEPTH_MAX:
         raise ValueError(
             f"the value is nested deeper than {limits.VALUE_DEPTH_MAX} levels, or contains itself"

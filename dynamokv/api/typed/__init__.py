@@ -1,1 +1,2 @@
-"""Typed buckets. All modules but ``revisions`` need pydantic, and wait for the first ``type=``."""
+"""Typed buckets. All modules but ``revisions`` need pydantic, so they are imported only when the
+application first passes ``type=``."""

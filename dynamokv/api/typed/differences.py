@@ -1,5 +1,8 @@
 """Whether a value was read back the same in all its parts.
 
+A typed bucket stores a value only if it would come back unchanged, so each write converts it there
+and back, and calls ``first_difference``.
+
 ``==`` is not enough: it skips fields with ``compare=False``, a class may compare only its id, and
 datetimes of different zones are equal.
 
@@ -175,7 +178,8 @@ def _state(given: Any, back: Any) -> list[tuple[Path, Any, Any]] | None:
         return [((), given.__getstate__(), back.__getstate__())]
     if hasattr(given, "tolist"):  # an array
         return [((), given.tolist(), back.tolist())]
-    return None if _is_equal(given, given) or _is_equal(back, back) else []  # NaN
+    are_both_nan = not (_is_equal(given, given) or _is_equal(back, back))
+    return [] if are_both_nan else None
 
 
 def _is_equal(one: Any, other: Any) -> bool:

@@ -42,8 +42,8 @@ class FieldReading(NamedTuple):
     Attributes:
         names: the paths of the class's fields that lie on the way to that field, or beside the way.
             They include the path itself if the class declares it.
-        optional: those on the way that are read as None or as empty if they are not stored.
-        has_default: one on the way is read as another value if it is not stored.
+        optional: the fields on the way that are read as None or as empty if they are not stored.
+        has_default: a field on the way is read as another value if it is not stored.
         conversions: the validators, aliases and options that may change the field's value.
         has_serializer: a function may add to the stored fields, or leave some out.
         types: the stored types of the field, or of its elements. Empty if it is never stored.
@@ -60,7 +60,8 @@ class FieldReading(NamedTuple):
 
 
 def field_readings(schema: Any, steps: list[str]) -> list[FieldReading]:
-    """Those of the type with this core schema, for the field at this path."""
+    """How the type with this core schema reads the field at this path: one result for each class of
+    a union."""
     try:
         return [*_Walk(steps).readings(schema, 0, FieldReading())]
     except RecursionError:  # a recursive alias, such as ``JsonValue``
@@ -68,6 +69,8 @@ def field_readings(schema: Any, steps: list[str]) -> list[FieldReading]:
 
 
 class _Walk:
+    """Follows one path, given as field names, through a core schema."""
+
     def __init__(self, steps: list[str]) -> None:
         from dynamokv.api.typed.declared import DeclaredType, part_of  # it imports pydantic
 
@@ -76,7 +79,8 @@ class _Walk:
         self._inner = DeclaredType([], {}).inner
 
     def readings(self, schema: Any, depth: int, found: FieldReading) -> Iterator[FieldReading]:
-        """Those of the value that ``depth`` steps lead to. ``found`` has what lay on the way."""
+        """The readings below ``schema``, which is ``depth`` steps along the path. ``found`` has
+        what the walk has collected so far."""
         steps = self._steps
         if depth == len(steps):
             yield self._with_field(schema, found)
@@ -100,6 +104,7 @@ class _Walk:
                 yield found._replace(types=(ANY,) if found.has_serializer else ())
 
     def _with_step(self, parent: Any, part: Any, depth: int, found: FieldReading) -> FieldReading:
+        """Add what one step of the path shows: the fields beside it, an alias, and a default."""
         above, step = self._steps[:depth], self._steps[depth]
         fields = _fields_of(parent)
         names = [".".join([*above, it]) for it in {*fields, *([step] if part else [])}]
@@ -117,6 +122,7 @@ class _Walk:
         return found
 
     def _with_field(self, schema: Any, found: FieldReading) -> FieldReading:
+        """Add the stored types and the conversions of the field at the end of the path."""
         kind = schema["type"]
         found = found._replace(conversions=(*found.conversions, *_conversions_in(schema)))
         if (serializer := _serializer_of(schema)) and serializer["type"] == "function-plain":
@@ -147,7 +153,7 @@ def type_of(value: object) -> str:
 
 
 def _conversions_in(schema: Any) -> Iterator[str]:
-    """Those of this very schema, without the schemas within it."""
+    """The validators and options of this very schema, without those of the schemas within it."""
     if schema["type"].startswith("function-"):
         yield f"{schema['type']} {_name_of(schema['function']['function'])}"
     if schema["type"] == "enum" and any(

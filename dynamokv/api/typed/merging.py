@@ -1,5 +1,9 @@
 """``union`` and ``merge`` for typed buckets, whose results must be valid values of their type.
 
+Concurrent writes of an ordinary key leave several values, its *siblings*. These two resolvers
+combine them. The base class does that for dicts, lists and sets, and this file adds models, data
+classes, enums and secrets.
+
 Lists of siblings are newest first. ``ValueMerger.changes`` lists what the older ones add to the
 newest, each *change* as a path into the value and the new part there. ``applied`` makes a copy with
 such changes. Only values of the same *kind* are combined, and one whose kind is None is taken

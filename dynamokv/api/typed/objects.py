@@ -1,11 +1,19 @@
 """The objects within a typed value, as a tree, each with the stored fields that its class lacks.
 
+A write must keep the stored fields that its class does not know, at any depth. This file finds
+them. ``unknown_fields.py`` then compares the tree that was read with that of the new value.
+
+A value has three forms: the application's own ``value``, the ``plain`` dicts and lists that its
+class makes of it, and the ``stored`` ones from which it was read. This file walks them together.
+
 An *object* is a model, a data class or a ``TypedDict``. Its *route* leads to it from the nearest
 object around it, by field names and keys. All items of a list or set have the same route.
 
 Rule: a class knows the names and aliases of its fields, also of those that it does not store, and
 whatever its serializer adds. Any other stored field is *unknown*, and so is the rest of a dict or
-list from which an ``AliasPath`` reads only some parts.
+list from which an ``AliasPath`` reads only some parts. For example, a field with
+``AliasPath("address", "city")`` reads one key of the stored dict ``address``, whose other keys are
+unknown.
 """
 
 from __future__ import annotations
@@ -99,7 +107,7 @@ class StoredObject:
         self, route: Route, value: Any, plain: Any, stored: Any, declared: DeclaredType
     ) -> None:
         """Add the objects in one of its parts, which has this plain form, and was read from
-        ``stored``. That is None for a part that was not."""
+        ``stored``. For a new part, ``stored`` is None."""
         if isinstance(value, RootModel):
             self.collect(route, value.root, plain, stored, declared.at(value, "root"))
         elif isinstance(value, Secret):
@@ -149,6 +157,7 @@ class StoredObject:
         stored: dict[Any, Any],
         declared: DeclaredType,
     ) -> None:
+        """Add one object, with its unknown fields and the objects within it."""
         made = StoredObject(value, plain, kind)
         group = self.within.setdefault(route, [])
         made.route, made.position = route, len(group)
@@ -192,7 +201,7 @@ def _unknown_in(
         first = _first_path(names.get(name, []), stored)
         is_in_place = len(first) > 1 and first[0] == name  # the field is read from within itself
         if is_in_place:
-            tails = [it for it in tails if it[1]]
+            tails = [(field, tail) for field, tail in tails if tail]
         rest, has_unknown = _unread(tails, part, is_in_place)
         if has_unknown:
             unknown[name] = SharedPart(rest, is_in_place) if tails else part
@@ -212,13 +221,17 @@ def _unread(paths: list[tuple[str, list[Any]]], stored: Any, is_in_place: bool) 
         steps = (step,) if is_dict else (step, step - len(stored))
         tails = [(field, path[1:]) for field, path in paths if path[0] in steps]
         parts[step] = _unread(tails, stored[step], is_in_place)
-    has_unknown = any(it for _, it in parts.values())
+    has_unknown = any(is_unknown for _, is_unknown in parts.values())
     if is_dict:
-        return {step: rest for step, (rest, it) in parts.items() if it or is_in_place}, has_unknown
+        kept = {
+            step: rest for step, (rest, is_unknown) in parts.items() if is_unknown or is_in_place
+        }
+        return kept, has_unknown
     return type(stored)(rest for rest, _ in parts.values()), has_unknown
 
 
 def _filled(rest: Any, plain: dict[Any, Any]) -> Any:
+    """``SharedPart.rest``, with each ``_OwnField`` replaced by that field's value in ``plain``."""
     if type(rest) is _OwnField:
         return plain.get(rest.name)
     if type(rest) is dict:

@@ -126,7 +126,8 @@ def _values_of(dicts: list[dict[Any, Any]], lengths: list[int]) -> list[list[Any
     so they are grouped by position, and then need not be sorted by class."""
     values = [*_flat(map(dict.values, dicts))]
     width = lengths[0]
-    if width < len(dicts) == lengths.count(width):
+    have_one_length = lengths.count(width) == len(dicts)
+    if have_one_length and width < len(dicts):
         return [values[at::width] for at in range(width)]
     return [values]
 

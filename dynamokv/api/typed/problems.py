@@ -1,8 +1,9 @@
 """Descriptions of errors that name fields and types, but no values, which may be secret.
 
 Rules:
-    - Of a message that the application's code has made, only the parts are shown that stand in that
-      code literally. The rest may come from the value.
+    - A validator of the application may quote the value in its message. So only those parts of the
+      message are shown that are string literals of the function which raised it. For ``f"bad token
+      {value}"``, that is ``bad token ...``.
     - No error with one of these descriptions is chained to the original, which quotes the value.
 """
 

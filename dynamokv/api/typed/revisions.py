@@ -1,8 +1,10 @@
 """Writes that revise what was read: they keep the stored fields that the bucket's class lacks.
 
-These are ``update``, ``compare_and_set``, a put with a context, and a put in a transaction that has
-read the key. Any other put replaces the whole value, and reads nothing. This module needs no
-pydantic, so that every bucket may import it.
+During a deploy, an old class may read a value to which a new class has added a field. If it wrote
+back only what it knows, that field would be lost. So these writes keep it: ``update``,
+``compare_and_set``, a put with a context, and a put in a transaction that has read the key. Any
+other put replaces the whole value, and reads nothing. This module needs no pydantic, so that every
+bucket may import it.
 
 Rule: a write with a version or context needs the stored form that was read. The bucket object
 remembers its last reads, so that the usual pair of read and write sends no further request.

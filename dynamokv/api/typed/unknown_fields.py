@@ -2,8 +2,8 @@
 
 In a rolling deploy, an old process reads and writes values to which a new one has added fields, at
 any depth. The application returns a new value, perhaps made of copies. So each of its objects is
-*paired* with the one that was read, and gets the unknown fields of that. The first rule that
-applies decides:
+*paired* with one that was read, and gets that object's unknown fields. For each new object, the
+first rule that applies decides:
 
 1. It is the very object that was read, wherever it is now.
 2. It is in the same field, or under the same key of a dict.
@@ -14,7 +14,8 @@ applies decides:
 
 Rules:
     - Objects of different classes are never paired.
-    - An item that may be a changed one as well as a new one is refused, if that makes a difference.
+    - If an item with unknown fields is gone, and a new item may or may not be its changed copy, the
+      write is refused. A guess could lose the fields, or give them to the wrong item.
     - A field that changes how the value is read is not unknown: a validator reads it. It is left
       out, or it would override the new value.
 """
@@ -58,7 +59,8 @@ class KeptFields:
         self.siblings: list[StoredObject] = []
 
     def note(self, value: object, stored: Any) -> None:
-        """Take those of a value that was just read from this plain form, before it is changed."""
+        """Note the unknown fields of a value that was just read from the plain form ``stored``.
+        Call it before the application changes the value."""
         with ignoring(InvalidValue):  # it cannot be written as it is, so it can only be replaced
             plain = self._kind.to_plain(value, prefer_json=self._prefer_json)
             if plain != stored:
@@ -74,6 +76,8 @@ class KeptFields:
         """The plain form of a new value, with the unknown fields. Raises ``InvalidValue`` if it
         cannot be told to which item some belong."""
         root = objects_in(self._kind, value, plain)
+        # By the name of an unknown field, and by the new object that gets it: its value in each
+        # sibling.
         found = defaultdict[Any, dict[StoredObject, list[Any]]](dict)
         for sibling in self.siblings:
             for new, old in _Pairing(self._kind, sibling, root).pairs(root, sibling):
@@ -94,6 +98,7 @@ class KeptFields:
                 fields.update(earlier)
             return False
 
+        # Try all fields at once. If one of them changes how the value is read, add them singly.
         if found and not added([*found]):
             for name in found:
                 added([name])
@@ -119,7 +124,7 @@ class _Pairing:
             yield from self.pairs(child, other)
 
     def _pair_children(self, new: StoredObject, old: StoredObject) -> Pairs:
-        """The rules from the second on."""
+        """Pair the children of two objects, by the rules 2 to 5 at the top of this file."""
         news = [it for it in new.children() if id(it.value) not in self._by_identity]
         placed = {(it.kind, it.route): it for it in old.children() if not it.is_item}
         found = {it: other for it in news if (other := placed.get((it.kind, it.route)))}
@@ -201,10 +206,11 @@ def _identifiers(parent: StoredObject) -> dict[Hashable, Any]:
     found = {}
     for kind, items in by_kind.items():
         for name in sorted(items[0].plain, key=lambda it: it != "id"):
-            values = [it.plain.get(name) for it in items]
-            if all(_may_identify(name, it) for it in values) and len(items) == len(
-                {*zip((it.route for it in items), values, strict=True)}
-            ):
+            values = [item.plain.get(name) for item in items]
+            if not all(_may_identify(name, value) for value in values):
+                continue
+            distinct = {(item.route, value) for item, value in zip(items, values, strict=True)}
+            if len(distinct) == len(items):
                 found[kind] = name
                 break
     return found

@@ -1,5 +1,8 @@
 """Typed buckets: conversion between the application's objects and plain values, by pydantic.
 
+A *plain* value has only the types of the default serializer, such as dicts, lists and numbers. A
+write calls ``to_plain`` and then ``check``, and a read calls ``from_plain``.
+
 Rules:
     - What is stored is a plain value, with no trace of the class. So untyped readers and exports
       understand it, and stored bytes never choose which class is created.
@@ -222,7 +225,8 @@ def _without_sets_of_objects(value: Any) -> Any:
 
 
 def _filled(dumped: Any, as_json: Any) -> Any:
-    """``_plain``, with the JSON form of each part that has no other, or was left empty."""
+    """``_plain(dumped)``, but a part is taken from ``as_json`` if it has no plain form, or is a set
+    that ``_without_sets_of_objects`` has emptied."""
     if isinstance(dumped, (set, frozenset)) and not dumped:
         return as_json or dumped
     with ignoring(TypeError, ValueError):
@@ -239,7 +243,8 @@ def _filled(dumped: Any, as_json: Any) -> Any:
 def _revealed(value: Any, dumped: Any, *, keeps_zones: bool = False) -> Any:
     """The dump of a value in JSON's types, with its secrets in the place of pydantic's asterisks.
     With ``keeps_zones``, a time with a ``ZoneInfo`` stays a time, because its text has only an
-    offset. What an application's serializer has made of either stays."""
+    offset. If a serializer of the application has converted a secret or a time, its result
+    stays."""
     within = partial(_revealed, keeps_zones=keeps_zones)
     if isinstance(value, SECRETS):
         return _json(value.get_secret_value()) if dumped in (str(value), _MASK) else dumped
