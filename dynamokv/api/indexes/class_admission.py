@@ -1,17 +1,28 @@
 """Decides what a bucket object may do with an index by fields, so that it cannot make it wrong.
 
-Each process does that at its first write or query, and again for each new version of the catalog.
+An index by fields works on stored values, while the application sees what its class (``type=``)
+makes of them. Say that a deploy adds a validator which lowercases ``email``. The index still has
+"Ann@x.org", so a query for "ann@x.org" would miss that item, and a unique index would give the
+address to a second user.
+
+So each process compares its class with the index's *record*, in which the ring keeps the classes
+that use the index. It does that at its first write or query, and again for each new version of the
+bucket's catalog. What a call needs depends on its kind:
 
     any use                         class and value keep the index's field (``class_rules.py``)
     any write                       it leaves its notes for other classes (``index_readers.py``)
     a query, or a new unique value  the class has read every item (``class_proofs.py``)
 
-A bucket object without a class reads values as they are stored, so the last line does not concern
-it. A write that keeps its keys, or stores them as the class reads them, needs no proof. So
-``rewrite`` can mend the items that keep a class from being proven.
+A *note* tells another class that it has to check a newly written item. A class is *proven* once it
+has read every item, and got the stored keys from each. Classes that read the indexed fields alike
+have the same *reading*, and share one proof. The record tracks that proof as a *reader*.
 
-A validator or serializer may change under its old name, which no fingerprint shows. So each process
-also tries a class with such code on a sample, and its queries check their matches.
+A bucket object without a class reads values as they are stored, so it needs no proof. Nor does a
+write that keeps its keys, or stores them as the class reads them. So ``rewrite`` can mend the items
+that keep a class from being proven.
+
+A validator or serializer may change under its old name, which the reading does not show. So each
+process also tries a class with such code on a sample, and its queries check their matches.
 """
 
 from __future__ import annotations
@@ -80,13 +91,17 @@ class ClassAdmission:
         remove a member of a union from the record."""
         record = yield from self._key.read(self._stored)
         if reading := self._reading:
+            # The kinds of key, such as "text", that the index has for each field. Where no class
+            # has recorded any, a sample of the items shows them.
             kinds = record.kinds
             if reading.completed_kinds(kinds) != kinds:
                 sampled = yield from self._sampled_kinds(session)
                 kinds = sampled | {path: it for path, it in kinds.items() if it}
             rules = ClassRules(self._entries, reading, record)
             self.problem = rules.problem_with(kinds)
-            may_record = not (self.problem or rules.renamed or (rules.lost and not is_creator))
+            # An older class, which has ``lost`` an indexed field, must not be recorded.
+            is_older = bool(rules.lost) and not is_creator
+            may_record = not (self.problem or rules.renamed or is_older)
             if may_record and reading.members != record.members and not reading.lacking:
                 record = yield from self._save_class(reading, record)
                 if reading.retyped(record.kinds):  # another class was first
@@ -174,7 +189,11 @@ class ClassAdmission:
         if not (entries.is_unique and self._stored.is_complete):
             return False
         new = entries.present_entries(item, after) - entries.present_entries(item, before)
-        return bool(new and new - ((before and entries.entries_as_read(item, before)) or set()))
+        if not new:
+            return False
+        # A value that the class has already read from the item is not new, as in a ``rewrite``.
+        had = entries.entries_as_read(item, before) if before else None
+        return bool(new - (had or set()))
 
     def check_write(self, item: bytes, before: bytes, after: bytes) -> list[str]:
         """Raise ``UsageError`` if this bucket object may not store a value. Otherwise return the
@@ -217,13 +236,16 @@ class ClassAdmission:
         self._other_readers = {name: it for name, it in readers if name != self._fingerprint}
 
     def _save_class(self, reading: ClassReading, record: IndexReaders) -> Call[IndexReaders]:
-        def step(it: IndexReaders) -> IndexReaders:
-            if reading.retyped(it.kinds):
-                return it
-            if not (it.kinds or reading.reads_as_stored):  # this saves a change of the fence
-                it = it.with_reader(self._fingerprint, IndexReader.of(reading, self._stored))
-            kinds = reading.completed_kinds(it.kinds)
-            return it._replace(kinds=kinds, members=reading.members)
+        """Store the class's fields and kinds of key in the record, and return the new record."""
+
+        def step(found: IndexReaders) -> IndexReaders:
+            if reading.retyped(found.kinds):
+                return found
+            # The first class also adds its reader now, which saves a later change of the fence.
+            if not (found.kinds or reading.reads_as_stored):
+                found = found.with_reader(self._fingerprint, IndexReader.of(reading, self._stored))
+            kinds = reading.completed_kinds(found.kinds)
+            return found._replace(kinds=kinds, members=reading.members)
 
         try:
             return (yield from self._key.change(self._stored, step))
@@ -233,8 +255,9 @@ class ClassAdmission:
             return record
 
     def _sampled_kinds(self, session: Access) -> Call[ByPath]:
-        """Those of an index whose types no class has declared, to refuse a retyped class. Empty if
-        this class reads some indexed item as it is stored."""
+        """The kinds of key in a sample of the items. For an index whose types no class has
+        declared, they reveal a class with other types. Empty if this class reads some indexed item
+        as it is stored."""
         entries = self._entries
         if not self._stored.is_complete:
             return {}
@@ -262,4 +285,5 @@ def _reading_of(entries: IndexEntries) -> ClassReading | None:
 
 
 def _first_step_only(_count: int) -> Call[None]:
+    """A ``Pace`` that ends a proof before its second step."""
     raise errors.UsageError("the proof takes longer")

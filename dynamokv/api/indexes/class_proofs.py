@@ -4,10 +4,15 @@ A class that reads other keys, as by a new default or validator, would miss item
 and take a unique value twice. A sample cannot rule that out, because a single item is enough. So
 the class reads all items once, and then those that other writers have noted (``index_readers.py``).
 
+Classes that read the indexed fields alike have the same *reading*, and share one proof. Its state
+in the ring is a *reader*, which has the cursor of the *pass* over all items. A *note* is a small
+key that names an item which the reader has yet to check.
+
 Rules:
-    - An item that the class cannot read does not stop it, because a query that meets the item
-      raises. But a later class with the same reading may be able to read it, as when another field
-      gains a default. So such an item gets a note, which stays until some class has read the item.
+    - An item that the class cannot read does not stop the proof, because a query that meets the
+      item raises. But a later class with the same reading may be able to read it, as when another
+      field gains a default. So such an item gets a note, which stays until some class has read the
+      item.
     - Notes are read without a transaction, which would compete with the writers and with all other
       readers. A note is read before its item, and deleted only if its version is still the same.
       So a write in between keeps its note.

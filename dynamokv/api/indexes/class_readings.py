@@ -1,13 +1,19 @@
 """The reading of a class: what its schema says about the fields of one index.
 
-Two classes with the same reading get the same keys from each item, however much their other fields
-differ. So a pass over all items is needed once for each reading, and not for each deploy. The
-reading's ``fingerprint`` is its name in the ring (``index_readers.py``).
+Before a class may rely on an index, it has to read every item, which is slow. But two classes with
+the same reading get the same keys from each item, however much their other fields differ. So that
+pass is needed once for each reading, and not for each deploy. The reading's ``fingerprint`` is its
+name in the ring (``index_readers.py``).
 
-The reading also tells two mistakes that no item shows, because they concern future writes: a class
-that stores the field as another type, and one that has renamed it. A class may lack the field for a
-good reason, as the older class of a rolling deploy. But then it has no field that the index's class
-lacks. Members of a union are compared by their fields, because their names may change.
+The reading also reveals two mistakes that no item shows, because they concern future writes: a
+class that stores the field as another type, and a class that has renamed it. Say that the index is
+on ``email``, and the ring has recorded a class with the fields ``name`` and ``email``:
+
+- A class with only ``name`` has *lost* the field. It may be the older class of a rolling deploy.
+- A class with ``name`` and ``mail`` has *renamed* it, because it also has a field that is new.
+
+A *member* is one class of a union. Members are compared by their fields, because their names may
+change. A *path* is an indexed field, such as ``"address.city"``.
 """
 
 from __future__ import annotations
@@ -55,13 +61,7 @@ class ClassReading:
     def __init__(self, schema: Any, index: Index[Any]) -> None:
         self._paths = [".".join(it) for it in index._paths]
         self._fields = {".".join(it): field_readings(schema, it) for it in index._paths}
-        self.types: ByPath = {
-            path: sorted(
-                {it for member in members for it in member.types}
-                | ({MISSING} if not any(it.has_default and it.types for it in members) else set())
-            )
-            for path, members in self._fields.items()
-        }
+        self.types: ByPath = {path: _types_read_by(it) for path, it in self._fields.items()}
         self.conversions = sorted(
             f"{path} {it}"
             for path, members in self._fields.items()
@@ -86,7 +86,8 @@ class ClassReading:
 
     @property
     def kinds(self) -> ByPath:
-        """The kinds of key that the class stores, such as "text". None if it lacks the field."""
+        """The kinds of key that the class stores, such as "text". Empty for a field that it
+        lacks."""
         return {path: kinds_of(types) for path, types in self.types.items()}
 
     def completed_kinds(self, recorded: ByPath) -> ByPath:
@@ -121,12 +122,12 @@ class ClassReading:
     def unsorted(self) -> list[str]:
         """The paths whose stored text has another order than their values. Such text serves as a
         partition key, except where a query would pass a ``timedelta``."""
-        return [
-            path
-            for position, path in enumerate(self._paths)
-            if {it for member in self._fields[path] for it in member.schemas}
-            & {*(_UNSORTED if position else _UNSORTED[:1])}
-        ]
+        found = []
+        for position, path in enumerate(self._paths):  # the first path is the partition key
+            refused = _UNSORTED if position else ("timedelta",)
+            if any(schema in refused for member in self._fields[path] for schema in member.schemas):
+                found.append(path)
+        return found
 
     def retyped(self, kinds: ByPath) -> str | None:
         """A path at which the class stores none of these kinds, if there is one."""
@@ -169,8 +170,9 @@ def kinds_of(types: Iterable[str]) -> list[str]:
 
 
 def may_lack(recorded: Members, steps: list[str], plain: object) -> bool:
-    """Whether a stored value has the field at this path, or the recorded class reads none from it.
-    Not so if that class requires the field, or has a default for it."""
+    """Whether a value may be stored as it is: it has the field at this path, or the recorded class
+    would read no key from it either. False if that class requires the missing field, or has a
+    default for it."""
     names = set[str]()
     for depth, step in enumerate(steps):
         if type(plain) is not dict:
@@ -186,15 +188,29 @@ def may_lack(recorded: Members, steps: list[str], plain: object) -> bool:
     return True
 
 
+def _types_read_by(members: list[FieldReading]) -> list[str]:
+    """The stored types that some member reads as they are. An item that lacks the field is read as
+    it is too, unless a member fills in a default."""
+    types = {name for member in members for name in member.types}
+    has_default = any(member.has_default and member.types for member in members)
+    return sorted(types if has_default else types | {MISSING})
+
+
 def _names_in(recorded: Members, path: str) -> list[set[str]]:
     return [{*names} for names, _ in recorded.get(path, ())]
 
 
 def _has_lost(path: str, own: list[set[str]], theirs: list[set[str]]) -> bool:
-    """Either fewer members declare the path. Or more lack it, while one that declared it has no
-    successor: a member with at least its fields, or with only some of them."""
-    now, before = ([it for it in members if path in it] for members in (own, theirs))
+    """Whether a member of the recorded class (``theirs``) declares the path, and its successor in
+    this class (``own``) does not. Each member is given as the set of its fields.
+
+    That is so if fewer members declare the path. It is also so if more members lack it, while one
+    that declared it has no successor: a member with at least its fields, or with only some of them.
+    """
+    now = [member for member in own if path in member]
+    before = [member for member in theirs if path in member]
     if len(now) < len(before):
         return True
+    more_lack_it = len(own) - len(now) > len(theirs) - len(before)
     has_successors = all(any(old <= new or new <= old for new in now) for old in before)
-    return len(own) - len(now) > len(theirs) - len(before) and not has_successors
+    return more_lack_it and not has_successors

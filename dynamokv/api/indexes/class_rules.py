@@ -4,6 +4,11 @@ An index by fields works on stored names and values. After a rename, new items w
 After a change from text to ``UUID``, a unique value would be free again. No stored item shows that
 in advance, so class and value are compared with what the ring knows of the index's class.
 
+That knowledge is the index's *record*. It has the fields of the latest class, and for each indexed
+field its *kinds* of key, such as "text" or "number". A *reading* says the same of the writer's own
+class. An indexed field is *lost* if the record has it and the class does not. It is *renamed* if
+the class also has a field that the record lacks.
+
 Rules:
     - A class that only lacks the field is the older one of a deploy. It may write a value unless
       the index's class would read a default from it, which no query would find.
@@ -36,10 +41,11 @@ _NEW_FIELD: Final = (
 
 
 class ClassRules:
-    """Those for a bucket object with this reading, which is None if it has no class.
+    """The checks for one bucket object. ``reading`` is None if it has no class.
 
     Attributes:
-        lost, renamed: as in ``ClassReading``, compared with the record.
+        lost: the paths of the lost fields.
+        renamed: by the path of a renamed field, whether a serializer may still store the old one.
         looks_at_values: False if the class alone shows that ``check_value`` passes.
     """
 
@@ -72,7 +78,8 @@ class ClassRules:
                 f"{' or '.join(kinds[path])}: {_NEW_FIELD}"
             )
         renamed = [path for path, has_serializer in self.renamed.items() if not has_serializer]
-        if renamed or reading.unsorted or {*reading.lacking} - {*self.lost}:
+        never_had = {*reading.lacking} - {*self.lost}  # the recorded class lacks them too
+        if renamed or reading.unsorted or never_had:
             return misfit_of(entries, reading) or self._no_longer_stored(renamed[0])
         return ""
 
@@ -116,8 +123,10 @@ class ClassRules:
             plain = plain_in(self._entries, calls.encode(items, calls.decode(items, after)))
         if _values_at(steps, plain) is not None:
             return
+        # An older class may go on writing an item that lacked the field before.
         has_lacked = before and _values_at(steps, plain_in(self._entries, before)) is None
         is_checked = path in self.renamed or (path in self.lost and not has_lacked)
+        # The application sees a value there, which the class's serializer does not store.
         is_hidden = _attribute_at(steps, calls.decode(items, after)) is not None
         if is_hidden or (is_checked and not may_lack(self._members, steps, plain)):
             raise errors.UsageError(self._no_longer_stored(path))

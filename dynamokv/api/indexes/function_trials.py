@@ -81,8 +81,8 @@ class FunctionTrial:
             raise errors.UsageError(self.problem)
 
     def _compare(self, items: dict[bytes, bytes], listed: dict[bytes, bytes]) -> Call[list[bytes]]:
-        """``listed`` has an entry that points at the item, for some of them. Returns the items
-        that prove nothing."""
+        """Compare the entries that the function gives these items with the stored ones. For some
+        items, ``listed`` has an entry that points at them. Returns the items that prove nothing."""
         entries = self._entries
         results = {item: self._entries_of(item, content) for item, content in items.items()}
         wanted = {item: own for item, own in results.items() if own is not None}
@@ -91,6 +91,7 @@ class FunctionTrial:
         found = yield from contents_by_name(self._session, entries.scope, names)
         for item, own in wanted.items():
             has_all = all(entries.points_at(found.get(it, b""), item) for it in own)
+            # One of its entries is missing, or the function gives none although the index has one.
             is_suspect = not has_all if own else item in listed
             differs = partial(self._differs, item, listed.get(item))
             if is_suspect and (

@@ -1,7 +1,8 @@
 """The backfill of a stored index: it adds the entries of the items that existed before the index.
 
-Once the bucket's fence is raised, every writer keeps the index itself. So the build has to see each
-write from before the fence. It goes through the bucket in steps::
+The application goes on writing during a build. So the bucket's *fence* is raised first: from then
+on, owners refuse any writer that does not update the index itself. The build then only has to see
+each write from before the fence. It goes through the bucket in steps::
 
     SettledItems      list items from all owners, and settle those on which they disagree
     _save_progress    save a checkpoint, from which another caller can go on
@@ -18,8 +19,8 @@ Rules:
     - In a unique index, the checkpoint never passes a duplicate, which would lack its entry once
       the other item is deleted. The pass goes on all the same, since only an entry keeps a new item
       from taking a value.
-    - An index is ready only if it has every item. So the checkpoint passes no odd item either, and
-      the next call looks at it again.
+    - An index is ready only if it has every item. So the checkpoint also stops at an *odd* item,
+      whose value cannot be indexed, and the next call looks at it again.
 """
 
 from __future__ import annotations
@@ -56,7 +57,8 @@ from dynamokv.wire.messages.atomic import Action
 T = TypeVar("T")
 
 ADDING_BYTES_MAX: Final = 256 * limits.KiB
-"""Of the entries that a checkpoint names. A stale entry beyond them only wastes its room."""
+"""The most bytes of entry names in a checkpoint. If the builder dies, a stale entry that is not
+named there stays, which only wastes its room."""
 
 DUPLICATES_MAX: Final = 100
 DUPLICATES_SHOWN: Final = 5
@@ -74,7 +76,7 @@ class IndexBuild(IndexCheck):
     examines entries with ``_fault_of_entry``, or items with ``_fault_of_item``.
 
     Attributes:
-        last_entries: those of its latest step, which a concurrent drop may have missed.
+        last_entries: the entries of its latest step, which a concurrent drop may have missed.
     """
 
     _margin_ms = MARGIN_MS // 2  # the time to live of an added entry rests on this process's clock
@@ -258,7 +260,8 @@ class IndexBuild(IndexCheck):
             yield from self._examine_all(suspects, self._fault_of_entry)
 
     def _changed(self, heads: dict[bytes, bytes]) -> Call[list[bytes]]:
-        """The items whose rows no longer have these heads."""
+        """The items that were written since the listing. ``heads`` has their records as they were
+        listed, without values."""
         start = min(heads)
         last = max(heads)
         items = self._items

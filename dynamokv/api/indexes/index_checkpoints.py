@@ -72,7 +72,8 @@ class SharedCheckpoint:
         self.tag: list[object] = []
 
     def read(self) -> Call[BuildCheckpoint]:
-        """The checkpoint; that of the start if there is none that counts."""
+        """The checkpoint. If none is stored that counts, it is that of a build at its start."""
+        # The stored value is a list: the format, the tag, and then the checkpoint's fields.
         found = yield from calls.read(self._scope, self._key, default=None, timeout=None)
         if found.version != self._version:
             self._version = found.version

@@ -1,5 +1,6 @@
 """The entries of a secondary index: which ones an item has, and how a write changes them.
 
+An index is stored as ordinary data, so that it is replicated, moved and backed up like any other.
 An *entry* is an atomic item in a reserved bucket (``docs/formats/indexes.md``):
 
     partition key   the bucket, the index, and the value by which a query finds the item
@@ -83,9 +84,11 @@ class IndexEntries:
         """The settings of the entries with this partition key."""
         # The matches of a query share their partition key, so the last settings are kept.
         encoded = sort_key(partition_key)
-        if (last := self._last_under)[0] != encoded:
-            last = self._last_under = encoded, self.scope.ordered(self.stem + encoded)
-        return last[1]
+        last_encoded, scope = self._last_under
+        if last_encoded != encoded:
+            scope = self.scope.ordered(self.stem + encoded)
+            self._last_under = encoded, scope
+        return scope
 
     def entries_of(self, item: bytes, content: bytes) -> set[bytes]:
         """The entries of an item with this content. Raises ``UsageError`` if it is odd."""
@@ -260,7 +263,9 @@ def index_in(catalog: BucketCatalog, scope: Scope, name: str) -> FoundIndex:
             "call create_index(), which is also the only way to bring back one that was dropped"
         )
     check_declaration(declared, stored, scope)
-    return FoundIndex(IndexEntries(stored.definition or declared, scope), stored)  # type: ignore[arg-type]
+    index = stored.definition or declared
+    assert index is not None  # ``check_declaration`` has raised for a missing function
+    return FoundIndex(IndexEntries(index, scope), stored)
 
 
 def check_declaration(declared: Index | None, stored: StoredIndex, scope: Scope) -> None:

@@ -8,6 +8,11 @@ the ring keeps a *reader* for each reading of a class (``class_readings.py``)::
     items from before the reader was added     its pass reads them, and saves its cursor
     items that other writers store later       each leaves a *note* for the reader, in its commit
 
+Classes that read the indexed fields alike have the same *reading*, which a fingerprint names. All
+readers of an index are stored in one key, its *record*. Other processes learn of a change there
+through the bucket's *fence*: owners refuse writers that know only an earlier version of the
+bucket's catalog.
+
 A writer leaves no note if the stored types show that the reader takes the item as it is. That is
 the usual case, so notes are off until a writer needs one. While they are off, a reader whose pass
 is done makes no request. ``docs/formats/indexes.md`` has the format.
@@ -53,7 +58,8 @@ from dynamokv.util.classes import NamedTuple
 FORMAT: Final = 1
 
 READERS_MAX: Final = 16
-"""Of one index. A further one replaces the oldest, which has to make its pass again if it lives."""
+"""The most readers of one index. A further one replaces the oldest, whose class has to read all
+items again if it is still in use."""
 
 NOTES_ON_MS: Final = 600_000
 """After this time, a reader turns its notes off. A writer that is still there turns them on again,
@@ -69,7 +75,7 @@ class IndexReader(NamedTuple):
     Attributes:
         types: the stored types that it reads as they are. None if it may convert any value.
             Empty in an index by a function, whose writers leave no notes.
-        created: that of the index for which its pass counts.
+        created: the identity of the index for which its pass counts, ``StoredIndex.created``.
         passed: how many items its pass has read.
         cursor: the key of the last of these. It is empty at the start, and None at the end.
         noted_ms: the wall time at which its notes were turned on; 0 while they are off.
@@ -113,12 +119,13 @@ class IndexReaders(NamedTuple):
 
     def with_reader(self, fingerprint: str, reader: IndexReader | None) -> IndexReaders:
         """With this reader in the place of any other of its fingerprint. None removes that."""
-        readers = [it for it in (self.readers | {fingerprint: reader}).items() if it[1]]
-        return self._replace(readers=dict(readers[-READERS_MAX:]))  # type: ignore[arg-type]
+        changed = self.readers | {fingerprint: reader}
+        readers = [(name, found) for name, found in changed.items() if found is not None]
+        return self._replace(readers=dict(readers[-READERS_MAX:]))
 
     @property
     def duties(self) -> object:
-        """The part of which all processes have to learn."""
+        """The part of the record that writers have to obey. A change of it raises the fence."""
         readers = [(name, it) for name, it in self.readers.items() if it.types != {}]
         return self.kinds, {name: (it.created, it.noted_ms) for name, it in readers}
 
@@ -184,11 +191,12 @@ class ReadersKey:
         return self._scope.ordered(self._key + fingerprint)
 
     def delete_notes(self, session: Access, fingerprint: str) -> Call[int]:
-        """Remove those of a reader that is gone."""
+        """Remove the notes of a reader that is gone."""
         return AtomicRangePages(self.notes_for(fingerprint)).clear(session)
 
     def delete(self, session: Access) -> Call[None]:
-        """Remove all with the index. A full ring may have no room for a needless tombstone."""
+        """Remove the record and all notes, when the index is dropped. A missing record is not
+        deleted, because a full ring may have no room for a needless tombstone."""
         if found := (yield from calls.get(self._scope, self._key, default=None, timeout=None)):
             for fingerprint in _record_in(found).readers:
                 yield from self.delete_notes(session, fingerprint)
@@ -214,7 +222,7 @@ class ReadersKey:
 
 
 def sort_key_of_note(key: bytes) -> str:
-    """That of the note of the item with this stored key, which may be too long for a sort key."""
+    """The sort key of an item's note: a hash, because the item's own key may be too long."""
     return xxh3_128_hexdigest(key)
 
 

@@ -18,15 +18,18 @@ from dynamokv.records.keys import split_name
 
 SAMPLE_ITEMS: Final = 32
 CREATION_SAMPLE_ITEMS: Final = 256
-"""The entries and the items that are sampled: at a first use, and by ``create_index``. A request
-waits for the former."""
+"""How many entries and items are sampled: 32 at a first use, because a request waits for that, and
+256 by ``create_index``."""
 
 
 def sample(
     session: Access, entries: IndexEntries, size: int
 ) -> Call[tuple[dict[bytes, bytes], dict[bytes, bytes]]]:
-    """Items that entries point at, each with its entry; and the contents of these and of further
-    items. A small index would be missed by a sample of the items alone."""
+    """Sample both entries and items, because a sample of the items alone would miss a small index.
+
+    Returns two dicts, by the storage name of an item: a sampled entry that points at it, and its
+    content. The second has the items of the first, and further ones.
+    """
     names = yield from _some_names(session, Pages(entries.scope, entries.stem, of_items=True), size)
     pointers = yield from contents_by_name(session, entries.scope, names)
     listed = {entries.item_in(content): entry for entry, content in pointers.items()}

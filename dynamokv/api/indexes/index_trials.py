@@ -1,5 +1,9 @@
 """Makes and remembers the trials that a write or a query needs before it may use an index.
 
+After a deploy, a process's class or function may give items other keys than the index has. Its
+queries would then miss items, and its writes could take a unique value twice. A *trial* checks
+that at the first use:
+
     an index by fields          the bucket object's class is admitted (``class_admission.py``)
     an index by a function      the function is tried on the entries (``function_trials.py``)
     a declaration alone         the ring is searched for its entries (``index_traces.py``)
@@ -11,7 +15,7 @@ Rules:
     - The handle remembers each result, so that the usual write or query makes no further request.
     - The calls of one handle take turns at a trial. Otherwise each write of a first batch would
       read the whole bucket, and each call would read the same notes.
-    - A result with a problem is doubted by the next call, because the problem may be mended.
+    - If a trial has found a problem, the next call repeats it, because the problem may be mended.
 """
 
 from __future__ import annotations
@@ -45,8 +49,9 @@ TRIAL_SECONDS: Final = 10.0
 
 PROOF_SHARE: Final = 0.5
 FUNCTION_SHARE: Final = 0.1
-"""The part of its timeout that a request gives to a pass over the items. For an index by fields, it
-fails without the whole pass. For one by a function, it goes on."""
+"""The part of its timeout that a request gives to a pass over all items. For an index by fields,
+the request fails unless the pass ends in half of its timeout. For an index by a function, it
+advances the pass for a tenth, and then goes on."""
 
 RESULTS_MAX: Final = 1024
 """If a handle has made more trials, it forgets all."""
@@ -66,7 +71,7 @@ class _Search(NamedTuple):
 
 
 class IndexTrials:
-    """Those of one bucket object, during one call or one transaction.
+    """The trials of one bucket object, during one call or one transaction.
 
     Attributes:
         wanted: after ``Untried``, what to ``run`` once ``prepare`` is done.
@@ -80,7 +85,7 @@ class IndexTrials:
         typed = scope.serializer
         self._class = typed.value_type if type(typed) is TypedSerializer else None
         self._made: dict[Hashable, Any] = {}  # the results of this very call
-        self._proven: set[ClassAdmission] = set()  # likewise
+        self._proven: set[ClassAdmission] = set()  # the classes that this very call has proven
 
     def has_entries(self, name: str) -> bool:
         """Whether the ring has entries for a declaration that it does not store."""
@@ -119,7 +124,7 @@ class IndexTrials:
         admission of its class, if it has one and the index is by fields."""
         if self._class is None and entries.index.key is None:
             return None
-        result = yield from self._try_index(entries, stored, version, doubts_problems=True)
+        result = yield from self._try_index(entries, stored, version, repeats_failed=True)
         if result.problem:
             raise errors.UsageError(result.problem)
         if type(result) is not ClassAdmission:
@@ -134,7 +139,7 @@ class IndexTrials:
         kept: list[tuple[IndexEntries, StoredIndex]],
         version: int,
         *,
-        doubts_problems: bool,
+        repeats_failed: bool,
     ) -> Call[bool]:
         """Make the trials that any write needs, for these names of declarations without an index,
         and for these indexes. Returns whether there was one."""
@@ -145,9 +150,9 @@ class IndexTrials:
 
         def each() -> Call[None]:
             for name in declared:
-                yield from self._try(name, partial(find_entries, name), doubts_problems)
+                yield from self._try(name, partial(find_entries, name), repeats_failed)
             for entries, stored in kept:
-                yield from self._try_index(entries, stored, version, doubts_problems)
+                yield from self._try_index(entries, stored, version, repeats_failed)
 
         count = len(self._made)
         yield from _for_a_write(each())
@@ -177,7 +182,7 @@ class IndexTrials:
         return result if until == inf or self._scope.clock.monotonic() < until else None
 
     def _try_index(
-        self, kept: IndexEntries, stored: StoredIndex, version: int, doubts_problems: bool
+        self, kept: IndexEntries, stored: StoredIndex, version: int, repeats_failed: bool
     ) -> Call[Any]:
         def start(session: Access) -> Call[Any]:
             entries = IndexEntries(kept.index, self._scope)  # with this bucket object's class
@@ -185,12 +190,12 @@ class IndexTrials:
                 return ClassAdmission(entries, stored).load(session)
             return self._try_function(FunctionTrial(session, entries, stored))
 
-        return self._try(self._subject(kept, stored, version), start, doubts_problems)
+        return self._try(self._subject(kept, stored, version), start, repeats_failed)
 
-    def _try(self, subject: Hashable, start: Start, doubts_problems: bool) -> Call[Any]:
+    def _try(self, subject: Hashable, start: Start, repeats_failed: bool) -> Call[Any]:
         """The result of a trial, which is made unless it is known."""
         known = self._known(subject)
-        if known and (subject in self._made or not (doubts_problems and known.problem)):
+        if known and (subject in self._made or not (repeats_failed and known.problem)):
             return known
         with TransactionTurn(self._scope) as turn:
             yield from self._wait_for(turn)

@@ -1,7 +1,8 @@
 """Index maintenance: which indexes and feeds a write has to update, or *keep*, with its item.
 
-These are the ones in the bucket's catalog. A handle caches that catalog, and its writes name the
-cached version. It does not ask in advance, so buckets without an index cost nothing::
+The bucket's *catalog* lists them. Reading it before each write would double the cost of all writes,
+also in buckets without an index. So a handle caches the catalog, and its writes name the cached
+version. The bucket's *fence* in the topology makes owners refuse an outdated version::
 
     write -> the bucket's fence refuses the version -> ``learn`` loads the catalog -> write again
 
@@ -56,10 +57,11 @@ REFRESH_SECONDS: Final = 1.0
 """How often a writer reads a catalog that has an unfinished index."""
 
 REFUSALS_MAX: Final = 8
-"""Of one call under the same catalog. Two are usual, and more only while a fence changes."""
+"""How often the fence may refuse one call under the same catalog. Two refusals are usual, and more
+occur only while a fence changes."""
 
 PAUSE_SECONDS: Final = 0.02
-"""After the third such refusal. It doubles."""
+"""The pause after the third such refusal. It doubles with each further one."""
 
 BUCKETS_MAX: Final = 1024
 """If a handle knows the catalogs of more, it forgets all."""
@@ -154,7 +156,7 @@ class IndexUpkeep:
 
     @cached_property
     def trials(self) -> IndexTrials:
-        """Those of the bucket object's class and functions."""
+        """The trials of the bucket object's class and functions."""
         return IndexTrials(self._scope, self._prefix)
 
     @property
@@ -206,15 +208,15 @@ class IndexUpkeep:
                 if own is not None or entries is None:
                     check_declaration(own and own.index, stored, scope)
                 assert entries is not None
-                kept += [(entries, stored, stored.state == "ready" and not stored.was_declared)]
+                kept += [(entries, stored, stored.is_complete)]
         return kept
 
-    def _make_trials(self, *, doubts_problems: bool) -> Call[bool]:
+    def _make_trials(self, *, repeats_failed: bool) -> Call[bool]:
         """Make the trials that any write needs. Returns whether there was one."""
         names = [it.name for it in self._unstored() if not it.unique]
         kept = [(entries, stored) for entries, stored, _ in self._kept()]
         version = self.known.catalog.version
-        return self.trials.prepare(names, kept, version, doubts_problems=doubts_problems)
+        return self.trials.prepare(names, kept, version, repeats_failed=repeats_failed)
 
     def learn(self, refused_version: int, until: float) -> Call[None]:
         """Load the catalog, after the fence has refused a write that named this version of it.
@@ -238,7 +240,7 @@ class IndexUpkeep:
         # If even the present version was refused, the bucket has no fence, so name no version.
         self._remember(catalog, 0 if catalog.version == refused_version else catalog.version)
         with suppress(*REFUSALS):  # the write raises these itself
-            yield from self._make_trials(doubts_problems=False)
+            yield from self._make_trials(repeats_failed=False)
         if self._refusals > 2:
             yield PAUSE_SECONDS * 2 ** (self._refusals - 3)
 
@@ -250,7 +252,7 @@ class IndexUpkeep:
             return False
         if self.note((yield from self._load(until))):
             return True
-        has_tried = yield from self._make_trials(doubts_problems=True)
+        has_tried = yield from self._make_trials(repeats_failed=True)
         if wanted:
             yield from self.trials.run(wanted)
         return has_tried or wanted is not None

@@ -1,5 +1,6 @@
 """Refuses a query whose arguments have other types than the entries of its index.
 
+Such a query would return a wrong result without any error.
 ``start=20`` would select all of the totals ``"5"`` and ``"30"``, and the partition key ``7`` would
 not find ``"7"``.
 

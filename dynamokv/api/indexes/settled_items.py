@@ -1,7 +1,9 @@
 """A listing of a bucket's items that no write from before its fence can change any more.
 
-The backfill of an index, and the copy into a feed, have to see each such write. That includes a
-Paxos proposal which has reached only one owner, and may be chosen later.
+Once a bucket's *fence* is raised, owners refuse any writer that does not update the new index or
+feed itself. The backfill of an index, and the copy into a feed, have to see each write from before
+that. A quorum listing is not enough: a Paxos proposal may have reached only one owner, and be
+chosen later. So this listing asks all owners, and has each key decided on which they differ.
 
 Rules:
     - An owner answers the listing only under a topology with the fence, and so accepts no earlier
@@ -80,7 +82,7 @@ class SettledItems:
             start, page = yield from self._pages.next_page()
         except (errors.Unavailable, errors.ReadFailed) as error:
             raise type(error)(error.needed, error.got, error.failed, _ALL_OWNERS) from error
-        if type(page) is not m.Page:  # a member of 0.9.0 may pass on a quorum's page instead
+        if type(page) is not m.Page:  # the previous release may send a quorum's page instead
             self._list_from(start)
             raise errors.ReadFailed(1, 0, (), "a member has not named its release yet")
         return page

@@ -1,5 +1,10 @@
 """Shared commits: the waiting writes of one bucket with indexes make one transaction.
 
+In a bucket with indexes, each write is a transaction, which takes several round trips. One
+transaction for each write of a batch would multiply that cost. So waiting writes commit together,
+as in a database's group commit. A transaction first *holds* (locks) each of its keys, and then
+commits.
+
 The first write of each key's queue joins the queue of its bucket. The first one there is the
 *leader*. It takes the writes that wait in the bucket's queue, and those behind each in its key's
 queue. It applies them in turn to one workspace, and makes one attempt to commit that. Meanwhile the
@@ -51,7 +56,8 @@ ATTEMPTS: Final = 3
 """The shared commits that a write may try, before it commits alone."""
 
 BYTES_MAX: Final = 256 * limits.KiB
-"""A commit with so much takes no further value. Larger values gain little, and delay the others."""
+"""A commit whose values have reached this size takes no further write. Large values gain little by
+sharing, and delay the others."""
 
 PREPARE_SECONDS: Final = 1.5
 """The most time for reading and holding the keys, or half of the timeout. If the owners of one key
@@ -79,8 +85,8 @@ class SharedWrite:
         until: its deadline.
         answer: once it has one. It is an error only if the outcome is unknown.
         attempts: the shared commits that have taken it.
-        goes_alone: the last of these has found that it may fail.
-        blocked_by: a key that it needs, and that the last of these has found held.
+        goes_alone: the last shared commit has found that this write may fail.
+        blocked_by: a key that it needs, and that the last shared commit has found held.
         has_left: its caller waits no longer.
     """
 
@@ -128,7 +134,7 @@ class SharedWrite:
                 if self.attempts > attempts:
                     continue
                 yield JOIN_SECONDS
-                if not (others := self._company(turn)):
+                if not (others := self._writes_to_share_with(turn)):
                     return (yield from _leaving_at_pause(turn, alone(self.until)))
                 yield from SharedCommit(self, others).lead()
                 # The callers that were served often write again at once. The first of them would
@@ -184,7 +190,7 @@ class SharedWrite:
             raise self.answer
         return self.answer
 
-    def _company(self, turn: TransactionTurn) -> list[SharedWrite]:
+    def _writes_to_share_with(self, turn: TransactionTurn) -> list[SharedWrite]:
         """The first writes of other keys that may share this one's commit, and the next write of
         its own key."""
         offers = turn.offers() + self.key_turn.offers_behind()[:1]
