@@ -44,6 +44,7 @@ from dynamokv.cli.text import show
 from dynamokv.cli.watch import CHECK_SECONDS, reader_is_gone, say
 from dynamokv.config import parsing
 from dynamokv.import_export.entries import expiry_field
+from dynamokv.storage.files import sync_data
 
 IDLE_SECONDS: Final = 2.0
 """Time between two checks for a closed pipe. Each also costs a poll of all queues."""
@@ -173,7 +174,7 @@ def _follow(client: connection.Store, arguments: argparse.Namespace) -> int:
 def _sync_stdout() -> None:
     with suppress(UnsupportedOperation):  # a stream in memory has no descriptor
         if stat.S_ISREG(os.fstat(descriptor := sys.stdout.fileno()).st_mode):
-            os.fsync(descriptor)
+            sync_data(descriptor)
 
 
 def _batches(

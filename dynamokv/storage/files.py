@@ -219,6 +219,20 @@ class RealReadFile:
         self.close()
 
 
+def sync_data(descriptor: int) -> None:
+    """Sync a file's data and length. Timestamps are not synced, because nothing reads them."""
+    if sys.platform == "darwin":
+        # On macOS, fsync stops at the drive's cache.
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in NOT_SUPPORTED:
+                raise
+            os.fsync(descriptor)
+    else:
+        os.fdatasync(descriptor)
+
+
 class RealAppendFile:
     """``ports.AppendFile`` over a descriptor. Unbuffered, because an engine writes whole
     records."""
@@ -270,17 +284,7 @@ class RealAppendFile:
         os.ftruncate(self._descriptor, size_bytes)
 
     def sync(self) -> None:
-        """Sync data and length. Timestamps are not synced, because no engine reads them."""
-        if sys.platform == "darwin":
-            # On macOS, fsync stops at the drive's cache.
-            try:
-                fcntl.fcntl(self._descriptor, fcntl.F_FULLFSYNC)
-            except OSError as error:
-                if error.errno not in NOT_SUPPORTED:
-                    raise
-                os.fsync(self._descriptor)
-        else:
-            os.fdatasync(self._descriptor)
+        sync_data(self._descriptor)
 
     def size(self) -> int:
         """Length in bytes."""

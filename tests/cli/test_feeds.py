@@ -3,7 +3,6 @@
 import errno
 import io
 import json
-import os
 import pickle
 import shlex
 import signal
@@ -113,14 +112,12 @@ def test_a_batch_that_is_not_flushed_comes_again(orders, run, tmp_path):
 
 
 def test_a_batch_whose_file_is_not_synced_comes_again(orders, run, tmp_path, monkeypatch):
-    def fsync(descriptor, real=os.fsync):
-        if descriptor == file.fileno():
-            raise OSError(errno.EIO, "the disk has failed")
-        real(descriptor)
+    def fail(_descriptor):
+        raise OSError(errno.EIO, "the disk has failed")
 
     orders["a"] = 1
     with (tmp_path / "changes").open("w") as file, redirect_stdout(file):
-        monkeypatch.setattr(os, "fsync", fsync)
+        monkeypatch.setattr(feeds, "sync_data", fail)
         assert "the disk has failed" in run(DRAIN, status=1).err
         monkeypatch.undo()
     assert [it["new"] for it in lines_in(run(DRAIN))] == [1]

@@ -116,8 +116,7 @@ def ask(
                 done: m.AtomicDone | None = yield from indexed.run(message, was_refused)
                 if done is not None:
                     return done
-                until = indexed.until
-                was_refused = False
+                until, was_refused = indexed.until, False
                 message = message._replace(budget_ms=max(1, round((until - now()) * 1000)))
             reply: Any = failed or (yield message)
             failed = None

@@ -231,7 +231,7 @@ class Space:
         self.bound = room.bound
         self.full: Bound | None = None
         self.cache_bound = CacheBound(self.limit_bytes)
-        self.free_bytes = inf
+        self.free_bytes, self.purge_share = inf, 0.0
         self._capacity = Capacity()
         self._crowding = Crowding()
         self._volume: _Volume | None = None  # None if it is unknown, or a setting allows less
@@ -248,7 +248,6 @@ class Space:
         # The data that is no cache entry, and the tree of tables in which that was estimated.
         self._unevictable_bytes = 0.0
         self._unevictable_tree: object = None
-        self.purge_share = 0.0
         self.on_garbage: Callable[[], object] = lambda: None
         self._on_full: Callable[[Bound | None], None] = lambda _: None
         self._lock = threading.Lock()
