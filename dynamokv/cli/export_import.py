@@ -179,12 +179,7 @@ def import_arguments(parser: argparse.ArgumentParser) -> None:
         help="bucket to import into; an entry that names another is refused (default: the bucket "
         "that each entry names, or none)",
     )
-    parser.add_argument(
-        "--atomic",
-        action="store_true",
-        help="make ordinary keys and table rows atomic, as conditional writes, transactions and "
-        "indexes require; integers from Redis then work with incr",
-    )
+    _add_kind(parser)
     parser.add_argument(
         "--match",
         type=fsencode,
@@ -220,6 +215,21 @@ def import_arguments(parser: argparse.ArgumentParser) -> None:
         "RING may be left out if you name SOURCE, which is - for standard input",
     )
     _add_table(parser)
+
+
+def _add_kind(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--atomic",
+        action="store_true",
+        help="make ordinary keys and table rows atomic, as conditional writes, transactions and "
+        "indexes require; integers from Redis then work with incr",
+    )
+    parser.add_argument(
+        "--ordinary",
+        action="store_true",
+        help="write ordinary keys even if their bucket has an index, a feed, or only other kinds "
+        "of key",
+    )
 
 
 def _add_table(parser: argparse.ArgumentParser) -> None:
@@ -290,7 +300,7 @@ def import_(arguments: argparse.Namespace) -> int:
             progress=report,
             on_first=_show_first,
             **table,
-            **_options(arguments, "atomic"),
+            **_options(arguments, "atomic", "ordinary"),
         )
     show(arguments, outcome(done), done._asdict())
     return 0
@@ -319,16 +329,26 @@ def _dry_run(arguments: argparse.Namespace, table: dict[str, Any]) -> int:
     # A dry run needs no ring. If only one argument is given, argparse has put it into ``ring``,
     # although it may be the file.
     is_ring = "://" in arguments.ring or connection.addresses_in([arguments.ring])
-    if arguments.file == STANDARD and not is_ring:
+    has_ring = is_ring or arguments.file != STANDARD
+    if not has_ring:
         arguments.file = arguments.ring
-    keys = preview_by_key(
-        _source(arguments.file),
-        format=_format_of(arguments, "json"),
-        bucket=arguments.bucket,
-        atomic=arguments.atomic,
-        accept_missing=arguments.accept_missing,
-        **table,
-    )
+    # The ring is only asked which kinds of key its buckets have.
+    with connection.connected(arguments, [arguments.ring]) if has_ring else nullcontext() as client:
+        keys = preview_by_key(
+            _source(arguments.file),
+            format=_format_of(arguments, "json"),
+            bucket=arguments.bucket,
+            atomic=arguments.atomic,
+            ordinary=arguments.ordinary,
+            store=client,
+            accept_missing=arguments.accept_missing,
+            **table,
+        )
+        _show_preview(arguments, keys)
+    return 0
+
+
+def _show_preview(arguments: argparse.Namespace, keys: Iterator[list[dict[str, Any]]]) -> None:
     first: list[dict[str, Any]] = []
     count = expired = 0
     # Each item has the entries of one key. A key that has expired has none.
@@ -343,7 +363,6 @@ def _dry_run(arguments: argparse.Namespace, table: dict[str, Any]) -> int:
     left_out = f"; left out because they have expired: {expired:,}" if expired else ""
     text = f"{count:,} entries are valid{left_out}; nothing was written"
     show(arguments, text, {"entries": count, "expired": expired, "first": first})
-    return 0
 
 
 def _import_redis(arguments: argparse.Namespace) -> int:
@@ -358,7 +377,7 @@ def _import_redis(arguments: argparse.Namespace) -> int:
             text=arguments.text,
             on_first=_show_first,
             progress=report,
-            **_options(arguments, "atomic", "one_node"),
+            **_options(arguments, "atomic", "ordinary", "one_node"),
         )
     kind = "str" if arguments.text else "bytes (--text makes them str)"
     counters = "integers are int, other " if arguments.atomic else ""
@@ -368,8 +387,10 @@ def _import_redis(arguments: argparse.Namespace) -> int:
 
 
 def _import_for(arguments: argparse.Namespace) -> int:
-    if arguments.atomic or arguments.text:
-        raise UsageError("--atomic and --text do not apply with --for: the adapter decides")
+    if arguments.atomic or arguments.ordinary or arguments.text:
+        raise UsageError(
+            "--atomic, --ordinary and --text do not apply with --for: the adapter decides"
+        )
     with (
         connection.connected(arguments, [arguments.ring]) as client,
         reporting(sys.stderr) as report,

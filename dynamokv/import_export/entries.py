@@ -111,6 +111,15 @@ class Decoded(NamedTuple):
     value: Any
 
 
+class ImportedRow(NamedTuple):
+    """A storage name and its record. ``is_stated`` is false for an ordinary key or item that is
+    ordinary only because neither its entry nor an option names a kind."""
+
+    name: bytes
+    record: bytes
+    is_stated: bool
+
+
 # --- from the ring --------------------------------------------------------------------------------
 
 
@@ -379,6 +388,18 @@ def may_be_atomic(found: Any) -> bool:
         return True  # it is refused for another reason
     is_other = "partition_key" in found or any(map(found.get, ("set", "counter", "indexes")))
     return bool(found.get("atomic", not is_other))
+
+
+def may_be_ordinary(found: Any) -> bool:
+    """Whether an entry is an ordinary key or item, unless the default makes it atomic."""
+    if type(found) is not dict:
+        return True  # it is refused for another reason
+    return not any(map(found.get, ("atomic", "set", "counter", "indexes")))
+
+
+def states_kind(found: dict[str, Any]) -> bool:
+    """Whether an entry says which kind of key it is. Only an ordinary key has siblings."""
+    return "atomic" in found or "sibling" in found or not may_be_ordinary(found)
 
 
 def _check_parts(value: Any) -> None:

@@ -5,8 +5,8 @@ Rules:
       can be repeated.
     - Before the first write, the file is read ahead, to recognise DynamoDB's formats and to find
       its tables. What is read ahead of a pipe is kept in a temporary file.
-    - ``expires_column`` and ``atomic`` are refused if they apply to no entry. So the file is also
-      read ahead up to the first entry to which they apply.
+    - ``expires_column``, ``atomic`` and ``ordinary`` are refused if they apply to no entry. So the
+      file is also read ahead up to the first entry to which they apply.
     - JSON Lines has one entry on each line, and nothing else. Documents have their own format,
       ``json``.
     - A preview converts each entry as an import does, so it refuses what an import refuses.
@@ -38,7 +38,9 @@ from dynamokv.import_export.entries import (
     OnFirst,
     entries_of,
     may_be_atomic,
+    may_be_ordinary,
 )
+from dynamokv.import_export.kind_check import KindCheck, check_kind_options
 from dynamokv.import_export.readers import (
     cassandra_reader,
     cbor_reader,
@@ -90,6 +92,16 @@ _CSV_HEADER: Final = re.compile(r'"|[\w .()-]+,')
 _CONSOLE_HEADER: Final = re.compile(r'"[^"\r\n]+"[,\r\n]')
 """DynamoDB's web console puts each name in quotes, which Cassandra's ``COPY`` does not."""
 
+_ATOMIC_UNUSED: Final = (
+    "--atomic applies to no entry of the file, because sets, counters, ordered items and entries "
+    "with the field 'atomic' stay what they are; nothing was imported: omit the option, or give "
+    'the entries the field "atomic": true'
+)
+_ORDINARY_UNUSED: Final = (
+    "--ordinary applies to no entry of the file, because atomic keys, sets and counters stay what "
+    "they are; nothing was imported: omit the option"
+)
+
 _log = get_logger("dynamokv.backup")
 
 
@@ -100,6 +112,7 @@ def import_from(
     format: str = "jsonl",
     bucket: Key = "",
     atomic: bool = False,
+    ordinary: bool = False,
     key_column: str | Sequence[str] = (),
     sort_column: str | Sequence[str] = (),
     expires_column: str | None = None,
@@ -130,6 +143,8 @@ def import_from(
         bucket: the bucket to import into. An entry that names another one is refused.
         atomic: make atomic keys or items of a table's rows, and of the entries of ordinary keys
             that have no field ``atomic``. It is refused for a file without any.
+        ordinary: write ordinary keys even into a bucket that has an index, a feed, or only other
+            kinds of key. Otherwise that is refused, unless an entry or an export states the kind.
         key_column: the column or columns of a table's partition key. Each row is then stored as a
             dict, and a repeated key is refused.
         sort_column: those of its sort key. The rows become the items of an ordered bucket.
@@ -157,11 +172,13 @@ def import_from(
     dialect = _Dialect(delimiter, backslashes, as_listed)
     source = _ImportSource(file, format, schema, dialect, table, accept_missing)
     if isinstance(file, str) and is_redis_url(file):
-        run = partial(import_redis, store, file, bucket=bucket, atomic=atomic, overwrite=overwrite)
+        run = partial(import_redis, store, file, bucket=bucket, overwrite=overwrite)
+        run = partial(run, atomic=atomic, ordinary=ordinary)
         done = run(accept_missing=accept_missing, share=share, progress=progress, on_first=on_first)
         return Restored("", done.written, done.kept, done.expired)
-    writes = RingWrites(store, Pacer(store, share), overwrite=overwrite, unique=bool(schema.keys))
-    rows = source.rows(Internals(store).scope, bucket, atomic)
+    pace = Pacer(store, share)
+    writes = RingWrites(store, pace, overwrite=overwrite, unique=bool(schema.keys))
+    rows = source.rows(Internals(store).scope, bucket, atomic, ordinary, KindCheck(store, pace))
     return _write(source, rows, writes, progress, FirstEntry(on_first))
 
 
@@ -192,9 +209,11 @@ def _write(
 def preview(
     file: BinaryIO | Path,
     *,
+    store: BlockingStore | None = None,
     format: str = "jsonl",
     bucket: Key = "",
     atomic: bool = False,
+    ordinary: bool = False,
     key_column: str | Sequence[str] = (),
     sort_column: str | Sequence[str] = (),
     expires_column: str | None = None,
@@ -205,7 +224,9 @@ def preview(
     table: str | None = None,
     accept_missing: bool = False,
 ) -> Iterator[dict[str, Any]]:
-    """Yield what ``import_from`` would store with these arguments, without a ring.
+    """Yield what ``import_from`` would store with these arguments. Nothing is written.
+
+    It needs no ring. With ``store``, it also refuses ordinary keys where ``import_from`` would.
 
     The entries are those of an export to JSON, with type tags. Expired ones are left out. The file
     is read as far as the iterator is used, so run that to its end to check the whole file.
@@ -219,6 +240,8 @@ def preview(
         format,
         bucket,
         atomic,
+        ordinary,
+        store,
         key_column=key_column,
         sort_column=sort_column,
         expires_column=expires_column,
@@ -237,6 +260,8 @@ def preview_by_key(
     format: str,
     bucket: Key,
     atomic: bool,
+    ordinary: bool,
+    store: BlockingStore | None,
     key_column: str | Sequence[str] = (),
     sort_column: str | Sequence[str] = (),
     expires_column: str | None = None,
@@ -252,8 +277,9 @@ def preview_by_key(
     dialect = _Dialect(delimiter, backslashes, as_listed)
     source = _ImportSource(file, format, schema, dialect, table, accept_missing)
     scope = Scope()
+    check = None if store is None else KindCheck(store, Pacer(store, share=1))
     try:
-        for name, record in source.rows(scope, bucket, atomic):
+        for name, record in source.rows(scope, bucket, atomic, ordinary, check):
             yield entries_of(scope, name, record, JSON_TYPES)
     except InvalidEntry as error:
         raise _refusal(error, 0, source.format, source.head) from error.__cause__
@@ -307,30 +333,38 @@ class _ImportSource:
         self._table = table
         self._items = dynamodb_reader.ItemReader(table)
         self._is_console = False  # the CSV comes from DynamoDB's web console
+        self._is_export = False  # it has the positions of an export, so each kind is as it says
         self._unread = file  # what the next pass reads: for a pipe, a wrapper that replays it
         self._stack = ExitStack()
         self._rewind: Callable[[], object] = lambda: None
 
-    def rows(self, scope: Scope, bucket: Key, atomic: bool) -> Iterator[tuple[bytes, bytes]]:
+    def rows(
+        self, scope: Scope, bucket: Key, atomic: bool, ordinary: bool, check: KindCheck | None
+    ) -> Iterator[tuple[bytes, bytes]]:
         """The storage name and the record of each key. Raises ``InvalidEntry``."""
+        check_kind_options(atomic=atomic, ordinary=ordinary)
         # Raise for an invalid bucket name now, or the first entry would be blamed for it.
         bucket_scope(scope, bucket, atomic)
         # Unlike ``Path.is_dir``, this raises no ``OSError``.
         is_folder = isinstance(self._file, Path) and os.path.isdir(self._file)  # noqa: PTH112
         with self._stack:
-            found = self._read_folder() if is_folder else self._read_file(atomic)
+            found = self._read_folder() if is_folder else self._read_file(atomic, ordinary)
             schema = self._schema
             defaults = {"bucket": bucket, "atomic": atomic}
             # An import does not create the indexes of a model. Log the commands that would.
             offer_indexes(self._items.indexes, bucket, atomic)
             if schema.keys or self.format == "dynamodb":
-                yield from tables.table_rows(scope, found, defaults, schema)
+                rows = tables.table_rows(scope, found, defaults, schema)
             else:
                 if schema.expires:
                     found = tables.with_expiry(found, schema.expires)
                 if schema.expires != "":
                     found = tables.without_dates(found, scope.clock.wall_ms())
-                yield from rows_of(scope, found, defaults)
+                rows = rows_of(scope, found, defaults)
+            if check and not (ordinary or self._is_export):
+                rows = check.passed(rows)
+            for name, record, _ in rows:
+                yield name, record
 
     def part_read(self) -> float:
         """The part of a file that was read; 0 for a source without a size, such as a pipe."""
@@ -351,7 +385,7 @@ class _ImportSource:
             tables.check_expiry_column(self._items.read_export(files), expires)
         return self._items.read_export(files)
 
-    def _read_file(self, atomic: bool) -> Entries:
+    def _read_file(self, atomic: bool, ordinary: bool) -> Entries:
         if isinstance(self._file, Path):
             self._unread = self._file = self._stack.enter_context(opened(self._file))
         if self.format in ("json", "jsonl", "dynamodb"):
@@ -368,8 +402,11 @@ class _ImportSource:
         expires = self._schema.expires
         if expires and self.format not in ("csv", "cassandra"):  # these check their header
             tables.check_expiry_column(self._parse(self._content()), expires)
-        if atomic and not (self._schema.keys or self.format == "dynamodb"):
-            _check_atomic(self._parse(self._content()))
+        if not (self._schema.keys or self.format == "dynamodb"):
+            if atomic:
+                _check_applies(self._parse(self._content()), may_be_atomic, _ATOMIC_UNUSED)
+            if ordinary:
+                _check_applies(self._parse(self._content()), may_be_ordinary, _ORDINARY_UNUSED)
         content = self._content(is_last_pass=True)
         # A program that fails at once leaves an empty file. But so does a ``COPY`` of no rows.
         if not (content.head or self._accept_missing or self.format == "cassandra"):
@@ -379,7 +416,8 @@ class _ImportSource:
                 + (cure if may_be_export else "")
             )
         if may_be_export:
-            return positions.unmarked(self._parse(content), accept_missing=self._accept_missing)
+            self._is_export, entries = positions.recognised(self._parse(content))
+            return positions.unmarked(entries, accept_missing=self._accept_missing)
         return self._parse(content)
 
     def _content(self, *, is_last_pass: bool = False) -> PeekableFile:
@@ -440,19 +478,15 @@ class _ImportSource:
         return _READERS[self.format](content)
 
 
-def _check_atomic(entries: Entries) -> None:
-    """Read up to the first entry that can be atomic. Raises ``UsageError`` if no entry can."""
+def _check_applies(entries: Entries, applies: Callable[[Any], bool], refusal: str) -> None:
+    """Read up to the first entry to which an option applies. Raises ``UsageError`` for none."""
     count = 0
     for _, entry in entries:
-        if may_be_atomic(entry):
+        if applies(entry):
             return
         count += 1
     if count:
-        raise UsageError(
-            "--atomic applies to no entry of the file, because sets, counters, ordered items and "
-            "entries with the field 'atomic' stay what they are; nothing was imported: omit the "
-            'option, or give the entries the field "atomic": true'
-        )
+        raise UsageError(refusal)
 
 
 def _refusal(error: InvalidEntry, imported: int, format: str, head: bytes) -> UsageError:

@@ -17,6 +17,7 @@ gap shows that someone has filtered the file, and a file without numbers is no e
 
 from __future__ import annotations
 
+from itertools import chain, islice
 from typing import Any, Final
 
 from dynamokv.import_export.advice import ACCEPT_MISSING
@@ -34,6 +35,13 @@ def marked(entry: dict[str, Any], number: int, *, is_last: bool) -> dict[str, An
     """The entry as an export writes it. The first entry has the ``number`` 1."""
     position = LAST if is_last else _position_of(number)
     return entry | {FIELD: position} if position else entry
+
+
+def recognised(entries: Entries) -> tuple[bool, Entries]:
+    """Whether the first entry has a position, and so an export has written it; and all entries."""
+    first = [*islice(entries, 1)]
+    is_export = any(type(entry) is dict and FIELD in entry for _, entry in first)
+    return is_export, chain(iter(first), entries)  # Unlike the list, its iterator frees the entry.
 
 
 def unmarked(entries: Entries, *, accept_missing: bool) -> Entries:

@@ -17,7 +17,7 @@ from dynamokv import limits
 from dynamokv.api.plumbing.calls import Scope
 from dynamokv.bulk.ring_rows import NO_ACTOR
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
-from dynamokv.import_export.entries import row_of
+from dynamokv.import_export.entries import ImportedRow, row_of, states_kind
 from dynamokv.import_export.readers.file_input import FAULTS, Entries, InvalidEntry, reason_of
 from dynamokv.records import record as records
 from dynamokv.records.keys import is_atomic_name
@@ -29,10 +29,8 @@ BYTES_MAX: Final = limits.FRAME_BYTES_MAX
 """All siblings of a key, which wait in memory. No member can have sent more to an export."""
 
 
-def rows_of(
-    scope: Scope, entries: Entries, defaults: dict[str, Any]
-) -> Iterator[tuple[bytes, bytes]]:
-    """The storage name and the record of each key. Raises ``InvalidEntry``."""
+def rows_of(scope: Scope, entries: Entries, defaults: dict[str, Any]) -> Iterator[ImportedRow]:
+    """The row of each key. Raises ``InvalidEntry``."""
     group: _SiblingGroup | None = None
     for where, entry in entries:
         try:
@@ -49,7 +47,7 @@ def rows_of(
             # The error begins with the first entry that is not imported.
             start = f"{group.where} to " if group and group.where != where else ""
             raise InvalidEntry(f"{start}{where}: {reason_of(error)}") from error
-        yield name, record
+        yield ImportedRow(name, record, is_atomic_name(name) or states_kind(entry))
     if group:
         raise InvalidEntry(f"{group.where}: {group.missing()}")
 

@@ -35,6 +35,7 @@ from dynamokv.import_export.advice import NeedsOption, listed, nearest, option
 from dynamokv.import_export.entries import (
     UNIX_SECONDS_MIN,
     Decoded,
+    ImportedRow,
     is_date,
     row_of,
     zoned_time,
@@ -108,7 +109,7 @@ def _names(given: object) -> tuple[str, ...]:
 
 def table_rows(
     scope: Scope, rows: Entries, defaults: dict[str, Any], schema: TableSchema
-) -> Iterator[tuple[bytes, bytes]]:
+) -> Iterator[ImportedRow]:
     """The storage name and the record of each row. Raises ``InvalidEntry``."""
     seen = WrittenNames()
     for where, row in rows:
@@ -128,7 +129,7 @@ def table_rows(
         except FAULTS as error:
             raise InvalidEntry(f"{where}: {reason_of(error)}") from error
         seen.update([name])
-        yield name, record
+        yield ImportedRow(name, record, is_stated=bool(defaults.get("atomic")))
 
 
 def _entry(row: Any, schema: TableSchema) -> dict[str, Any]:

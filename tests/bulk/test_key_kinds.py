@@ -160,7 +160,7 @@ def test_csv_has_the_new_fields_only_where_they_cannot_be_data(kv):
         b"key,value,counter\nhome,-12,TRUE\nplain,12,\n",
         b"key,partition_key,sort_key,counter\nrow,,s,true\n",
     ):
-        backup.import_from(kv, io.BytesIO(text), format="csv", bucket="b")
+        backup.import_from(kv, io.BytesIO(text), format="csv", bucket="b", ordinary=True)
     assert dict(kv.bucket("b").ordered("p").items()) == {"007": {"counter": "x"}}
     assert dict(kv.counters("b").items()) == {"home": -12}
     row = {"partition_key": "", "sort_key": "s", "counter": "true"}

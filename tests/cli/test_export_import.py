@@ -133,9 +133,11 @@ def test_an_import_from_redis_says_what_became_of_all_keys(kv, capsys, monkeypat
         ]
         assert kv.atomic("").incr("n:1") == 42
         monkeypatch.setenv("DYNAMOKV_NODES", kv.address)
-        assert main(["import", server.url, "--text"]) != 0
+        assert main(["import", server.url, "--text", "--ordinary"]) != 0
         assert "--accept-missing" in capsys.readouterr().err
-        assert main(["import", server.url, "--text", "--json", "--accept-missing"]) == 0
+        assert (
+            main(["import", server.url, "--text", "--ordinary", "--json", "--accept-missing"]) == 0
+        )
         assert json.loads(capsys.readouterr().out)["unsupported"] == {"set": 1}
         assert dict(kv) == {"n:1": "41", "other": "x"}
 

@@ -317,11 +317,10 @@ def test_an_export_must_have_what_its_manifests_list(tmp_path: Path) -> None:
             values(tmp_path, **DYNAMODB)
 
 
-@pytest.mark.parametrize("words", [[], ["127.0.0.1:7400"]])
-def test_a_dry_run_opens_no_ring(words: list[str], tmp_path: Path, capsys, monkeypatch) -> None:
+def test_a_dry_run_needs_no_ring(tmp_path: Path, capsys, monkeypatch) -> None:
     monkeypatch.delattr("dynamokv.cli.connection.connected")
     (path := tmp_path / "t.csv").write_text("a,b\n" + "".join(f"x,{it}\n" for it in range(12)))
-    assert main(["import", *words, str(path), "--dry-run", "--key-column=a", "--key-column=b"]) == 0
+    assert main(["import", str(path), "--dry-run", "--key-column=a", "--key-column=b"]) == 0
     *shown, total = capsys.readouterr().out.splitlines()
     assert json.loads(shown[-1]) == {"key": sort_key("x", "9"), "value": {"a": "x", "b": "9"}}
     assert total.startswith("12 ")

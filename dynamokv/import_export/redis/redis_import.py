@@ -19,8 +19,10 @@ from dynamokv.bulk.bucket_scope import bucket_scope
 from dynamokv.bulk.pace import Pacer
 from dynamokv.bulk.progress import Report
 from dynamokv.bulk.ring_writes import RingWrites
+from dynamokv.bulk.selection import bucket_name
 from dynamokv.errors import InvalidKey, UsageError, ValueTooLarge
 from dynamokv.import_export.entries import FirstEntry, OnFirst, row_of
+from dynamokv.import_export.kind_check import KindCheck, check_kind_options
 from dynamokv.import_export.redis.layouts import adapter_of
 from dynamokv.import_export.redis.left_out import LeftOutKeys
 from dynamokv.import_export.redis.redis_server import INVALID_KEY, TOO_LARGE, Server
@@ -60,6 +62,7 @@ def import_redis(
     match: Key = "*",
     bucket: Key = "",
     atomic: bool = False,
+    ordinary: bool = False,
     text: bool = False,
     one_node: bool = False,
     accept_missing: bool = False,
@@ -82,6 +85,8 @@ def import_redis(
         bucket: the bucket that gets the keys.
         atomic: make atomic keys. Strings that are integers become ``int``, so that ``incr`` goes on
             counting.
+        ordinary: write ordinary keys even into a bucket that has an index, a feed, or only other
+            kinds of key. Otherwise that is refused.
         text: make the values ``str``, decoded as UTF-8. Other values cannot be copied.
         one_node: the server is one primary of a Redis Cluster, and you import each of them.
         accept_missing: succeed even if some keys cannot be copied.
@@ -104,8 +109,12 @@ def import_redis(
     scope = Internals(store).scope
     defaults = {"bucket": bucket, "atomic": atomic}
     bucket_scope(scope, bucket, atomic)  # a wrong name is refused even if there are no keys
+    check_kind_options(atomic=atomic, ordinary=ordinary)
+    pace = Pacer(store, share)
+    if not (atomic or ordinary):
+        KindCheck(store, pace).check_bucket(bucket_name(bucket))
     first = FirstEntry(on_first)
-    writes = RingWrites(store, Pacer(store, share), overwrite=overwrite)
+    writes = RingWrites(store, pace, overwrite=overwrite)
     adapters: Counter[str] = Counter()
     with Server(url, one_node=one_node) as server:
         for key, data, ttl in server.strings(match, progress):
