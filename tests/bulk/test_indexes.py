@@ -17,7 +17,7 @@ from dynamokv.api.plumbing.calls import Scope
 from dynamokv.backup import reader
 from dynamokv.backup.catalog import Catalog
 from dynamokv.backup.targets import open_target
-from dynamokv.bulk import ring_writes
+from dynamokv.bulk import ring_indexes, ring_writes
 from dynamokv.cli import main
 from dynamokv.import_export.entries import row_of
 from dynamokv.testing import Ring
@@ -150,11 +150,31 @@ def test_a_restore_that_is_interrupted_in_a_build_ends_with_all_indexes(
     fill(kv, EMAIL, ada="a").create_index(Index("second", field="email"))
     copy = save(kv)
     with monkeypatch.context() as patch:
-        patch.setattr(dynamokv.AtomicBucket, "create_index", interrupt)
+        patch.setattr(Internals, "build_index", interrupt)
         with pytest.raises(KeyboardInterrupt):
             copy(other)
     copy(other)
     assert states(other) == {"email": "ready", "second": "ready"}
+
+
+@slow
+def test_a_build_that_lacks_an_owner_fails_the_restore_in_time(tmp_path, monkeypatch):
+    """The restore waited for as long as the member was down."""
+    monkeypatch.setattr(ring_indexes, "RETRY_SECONDS", 20.0)
+    with Ring(3, partitions=4) as ring:
+        kv = ring[0]
+        fill(kv, EMAIL, ada="a").create_index(Index("second", field="email"))
+        backup.create(kv, tmp_path, share=1)
+        ring.crash(2)
+        ring.advance(10)
+        began = Internals(kv).clock.monotonic()
+        with pytest.raises(UsageError, match=r"'email'.*--keep-existing.*'second'"):
+            backup.restore(kv, tmp_path, bucket="users", into="old")
+        assert 20 <= Internals(kv).clock.monotonic() - began < 40
+        assert kv.atomic("old")["ada"] == kv.atomic("users")["ada"]
+        ring.restart(2)
+        backup.restore(kv, tmp_path, bucket="users", into="old", keep_existing=True)
+        assert [it.state for it in kv.atomic("old").indexes()] == ["ready", "ready"]
 
 
 @slow

@@ -130,6 +130,8 @@ class Persistence:
         unfinished: the text that begins its errors and warnings, such as "the index is not ready".
         seconds: its timeout; None for no limit.
         late: the class of the error that it raises at the timeout.
+        patience: the seconds after which a step that keeps failing raises its own error. Unlike the
+            timeout, this does not end a long call that makes progress.
 
     Attributes:
         scope: the settings for its requests.
@@ -141,7 +143,9 @@ class Persistence:
         unfinished: str,
         seconds: float | None,
         late: type[DynamoKVError] = IndexNotReady,
+        patience: float = inf,
     ) -> None:
+        self._patience = patience
         self._late = late
         self._now = scope.clock.monotonic
         self._unfinished = unfinished
@@ -154,6 +158,7 @@ class Persistence:
         """Repeat a call until it succeeds. Raises ``late`` if there is no time left."""
         backoff = Backoff(PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX)
         warn_at = self._now() + WARNING_SECONDS
+        give_up_at = self._now() + self._patience
         while True:
             try:
                 return (yield from within_rate(start(), self.wait))
@@ -162,7 +167,7 @@ class Persistence:
             except (QuorumError, Overloaded) as error:
                 # A retry does not help if a member is full (``no_room``), or if the handle is
                 # closed or was opened before a fork.
-                if error.no_room or isinstance(error, HandleError):
+                if error.no_room or isinstance(error, HandleError) or self._now() >= give_up_at:
                     raise
                 if self._now() >= warn_at:
                     warn_at = self._now() + WARNING_SECONDS
