@@ -99,10 +99,9 @@ def _next_value(watch: Any, client: connection.Store, arguments: argparse.Namesp
         shown = 0 if entry.value is ABSENT else 1
         if not arguments.atomic and (others := len(entry.values) - shown):
             say(f"older siblings that are not shown: {others}; the command explain lists them")
-        if entry.value is not None or not arguments.atomic:
-            return [entry.value]
-    # A watch notices the change of a set or a large entry, but cannot decode it: it raises, or
-    # gives None for an atomic key. ``_read`` fetches the whole value.
+        return [entry.value]
+    # A watch notices the change of a set or a large entry, but cannot decode it. ``_read`` fetches
+    # the whole value.
     return [_read(client, arguments)]
 
 

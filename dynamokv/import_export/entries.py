@@ -42,7 +42,6 @@ from typing import Any, Final, TypeAlias
 from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic.bucket_catalog import catalog_name
-from dynamokv.api.large import heads
 from dynamokv.api.plumbing.calls import Scope, milliseconds
 from dynamokv.api.serializers.key_names import shown
 from dynamokv.api.serializers.values import CBOR, decode_value, encode_value, evictable_value
@@ -238,10 +237,7 @@ def expiry_field(expires_ms: int) -> dict[str, Any]:
 
 
 def _decoded(scope: Scope, data: bytes, atomic: bool) -> Any:
-    # The head of a large entry names its parts, and begins with a *stand-in*, a short value that
-    # would be decoded in its place. The error makes the caller export the stored bytes instead.
-    if atomic and data[:1] in heads.KINDS:
-        raise SerializationError("the head of a large entry would be decoded as its stand-in")
+    # This raises for the head of a large entry, so the caller exports its stored bytes.
     return atomic_calls.decode(scope, data) if atomic else decode_value(data, scope.serializer)
 
 

@@ -266,7 +266,7 @@ def test_an_integer_is_incremented_by_the_ring(opened, monkeypatch):
     """With a read and a conditional write, the callers of a busy key made each other try again."""
     cache = opened()
     cache.set("hits", 5)
-    monkeypatch.setattr(dynamokv.AtomicBucket, "update", None)
+    monkeypatch.setattr("dynamokv.contrib.django.cache.change_entry", None)
     assert (cache.incr("hits"), cache.decr("hits", 10), cache.incr("hits", 0)) == (6, -4, -4)
     with pytest.raises(ValueError, match="Key 'missing' not found"):
         cache.incr("missing")

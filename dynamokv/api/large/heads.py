@@ -4,8 +4,8 @@ Rules:
     - Only a value that the store refuses is compressed or split. All others keep their bytes, and
       so their cost.
     - The head is under the entry's own key. So any delete or overwrite of that key ends the entry.
-    - A head begins with a *stand-in*, a short value that a reader which knows no parts decodes in
-      place of the real one.
+    - A head begins with a *stand-in*, a short value that earlier releases decode in place of the
+      real one if they read no parts. This release raises an error there.
     - The head has the size and the checksum of the value. Decompression stops at that size.
 """
 

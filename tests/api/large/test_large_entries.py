@@ -349,3 +349,24 @@ def test_a_result_that_is_too_large_is_returned_and_logged(ring, caplog, monkeyp
     f = ring[0].cached(name="f")(lambda: results.pop())
     assert (f() == A, f()) == (True, 1)
     assert "is not cached: the value has at least 1,100,000 bytes" in caplog.text
+
+
+@pytest.mark.parametrize("evicts", [False, True])
+def test_a_plain_read_of_a_large_entry_is_refused(ring, evicts):
+    """It returned None, so a script that copied a cache stored None."""
+    large, plain = bucket_at(ring[0]), ring[0].atomic("cache")
+    (large.evicting if evicts else large).put("k", A, ttl=100)
+    for read in (
+        lambda: plain.get("k"),
+        lambda: plain["k"],
+        lambda: plain.read("k"),
+        lambda: plain.batch_get(["k"]),
+        lambda: dict(plain.items()),
+        lambda: plain.update("k", repr),
+        lambda: plain.pop("k"),
+    ):
+        with pytest.raises(dynamokv.DynamoKVError, match="export_to"):
+            read()
+    assert large.get("k") == A
+    assert large.read("k").ttl == pytest.approx(100, abs=10)
+    assert ("k" in plain, [*plain.keys()], plain.clear()) == (True, ["k"], 1)
