@@ -134,17 +134,14 @@ def import_from(
 
     Args:
         store: a member or client of the ring.
-        file: a file opened for reading in binary mode, which may be compressed with gzip, or its
-            ``Path``. Or the ``Path`` of the folder of a DynamoDB export. Or the URL of a Redis
-            server, for which ``import_redis`` has more options.
+        file: a binary file or its ``Path``, which may be compressed with gzip; the ``Path`` of a
+            DynamoDB export's folder; or a Redis URL, for which ``import_redis`` has more options.
         format: ``"jsonl"``, ``"json"`` (also an array of entries, or an object of keys and values),
             ``"map"`` (only such an object), ``"csv"``, ``"cbor"``, ``"dynamodb"`` (typed
             items, also recognised in JSON and CSV) or ``"cassandra"`` (the CSV of ``COPY TO``).
         bucket: the bucket to import into. An entry that names another one is refused.
-        atomic: make atomic keys or items of a table's rows, and of the entries of ordinary keys
-            that have no field ``atomic``. It is refused for a file without any.
-        ordinary: write ordinary keys even into a bucket that has an index, a feed, or only other
-            kinds of key. Otherwise that is refused, unless an entry or an export states the kind.
+        atomic: make a table's rows atomic, and the ordinary keys that have no field ``atomic``.
+        ordinary: write ordinary keys even into a bucket with an index, a feed or only other kinds.
         key_column: the column or columns of a table's partition key. Each row is then stored as a
             dict, and a repeated key is refused.
         sort_column: those of its sort key. The rows become the items of an ordered bucket.
@@ -172,13 +169,11 @@ def import_from(
     dialect = _Dialect(delimiter, backslashes, as_listed)
     source = _ImportSource(file, format, schema, dialect, table, accept_missing)
     if isinstance(file, str) and is_redis_url(file):
-        run = partial(import_redis, store, file, bucket=bucket, overwrite=overwrite)
-        run = partial(run, atomic=atomic, ordinary=ordinary)
-        done = run(accept_missing=accept_missing, share=share, progress=progress, on_first=on_first)
-        return Restored("", done.written, done.kept, done.expired)
-    pace = Pacer(store, share)
-    writes = RingWrites(store, pace, overwrite=overwrite, unique=bool(schema.keys))
-    rows = source.rows(Internals(store).scope, bucket, atomic, ordinary, KindCheck(store, pace))
+        run = partial(import_redis, store, file, bucket=bucket, atomic=atomic, ordinary=ordinary)
+        run = partial(run, accept_missing=accept_missing, overwrite=overwrite, share=share)
+        return Restored("", *run(progress=progress, on_first=on_first)[:3])
+    writes = RingWrites(store, Pacer(store, share), overwrite=overwrite, unique=bool(schema.keys))
+    rows = source.rows(Internals(store).scope, bucket, atomic, ordinary, KindCheck(store, share))
     return _write(source, rows, writes, progress, FirstEntry(on_first))
 
 
@@ -277,7 +272,7 @@ def preview_by_key(
     dialect = _Dialect(delimiter, backslashes, as_listed)
     source = _ImportSource(file, format, schema, dialect, table, accept_missing)
     scope = Scope()
-    check = None if store is None else KindCheck(store, Pacer(store, share=1))
+    check = None if store is None else KindCheck(store, share=1)
     try:
         for name, record in source.rows(scope, bucket, atomic, ordinary, check):
             yield entries_of(scope, name, record, JSON_TYPES)

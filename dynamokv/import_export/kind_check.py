@@ -78,8 +78,8 @@ def check_kind_options(*, atomic: bool, ordinary: bool) -> None:
 class KindCheck:
     """Compares the kinds of one import with those that the ring has. It writes nothing."""
 
-    def __init__(self, store: BlockingStore, pace: Pacer) -> None:
-        self._ring = RingRows(store, pace)
+    def __init__(self, store: BlockingStore, share: float) -> None:
+        self._ring = RingRows(store, Pacer(store, share))
         self._ring.with_values = False
         self._wall_ms = self._ring.scope.clock.wall_ms
         self._in_file = defaultdict[bytes, set[ImportedKind]](set)

@@ -85,8 +85,7 @@ def import_redis(
         bucket: the bucket that gets the keys.
         atomic: make atomic keys. Strings that are integers become ``int``, so that ``incr`` goes on
             counting.
-        ordinary: write ordinary keys even into a bucket that has an index, a feed, or only other
-            kinds of key. Otherwise that is refused.
+        ordinary: write ordinary keys even into a bucket with an index, a feed or only other kinds.
         text: make the values ``str``, decoded as UTF-8. Other values cannot be copied.
         one_node: the server is one primary of a Redis Cluster, and you import each of them.
         accept_missing: succeed even if some keys cannot be copied.
@@ -108,13 +107,9 @@ def import_redis(
     """
     scope = Internals(store).scope
     defaults = {"bucket": bucket, "atomic": atomic}
-    bucket_scope(scope, bucket, atomic)  # a wrong name is refused even if there are no keys
-    check_kind_options(atomic=atomic, ordinary=ordinary)
-    pace = Pacer(store, share)
-    if not (atomic or ordinary):
-        KindCheck(store, pace).check_bucket(bucket_name(bucket))
+    _check_bucket(store, bucket, share, atomic=atomic, ordinary=ordinary)
     first = FirstEntry(on_first)
-    writes = RingWrites(store, pace, overwrite=overwrite)
+    writes = RingWrites(store, Pacer(store, share), overwrite=overwrite)
     adapters: Counter[str] = Counter()
     with Server(url, one_node=one_node) as server:
         for key, data, ttl in server.strings(match, progress):
@@ -130,6 +125,16 @@ def import_redis(
     if not (any(done) or one_node or match in ("*", b"*")):
         raise UsageError(f"no key has the pattern {match!r}: check --match and the URL's database")
     return done
+
+
+def _check_bucket(
+    store: BlockingStore, bucket: Key, share: float, *, atomic: bool, ordinary: bool
+) -> None:
+    """Refuse a wrong name, or a bucket of another kind, even if the server has no keys."""
+    bucket_scope(Internals(store).scope, bucket, atomic)
+    check_kind_options(atomic=atomic, ordinary=ordinary)
+    if not (atomic or ordinary):
+        KindCheck(store, share).check_bucket(bucket_name(bucket))
 
 
 def _row(
