@@ -161,6 +161,17 @@ def celery_results(kv):
         yield celery.backend
 
 
+@row("SerializationError")
+def plain_large_read(_, stepped):
+    with member() as kv, celery_results(kv) as results:
+        results.mark_as_done("task", REPORT)
+        if stepped:
+            expect(results.get_result("task") == REPORT, True)
+        else:
+            [key] = kv.atomic("celery").keys()
+            expect(kv.atomic("celery").get(key), None)
+
+
 @row("UsageError", "dynamokv.parts")
 def missing_parts(app, stepped):
     """An export is imported one bucket at a time."""
@@ -275,6 +286,20 @@ def redis_key_prefix(_, stepped):
     with redis_with({"hits": "41"}) as redis, member() as kv:
         backup.import_for(kv, redis.url, "cachelib", key_prefix="" if stepped else None)
         expect(DynamoKVCache(kv).get("hits"), 41)
+
+
+@row("UsageError", "--atomic")
+def import_kind(app, stepped):
+    app.atomic().put("bob", "milk")
+    app.command("import", app.file("carts.csv", "key,value\nada,tea\n"), *flag("--atomic", stepped))
+    expect(app.atomic().get("ada"), "tea" if stepped else None)
+
+
+@row("status 1")
+def dry_run_ring(app, stepped):
+    file, [stopped_ring] = app.file("carts.csv", "key,value\nada,tea\n"), free_addresses(1)
+    output = command("import", *flag(stopped_ring, not stepped), file, "--dry-run")
+    expect("tea" in output, True)
 
 
 @row("UsageError", "--bucket")
