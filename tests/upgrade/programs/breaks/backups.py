@@ -297,8 +297,9 @@ def import_kind(app, stepped):
 
 @row("status 1")
 def dry_run_ring(app, stepped):
-    file, [stopped_ring] = app.file("carts.csv", "key,value\nada,tea\n"), free_addresses(1)
-    output = command("import", *flag(stopped_ring, not stepped), file, "--dry-run")
+    """The ring is named by a directory whose shared member does not run."""
+    file = app.file("carts.csv", "key,value\nada,tea\n")
+    output = command("import", *flag(app.folder, not stepped), file, "--dry-run")
     expect("tea" in output, True)
 
 
