@@ -64,6 +64,9 @@ RARE_STATES: Final = (
     *("drills", SHARED),
 )
 
+FORGOTTEN = "nothing keeps its values unique"
+"""In the error of a load that has left out a unique index of its file."""
+
 
 class Finding(BaseException):
     """Ends a run from within any call. The product catches an ``Exception``."""
@@ -322,22 +325,31 @@ class CatalogRun:
         try:
             self._attend(load)
         except UsageError as error:
-            self._note("loads repeated", error)
-            self._cure_if_needed()
-            for name in sorted(FUNCTIONS & self._states().keys()):
-                self._drop(name)
-            # A unique index of the file that the ring has forgotten is given up by its name.
-            for name in sorted(INDEXES.keys() - self._states().keys()):
-                if f"'name': {name!r}" in str(error):
-                    self._drop(name)
-            try:
-                self._attend(load)
-            except UsageError as error:
-                if not self._promises.needs_cure and "email" not in self._states():
-                    raise Finding(f"a load fails after its cure: {error}") from None
+            self._repeat_after_cure(load, error)
             self._promises.needs_cure = True
         self._traffic()
         self._cure_if_needed()
+
+    def _repeat_after_cure(self, load: Callable[[], None], error: UsageError) -> None:
+        """Follow the error of a load, and load again. A loss meanwhile may undo that cure, and a
+        load that gets further may meet a unique index that the ring has forgotten."""
+        losses = self.happened["losses within a step"]
+        self._note("loads repeated", error)
+        self._cure_if_needed()
+        for name in sorted(FUNCTIONS & self._states().keys()):
+            self._drop(name)
+        # A unique index of the file that the ring has forgotten is given up by its name.
+        for name in sorted(INDEXES.keys() - self._states().keys()):
+            if f"'name': {name!r}" in str(error):
+                self._drop(name)
+        try:
+            self._attend(load)
+        except UsageError as again:
+            is_next_obstacle = FORGOTTEN in str(again) and FORGOTTEN not in str(error)
+            if is_next_obstacle or losses != self.happened["losses within a step"]:
+                self._repeat_after_cure(load, again)
+            elif not self._promises.needs_cure and "email" not in self._states():
+                raise Finding(f"a load fails after its cure: {again}") from None
 
     def _cure_if_needed(self) -> None:
         while self._promises.needs_cure:
