@@ -504,9 +504,10 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
 
         Raises:
             Overloaded: no attempt succeeded within the timeout. Nothing was written.
-            UsageError: ``fn`` changed the value in place and returned None, or has an iterator or
-                a readable file in its closure or defaults; or ``default`` would be read back as
-                another class, as a ``Counter`` is. Nothing was written.
+            UsageError: ``fn`` changed the value in place and returned None, writes ``key`` itself
+                in a second attempt, or has an iterator or a readable file in its closure or
+                defaults; or ``default`` would be read back as another class, as a ``Counter`` is.
+                The update has written nothing.
             QuorumError: the read or the write failed, as for ``get`` and ``put``.
         """
         call = updates.update(

@@ -26,7 +26,8 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import errors
 from dynamokv.api.atomic import calls
-from dynamokv.api.plumbing import update_functions, updates
+from dynamokv.api.atomic.own_writes import OwnWrites
+from dynamokv.api.plumbing import updates
 from dynamokv.api.plumbing.calls import Call, Key, Scope, milliseconds
 from dynamokv.api.plumbing.markers import changeable, refuse_lost_class
 from dynamokv.api.plumbing.replies import is_shed
@@ -79,6 +80,7 @@ def update(
     if type(default) not in PLAIN:
         refuse_lost_class(default, scope.serializer)
     is_typed = type(scope.serializer) is TypedSerializer
+    guard = OwnWrites(session, scope, key)
 
     def value_of(content: bytes) -> Any:
         return calls.decode(scope, content) if content else changeable(default, scope.serializer)
@@ -88,7 +90,7 @@ def update(
             raise KeyError(key)
         found = value_of(content)
         unknown = calls.unknown_of(scope, content, found) if is_typed else None
-        found, value = update_functions.apply(fn, found, default)
+        found, value = guard.apply(fn, found, default, exists=bool(content))
         if value is None and type(found) not in PLAIN:
             before = updates.encoded(value_of(content), scope.serializer)
             updates.refuse_change_in_place(found, before, scope.serializer)

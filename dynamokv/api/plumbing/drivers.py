@@ -40,7 +40,7 @@ T = TypeVar("T")
 call_guard: Final[ContextVar[Callable[[Access, Call[Any]], Call[Any]] | None]] = ContextVar(
     "dynamokv_call_guard", default=None
 )
-"""Wraps each call that the function of a transaction makes (``transactions/outside_writes.py``)."""
+"""Wraps each call that the function of a transaction or update makes (``guarded_calls.py``)."""
 
 # A process that such a function forks, as for a pool of workers, is not part of the transaction.
 forks.in_child(lambda: call_guard.set(None))

@@ -15,14 +15,16 @@ Rules:
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from functools import partial
+from typing import TypeVar
 
 from dynamokv import errors
 from dynamokv.api.plumbing.calls import Call
+from dynamokv.api.plumbing.guarded_calls import guarded
 from dynamokv.api.plumbing.key_errors import describe_key
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.transactions.workspace import Workspace
-from dynamokv.wire.messages.atomic import NO_TOKEN, AtomicBatch, AtomicRequest, calls_of, date_of
+from dynamokv.wire.messages.atomic import AtomicRequest
 
 T = TypeVar("T")
 
@@ -43,35 +45,13 @@ class OutsideWrites:
         self._first_made_by: dict[bytes, Workspace] = {}
 
     def __call__(self, session: Access, call: Call[T]) -> Call[T]:
-        """The same call. A refusal is raised within it, so that a write with indexes releases
-        the keys that it holds."""
-        has_id = False
-        try:
-            step = next(call)
-            while True:
-                try:
-                    for request in _writes_in(step):
-                        # The first request of a write with an id has the token of that id.
-                        has_id = has_id or _is_named(request.token)
-                        if not has_id:
-                            self._check(session, request)
-                    reply: Any = yield step
-                except errors.UsageError as refusal:
-                    step = call.throw(refusal)
-                else:
-                    step = call.send(reply)
-        except StopIteration as done:
-            result: T = done.value
-            return result
-        finally:
-            call.close()
+        """The same call, with its writes checked."""
+        return guarded(call, partial(self._check, session))
 
     def _check(self, session: Access, request: AtomicRequest) -> None:
         space = self.space
         name = request.names[0]
-        # ``again`` marks the retry of a request. ``is_outdated_by`` says that the request would
-        # change a key that the attempt has read.
-        if space is None or request.again or not space.is_outdated_by(request):
+        if space is None or not space.is_outdated_by(request):
             return
         # A write through another handle passes if it goes to another ring, or if no earlier attempt
         # has made it.
@@ -87,18 +67,6 @@ class OutsideWrites:
             "transaction would lose to that write, so it was not made: use tx[bucket], and pass tx "
             "to the function's helpers"
         )
-
-
-def _writes_in(step: Any) -> list[AtomicRequest]:
-    """The atomic writes that a call has yielded. Their action is not ``READ``, which is 0."""
-    requests = step if type(step) is list else [step]
-    sent = [it for it in requests if type(it) in (AtomicRequest, AtomicBatch)]
-    return [call for request in sent for call in calls_of(request) if call.action]
-
-
-def _is_named(token: bytes) -> bool:
-    """Whether a token was made from a ``request`` id. Others have a date."""
-    return token != NO_TOKEN and date_of(token) is None
 
 
 def _ring_of(session: Access) -> bytes | None:

@@ -1,0 +1,87 @@
+"""Refuses the writes by which the function of an ``update`` would make each of its attempts lose.
+
+If the function writes the key that is being updated, as a helper ``save()`` may, the update loses
+to that write. The function would run again, and repeat its write until the timeout.
+
+Rules:
+    - Such a write raises before it is sent, if an earlier attempt has made one too. The first one
+      passes, because a function may create its key, and a test may cause a conflict in this way.
+    - Only the writes through the update's own connection count, and only while the function runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, TypeVar
+
+from dynamokv import errors
+from dynamokv.api.plumbing import update_functions
+from dynamokv.api.plumbing.calls import Call, Key, Scope
+from dynamokv.api.plumbing.drivers import call_guard
+from dynamokv.api.plumbing.guarded_calls import guarded
+from dynamokv.api.plumbing.sessions.access import Access
+from dynamokv.records.intents import intent_in
+from dynamokv.wire.messages.atomic import HOLD, INCREMENT, WRITE, AtomicRequest
+
+T = TypeVar("T")
+
+
+class OwnWrites:
+    """The ``call_guard`` of one update. It also passes each call to the guard of the transaction or
+    update whose function has called this update."""
+
+    _outer: Callable[[Access, Call[Any]], Call[Any]] | None = None
+    _is_running = _exists = _has_written = _wrote_earlier = False
+
+    def __init__(self, connection: object, scope: Scope, key: Key) -> None:
+        self._connection = connection
+        self._scope = scope
+        self._key = key
+
+    def apply(
+        self, function: Callable[[Any], Any], found: Any, default: Any, exists: bool
+    ) -> tuple[Any, Any]:
+        """``update_functions.apply`` for one attempt, which has found that the key ``exists``."""
+        outer = call_guard.get()
+        # A task keeps the guard of the function that has started it. Those must not pile up.
+        while type(outer) is OwnWrites and not outer._is_running:
+            outer = outer._outer
+        self._outer = outer
+        self._exists = exists
+        self._wrote_earlier = self._has_written
+        outside = call_guard.set(self)
+        try:
+            self._is_running = True
+            return update_functions.apply(function, found, default)
+        finally:
+            self._is_running = False
+            call_guard.reset(outside)
+
+    def __call__(self, session: Access, call: Call[T]) -> Call[T]:
+        """The same call, with its writes checked."""
+        if self._outer is not None:
+            call = self._outer(session, call)
+        if self._is_running and session.connection is self._connection:
+            return guarded(call, partial(self._check, self._scope.name(self._key)))
+        return call
+
+    def _check(self, name: bytes, request: AtomicRequest) -> None:
+        if request.names[0] != name or not self._changes_value(request):
+            return
+        if self._wrote_earlier:
+            raise errors.UsageError(
+                "the function of update() writes the key that is being updated, so the update "
+                "loses to that write, and calls the function again. The function's first write was "
+                "made, but not this one, and not the update: let it only return the new value"
+            )
+        self._has_written = True
+
+    def _changes_value(self, request: AtomicRequest) -> bool:
+        if request.action == WRITE:
+            # Neither an ``add`` of an existing key does, nor a delete of a missing one.
+            return request.expected != 0 if self._exists else bool(request.content)
+        if request.action == HOLD:
+            intent = intent_in(request.content)
+            return intent is not None and intent.new is not None
+        return request.action == INCREMENT

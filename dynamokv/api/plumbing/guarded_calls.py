@@ -1,0 +1,55 @@
+"""Shows a guard each atomic write of a call, before that write is sent.
+
+The function of a transaction or of an ``update`` runs again if its keys have changed. If it changes
+them itself, it repeats that write until the timeout. Its ``call_guard`` (``drivers.py``) prevents
+that by raising ``UsageError``. The guard sees neither the retry of a request, nor a write with a
+``request`` id, because those are applied only once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from dynamokv import errors
+from dynamokv.api.plumbing.calls import Call
+from dynamokv.wire.messages.atomic import NO_TOKEN, AtomicBatch, AtomicRequest, calls_of, date_of
+
+T = TypeVar("T")
+
+
+def guarded(call: Call[T], check: Callable[[AtomicRequest], None]) -> Call[T]:
+    """The same call. A refusal of ``check`` is raised within it, so that a write with indexes
+    releases the keys that it holds."""
+    has_id = False
+    try:
+        step = next(call)
+        while True:
+            try:
+                for request in _writes_in(step):
+                    # The first request of a write with an id has the token of that id.
+                    has_id = has_id or _is_named(request.token)
+                    if not (has_id or request.again):
+                        check(request)
+                reply: Any = yield step
+            except errors.UsageError as refusal:
+                step = call.throw(refusal)
+            else:
+                step = call.send(reply)
+    except StopIteration as done:
+        result: T = done.value
+        return result
+    finally:
+        call.close()
+
+
+def _writes_in(step: Any) -> list[AtomicRequest]:
+    """The atomic writes that a call has yielded. Their action is not ``READ``, which is 0."""
+    requests = step if type(step) is list else [step]
+    sent = [it for it in requests if type(it) in (AtomicRequest, AtomicBatch)]
+    return [call for request in sent for call in calls_of(request) if call.action]
+
+
+def _is_named(token: bytes) -> bool:
+    """Whether a token was made from a ``request`` id. Others have a date."""
+    return token != NO_TOKEN and date_of(token) is None
