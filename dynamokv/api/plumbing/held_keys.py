@@ -72,9 +72,11 @@ class HeldKeys:
     Attributes:
         waits_for_rate: after its first request, the call waits for a rate limit. A caller that
             clears this gets ``RateLimited`` for any request.
+        too_late: the text of the error at the deadline. A caller that knows the cause replaces it.
     """
 
     waits_for_rate = True
+    too_late = "the timeout has passed, and nothing was written: pass a longer timeout"
 
     def __init__(self, ask: Callable[..., Call[AtomicDone]], scope: Scope, until: float) -> None:
         self.scope = scope.of_all_buckets()
@@ -103,9 +105,7 @@ class HeldKeys:
             else:
                 self._is_admitted = True
                 return done
-        raise self._refusal or errors.Overloaded(
-            "the timeout has passed, and nothing was written: pass a longer timeout"
-        )
+        raise self._refusal or errors.Overloaded(self.too_late)
 
     def send_all(self, calls: dict[bytes, Options], action: Action) -> Call[list[Answer]]:
         """``send`` for several keys. Returns the outcome or the error of each."""

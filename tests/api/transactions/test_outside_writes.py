@@ -3,10 +3,11 @@
 import asyncio
 import os
 import warnings
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from dynamokv import Index, UsageError
+from dynamokv import Index, Overloaded, UsageError
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.testing import Ring
 from tests.support.indexed import indexed
@@ -218,3 +219,20 @@ def test_a_child_that_a_function_forks_can_write(store, bank, caller):
         return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
 
     assert (store.transact(fork) if caller == "transact" else bank.update("a", fork)) == 2
+
+
+@pytest.mark.parametrize("late_call", ["read", "commit"])
+def test_a_timeout_within_an_attempt_names_the_writes_of_threads(simulated, store, bank, late_call):
+    """It only advised a longer timeout, which repeated the thread's write even more often."""
+
+    def function(tx):
+        if tx[bank].incr("a") == 11:
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(bank.incr, "a").result()
+        else:
+            simulated.advance(2)
+            if late_call == "read":
+                tx[bank].get("b")
+
+    with pytest.raises(Overloaded, match="threads"):
+        store.transact(function, timeout=1)
