@@ -197,6 +197,23 @@ def test_threads_and_tasks_keep_the_sum(ring, key):
 
 
 @pytest.mark.asyncio
+async def test_a_function_that_returns_a_helper_without_awaiting_it_writes_nothing(store, key):
+    """The money left one account, and never reached the other."""
+    bank = store.asyncio.atomic(key)
+
+    async def credit(tx):
+        await tx[bank].incr("b")
+
+    async def transfer(tx):
+        await tx[bank].decr("a")
+        return credit(tx)
+
+    with pytest.raises(UsageError, match="await"):
+        await store.asyncio.transact(transfer)
+    assert await bank.batch_get(["a", "b"]) == {"a": None, "b": None}
+
+
+@pytest.mark.asyncio
 async def test_the_losers_of_one_handle_take_turns(store, key):
     """All of them tried again after each commit, until their timeouts had passed."""
     bucket, attempts = store.asyncio.atomic(key), []

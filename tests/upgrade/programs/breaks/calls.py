@@ -136,6 +136,22 @@ def nested_transact(app, stepped):
     expect(dict(app.atomic().items()), {"order": "tea", "orders": 1})
 
 
+@row("UsageError", "await")
+def returned_coroutine(app, stepped):
+    async def notify():
+        return "sent"
+
+    async def order(tx):
+        await tx[app.atomic().asyncio].put("order", "tea")
+        return None if stepped else notify()
+
+    async def main():
+        later = await app.kv.asyncio.transact(order)
+        return await (notify() if stepped else later)
+
+    expect((asyncio.run(main()), app.atomic()["order"]), ("sent", "tea"))
+
+
 @row("UsageError", "request")
 def request_id(app, stepped):
     """0.9.0 had forgotten the id by the second call, because other ids came between them."""
