@@ -9,11 +9,12 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.large.heads import Head
+from dynamokv.api.listings.iterators import PagedIterator
 from dynamokv.api.plumbing import calls
 from dynamokv.api.plumbing.calls import Key, Scope
 from dynamokv.api.serializers.key_names import shown
 from dynamokv.api.serializers.values import CBOR
-from dynamokv.api.sets.calls import items_of
+from dynamokv.api.sets.calls import items_of, set_of
 from dynamokv.api.sets.stored import set_in
 from dynamokv.api.siblings.resolvers import Resolver, ResolverName
 from dynamokv.backup.reader import BackupReader, Row, head_of, open_backup
@@ -52,20 +53,17 @@ class SavedBucket:
 
     def items(self, prefix: Key = "") -> Iterator[tuple[str | bytes, Any]]:
         """The keys that begin with ``prefix``, with their values. Only ordered items are sorted."""
-        for row in self._rows(prefix):
-            if (value := self._decode(self._reader, self._scope, row)) is not _ABSENT:
-                yield shown(own_key(row[0])), value
+        return PagedIterator(
+            [(shown(own_key(row[0])), value)]
+            for row in self._rows(prefix)
+            if (value := self._decode(self._reader, self._scope, row)) is not _ABSENT
+        )
 
     def keys(self, prefix: Key = "") -> Iterator[str | bytes]:
         """The keys that begin with ``prefix``. Their values need not be decodable."""
-        for name, record in self._rows(prefix):
-            is_listed = (
-                self._decode(self._reader, self._scope, (name, record)) is not _ABSENT
-                if self._decode is _set
-                else calls.is_shown(self._scope, record)
-            )
-            if is_listed:
-                yield shown(own_key(name))
+        return PagedIterator(
+            [shown(own_key(name))] for name, record in self._rows(prefix) if self._is_listed(record)
+        )
 
     def ordered(self, partition_key: Key) -> SavedBucket:
         """The ordered items under a partition key."""
@@ -81,6 +79,11 @@ class SavedBucket:
 
     def __iter__(self) -> Iterator[str | bytes]:
         return self.keys()
+
+    def _is_listed(self, record: bytes) -> bool:
+        if self._decode is _set:
+            return bool(set_in(record, self._scope.clock.wall_ms()).state.adds)
+        return calls.is_shown(self._scope, record)
 
     def _rows(self, prefix: Key) -> Iterator[Row]:
         start = self._scope.name(prefix) if prefix else self._scope.prefix
@@ -149,7 +152,7 @@ def _ordinary(_: BackupReader, scope: Scope, row: Row) -> Any:
 
 
 def _set(_: BackupReader, scope: Scope, row: Row) -> Any:
-    return items_of(set_in(row[1], scope.clock.wall_ms()).state, scope.serializer) or _ABSENT
+    return items_of(set_of(scope, row[1]).state, scope.serializer) or _ABSENT
 
 
 def _count(_: BackupReader, scope: Scope, row: Row) -> Any:

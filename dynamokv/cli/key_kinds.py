@@ -32,7 +32,7 @@ from dynamokv.api.sets.stored import is_set
 from dynamokv.api.siblings.resolvers import keep_all
 from dynamokv.cli.connection import Store
 from dynamokv.cli.text import quoted
-from dynamokv.records.record import live_values
+from dynamokv.records.record import dots_of, live_values
 
 
 class KindOption(Enum):
@@ -189,6 +189,16 @@ class KeyKinds:
         first = next(ordinary.keys(b""), None)
         if first and has_set(Internals(ordinary), record_of(Internals(ordinary), first)):
             yield "sets (which put cannot write)"
+
+
+def note_siblings(key: bytes, record: bytes | None, advice: str) -> None:
+    """Say on standard error if the record has siblings, and how to see them."""
+    if record and (siblings := len(dots_of(record))) > 1:
+        print(
+            f"dynamokv: the key {quoted(shown(key))} has {siblings} siblings from concurrent "
+            f"writes, of which the newest counts here: {advice}",
+            file=sys.stderr,
+        )
 
 
 def record_of(bucket: Internals, key: bytes) -> bytes:

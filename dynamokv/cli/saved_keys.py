@@ -20,15 +20,16 @@ from dynamokv.api.ordered.sort_keys import is_sort_key
 from dynamokv.api.plumbing.calls import is_shown
 from dynamokv.api.serializers.key_names import shown
 from dynamokv.api.serializers.values import CBOR
+from dynamokv.api.sets.stored import set_in
 from dynamokv.api.siblings.resolvers import keep_all
 from dynamokv.backup.reader import BackupReader, open_backup
 from dynamokv.backup.saved import SavedBucket, SavedRing
 from dynamokv.bulk.bucket_scope import bucket_scope
 from dynamokv.bulk.selection import Selection
-from dynamokv.cli.key_kinds import KindOption, choose_kind, named_kind
+from dynamokv.cli.key_kinds import KindOption, choose_kind, named_kind, note_siblings
 from dynamokv.cli.other_buckets import SAMPLE_KEYS, SHOWN_MAX, bucket_options
 from dynamokv.cli.text import printable, quoted
-from dynamokv.errors import SerializationError, UsageError
+from dynamokv.errors import UsageError
 from dynamokv.ports import Serializer
 from dynamokv.records.key_kinds import ITEMS, KeyKind, kind_of, split_item
 from dynamokv.records.keys import atomic_name, is_atomic_name, name_of, split_name
@@ -52,19 +53,31 @@ def value(
             choose_kind(arguments, key, [it for it in KindOption if it in kinds])
         found = absent
         if named_kind(arguments):
-            found = _read(SavedRing(reader, serializer), arguments, key, absent)
+            found = _read(reader, serializer, arguments, key, absent)
         if found is absent:
             _explain_miss(reader, arguments, "no such key")
         return found
 
 
-def _read(saved: SavedRing, arguments: argparse.Namespace, key: bytes, absent: object) -> Any:
-    try:
+def _read(
+    reader: BackupReader,
+    serializer: Serializer,
+    arguments: argparse.Namespace,
+    key: bytes,
+    absent: object,
+) -> Any:
+    saved = SavedRing(reader, serializer)
+    if not arguments.ordinary:
         return _bucket_in(saved, arguments).get(key, absent)
-    except SerializationError:  # An ordinary key of a bucket may hold a set.
-        if not (arguments.bucket and arguments.ordinary and arguments.ordered is None):
-            raise
-        return saved.sets(fsencode(arguments.bucket)).get(key, absent)
+    scope = bucket_scope(reader.scope, bucket := fsencode(arguments.bucket), False)
+    if arguments.ordered is not None:
+        scope = scope.ordered(arguments.ordered)
+    record = reader.record_of(scope.name(key))
+    if bucket and record and set_in(record, scope.clock.wall_ms()).state.adds:
+        return saved.sets(bucket).get(key, absent)
+    found = _bucket_in(saved, arguments).get(key, absent)
+    note_siblings(key, record, "the command export lists them")
+    return found
 
 
 @contextmanager

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from dynamokv import BackupError, UsageError, backup
+from dynamokv import BackupError, SerializationError, UsageError, backup
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.backup.reader import open_backup
 from dynamokv.backup.targets import DirectoryTarget
@@ -53,6 +53,23 @@ def test_each_kind_of_key_is_read_as_the_ring_showed_it(place):
             saved["absent"]
     with pytest.raises(BackupError, match="'yesterday'"), backup.read(place, name="yesterday"):
         pass
+
+
+def test_a_listing_without_keys_is_false(place):
+    """As a generator, it was always true, unlike the listing of a ring."""
+    with backup.read(place) as saved:
+        shop = saved.bucket("shop")
+        assert not shop.keys("absent")
+        assert not shop.items("absent")
+        assert (keys := shop.keys("a"))
+        assert sorted(keys) == ["a", "ab"]
+
+
+def test_an_ordinary_key_is_not_taken_for_a_missing_set(place):
+    with backup.read(place) as saved:
+        with pytest.raises(SerializationError):
+            saved.sets("shop").get("a")
+        assert list(saved.sets("shop")) == []
 
 
 def test_siblings_go_to_the_resolver(kv, tmp_path):

@@ -14,6 +14,7 @@ from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.bulk.snapshot import RingSnapshot, SnapshotLost
 from dynamokv.cli import main
 from dynamokv.testing import Ring
+from tests.advice.following import said
 from tests.import_export.test_exchange import without_positions
 
 
@@ -33,6 +34,9 @@ def sources(tmp_path_factory):
         kv.atomic("orders").ordered("bob").put("first", 1)
         with dynamokv.connect(kv.address, serializer=pickle) as other:
             other.put("pickled", 1j)
+            other.bucket("shop").put("pickled", 1j)
+        for value in ("older", "newer"):
+            kv.put("twins", value, context=dynamokv.REPLACE_NOTHING)
         backup.create(kv, target, share=1)
         yield kv.address, str(target)
 
@@ -47,6 +51,7 @@ def sources(tmp_path_factory):
         ("get both", 2),
         ("get both --atomic", 0),
         ("get pickled", 0),
+        ("get pickled --bucket shop", 0),
         ("get stock --bucket shop", 0),
         ("get stock --bucket shop --ordinary", 3),
         ("get tags --bucket shop", 0),
@@ -79,6 +84,16 @@ def test_a_backup_answers_as_its_ring(sources, capsys, words, status) -> None:
         printed.append(lines if "--ordered" in rest else sorted(lines))
     assert printed[0] == printed[1]
     assert printed[0] or status
+
+
+def test_get_says_that_a_key_has_siblings(sources, capsys) -> None:
+    for source in sources:
+        assert main(["get", source, "twins"]) == 0
+        printed = capsys.readouterr()
+        assert printed.out == "newer\n"
+        assert "2 siblings" in printed.err
+    assert main([said(printed.err, r"the command (\w+)"), source, "--key", "twins"]) == 0
+    assert "older" in capsys.readouterr().out
 
 
 def test_a_miss_names_the_options_that_find_keys(sources, capsys) -> None:
