@@ -229,7 +229,7 @@ class AtomicWrites:
         # The ring has the saved value under a lower version. Writing it again raises the version.
         is_behind = found.applied and has_content and found.version < saved.dot.time
         if self._forecast and replaces:
-            yield from self._forecast.note(name, saved.value)
+            yield from self._forecast.note(name, found.content, saved.value)
         if self._forecast or not (replaces or is_behind):
             return 0.0
         ttl_ms = self._ttl_ms(saved.expires_ms if replaces else found.expires_ms)

@@ -7,6 +7,7 @@ Rules:
     - A bucket with an index by a function takes no write from a process without that function.
     - A bucket with an index or a feed takes no value that is evictable or stored in parts.
     - Each index must be able to read the saved value. It may have been created after the backup.
+    - The value must have its keys in the types that the index's class stores now.
     - A saved item gets its unique value if no other item that is written has it too, and if its
       present holder is written or deleted.
 """
@@ -19,7 +20,9 @@ from itertools import chain, islice
 
 from dynamokv.api.atomic.bucket_catalog import load
 from dynamokv.api.for_adapters.internals import Internals
+from dynamokv.api.indexes.class_rules import ClassRules, types_in
 from dynamokv.api.indexes.index_entries import IndexEntries
+from dynamokv.api.indexes.index_readers import ReadersKey
 from dynamokv.api.indexes.index_upkeep import UNFIT
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.serializers.key_names import shown
@@ -43,7 +46,7 @@ class IndexForecast:
         self._scope = store.scope
         self._pace = pace
         # By bucket, its indexes by fields, and the name of an index by a function.
-        self._by_fields: dict[bytes, list[IndexEntries]] = {}
+        self._by_fields: dict[bytes, list[tuple[IndexEntries, ClassRules]]] = {}
         self._by_function: dict[bytes, str] = {}
         self._tracked: set[bytes] = set()  # the buckets with an index or a feed
         self._obstacle = ""  # a refusal that no change of an item in the ring would end
@@ -69,12 +72,14 @@ class IndexForecast:
                 self._tracked.add(bucket)
             for it in living(catalog):
                 if it.definition:
-                    self._by_fields[bucket].append(IndexEntries(it.definition, scope))
+                    entries = IndexEntries(it.definition, scope)
+                    classes = self._pace.run(partial(ReadersKey(entries.items, it.name).read, it))
+                    self._by_fields[bucket].append((entries, ClassRules(entries, None, classes)))
                 else:
                     self._by_function[bucket] = it.name
 
-    def note(self, name: bytes, content: bytes) -> Call[None]:
-        """Take a key that would get this content, which is empty for a delete."""
+    def note(self, name: bytes, before: bytes, content: bytes) -> Call[None]:
+        """Take a key that would get ``content`` in place of ``before``. Empty means no value."""
         bucket = split_name(name)[0]
         if index := self._by_function.get(bucket):
             self._obstacle = needs_function(shown(bucket), index)
@@ -86,9 +91,11 @@ class IndexForecast:
             )
         elif indexes := self._by_fields[bucket]:
             self._written.update([name], [name])
-            for entries in indexes:
+            for entries, rules in indexes:
                 try:
                     needed = entries.entries_of(name, content)
+                    if rules.looks_at_values:
+                        rules.check_value(name, before, content, types_in(entries, content))
                 except UsageError as error:
                     self._refuse(name, str(error))
                     return

@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import random
 from contextlib import nullcontext, suppress
+from dataclasses import dataclass
 from itertools import count
+from uuid import UUID
 
 import pytest
 
@@ -265,6 +267,25 @@ def test_items_that_a_newer_index_refuses_are_found_before_any_write(kv, tmp_pat
         backup.restore(kv, tmp_path)
     assert emails_in(users) == {}
     assert backup.restore(kv, tmp_path, bucket="users", into="before").added == 2
+
+
+@dataclass
+class Device:
+    serial: UUID
+
+
+@pytest.mark.slow
+def test_a_field_that_was_retyped_since_is_found_before_any_write(kv, tmp_path):
+    """The dry run showed no refusal, and the restore failed after it had changed other keys."""
+    kv.atomic("devices").put("a", {"serial": str(UUID(int=1))})
+    backup.create(kv, tmp_path, share=1)
+    devices = kv.atomic("devices", type=Device)
+    devices.batch_put(live := {"a": Device(UUID(int=1)), "b": Device(UUID(int=2))})
+    devices.create_index(Index("serial", field="serial"))
+    assert "UUID" in backup.restore(kv, tmp_path, exact=True, dry_run=True).refusal
+    with pytest.raises(UsageError, match=r"nothing was restored.*UUID.*--into"):
+        backup.restore(kv, tmp_path, exact=True)
+    assert dict(devices.items()) == live
 
 
 @pytest.mark.slow
