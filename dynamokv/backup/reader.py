@@ -76,8 +76,10 @@ class StoppedClock(NamedTuple):
 
 
 @contextmanager
-def open_backup(place: str | os.PathLike[str], name: str | None = None) -> Iterator[BackupReader]:
-    """A reader of the backup with this name, by default the latest. Raises ``BackupError``."""
+def open_backup(
+    place: str | os.PathLike[str], name: str | None = None, ring: bytes | None = None
+) -> Iterator[BackupReader]:
+    """A reader of the backup that ``Catalog.chosen`` names. Raises ``BackupError``."""
     with closing(open_target(place)) as target:
         catalog = Catalog(target)
         if not catalog.finished and BACKUP_NAME.fullmatch(folder := PurePath(place).name):
@@ -85,7 +87,7 @@ def open_backup(place: str | os.PathLike[str], name: str | None = None) -> Itera
                 f"the location ends with {folder}, which is the name of one backup: pass the "
                 f"location that contains this folder, and --name {folder}"
             )
-        yield BackupReader(catalog, catalog.chosen(name))
+        yield BackupReader(catalog, catalog.chosen(name, ring))
 
 
 class BackupReader:

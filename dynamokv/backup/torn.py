@@ -13,10 +13,8 @@ Rules:
 
 from __future__ import annotations
 
-from contextlib import suppress
 from itertools import islice
 
-from dynamokv.backup.catalog import Catalog
 from dynamokv.backup.reader import BackupReader
 from dynamokv.bulk.attempts import RISK
 from dynamokv.bulk.changes import PARTS
@@ -24,7 +22,6 @@ from dynamokv.bulk.definitions import CATALOGS
 from dynamokv.bulk.ring_indexes import DERIVED
 from dynamokv.bulk.selection import Selection
 from dynamokv.causality.hlc import wall_ms_of
-from dynamokv.errors import BackupDamaged
 from dynamokv.records import record as records
 from dynamokv.records.keys import is_atomic_name
 
@@ -39,7 +36,7 @@ def why_torn(reader: BackupReader, selection: Selection) -> str:
         return ""
     if consistent is None and not _was_written_meanwhile(reader, selection):
         return ""
-    better = _last_with_snapshot(reader.catalog)
+    better = _last_with_snapshot(reader)
     other = f"--name {better} for the last one with a snapshot, or " if better else ""
     return (
         f"the backup {reader.name} had no snapshot, so {RISK}: pass {other}--accept-no-snapshot "
@@ -61,9 +58,7 @@ def _was_written_meanwhile(reader: BackupReader, selection: Selection) -> bool:
     )
 
 
-def _last_with_snapshot(catalog: Catalog) -> str | None:
-    for name in reversed(catalog.finished):
-        with suppress(BackupDamaged):
-            if catalog.manifest(name).consistent:
-                return name
-    return None
+def _last_with_snapshot(reader: BackupReader) -> str | None:
+    ring = reader.manifest.ring
+    found = (name for name, it in reader.catalog.manifests() if it.ring == ring and it.consistent)
+    return max(found, default=None)

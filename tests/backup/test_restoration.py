@@ -20,7 +20,9 @@ from typing import Any, Final
 
 import pytest
 
-from dynamokv import BackupError, Indeterminate, Overloaded, backup
+from dynamokv import BackupError, Indeterminate, NoSnapshot, Overloaded, backup
+from dynamokv.backup.catalog import MARKS, Catalog
+from dynamokv.backup.targets import DirectoryTarget
 from dynamokv.bulk import atomic_writes, ring_rows, ring_writes, snapshot_rows
 from dynamokv.bulk.pace import Pacer
 from dynamokv.bulk.ring_writes import RingWrites
@@ -237,6 +239,62 @@ def test_a_backup_is_chosen_by_name(kv: Any, place: Path, other: Ring) -> None:
     assert restored["key-1"] == "later"
     with pytest.raises(BackupError, match=f"'x' .* are {first}, {second}"):
         backup.restore(restored, place, name="x")
+
+
+def lone_ring(seed: int, **settings: Any) -> Ring:
+    return Ring(1, seed=seed, partitions=2, **settings)
+
+
+def back_up(ring: Ring, place: Path, value: str) -> str:
+    ring[0].atomic("users").batch_put({"ada": value, "bob": value})
+    return backup.create(ring[0], place, share=1).name
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cluster", ["dynamokv", "staging"])
+def test_the_backup_of_another_ring_is_not_taken_for_the_latest(tmp_path, cluster) -> None:
+    """Staging had made the last backup, and a restore wrote its keys over production's."""
+    with lone_ring(1) as live, lone_ring(2, cluster=cluster) as staging, lone_ring(3) as new:
+        own, other = back_up(live, tmp_path, "real"), back_up(staging, tmp_path, "fake")
+        users = live[0].atomic("users")
+        users["ada"] = "harmed"
+        with pytest.raises(BackupError, match=f"--name.*{other}.*{own}"):
+            backup.restore(live[0], tmp_path, bucket="users", exact=True)
+        assert users["bob"] == "real"
+        backup.restore(live[0], tmp_path, name=own, exact=True)
+        assert users["ada"] == "real"
+
+        own = back_up(live, tmp_path, "real")
+        assert backup.restore(live[0], tmp_path, exact=True).name == own
+        with pytest.raises(BackupError, match=f"--name.*{own}.*{other}"):
+            backup.restore(new[0], tmp_path)
+        with pytest.raises(BackupError, match="--name"):
+            backup.verify(tmp_path)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cluster", ["dynamokv", "staging"])
+def test_only_a_ring_of_the_same_name_succeeds_another(tmp_path, cluster) -> None:
+    with lone_ring(1) as lost, lone_ring(2, cluster=cluster) as anew, lone_ring(3) as drill:
+        back_up(lost, tmp_path, "old")
+        latest = back_up(anew, tmp_path, "new")
+        if cluster == "dynamokv":
+            assert backup.restore(drill[0], tmp_path).name == latest
+        else:
+            with pytest.raises(BackupError, match="'staging'"):
+                backup.restore(drill[0], tmp_path)
+
+
+@pytest.mark.slow
+def test_a_backup_without_a_snapshot_is_not_replaced_by_another_rings(tmp_path) -> None:
+    with lone_ring(1) as live, lone_ring(2) as staging:
+        own, _ = back_up(live, tmp_path, "real"), back_up(staging, tmp_path, "fake")
+        torn = back_up(live, tmp_path, "later")
+        manifest = Catalog(DirectoryTarget(tmp_path, writes=False)).manifest(torn)
+        manifest.table[-1] = MARKS[False]
+        (tmp_path / torn / "manifest").write_bytes(manifest.encoded())
+        with pytest.raises(NoSnapshot, match=f"--name {own}"):
+            backup.restore(live[0], tmp_path, overwrite=True)
 
 
 def test_a_place_without_backups_says_so(kv: Any, tmp_path: Path) -> None:

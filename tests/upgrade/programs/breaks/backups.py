@@ -205,6 +205,14 @@ def keep_of_other_ring(app, stepped):
     expect(len(backup.find(app.folder)), 1)
 
 
+@row("BackupError", "--name", stored=saved())
+def shared_target(app, stepped):
+    with member(cluster="staging") as kv:
+        kv.put("ada", 1)
+        name = backup.create(kv, app.folder, share=1).name
+    expect(backup.verify(app.folder, name=name if stepped else None), (name, 1))
+
+
 @row("UsageError", "typo")
 def empty_selection(_, stepped):
     with member() as kv:
