@@ -348,8 +348,8 @@ class _ImportSource:
             defaults = {"bucket": bucket, "atomic": atomic}
             # An import does not create the indexes of a model. Log the commands that would.
             offer_indexes(self._items.indexes, bucket, atomic)
-            if schema.keys or self.format == "dynamodb":
-                rows = tables.table_rows(scope, found, defaults, schema)
+            if (is_dynamodb := self.format == "dynamodb") or schema.keys:
+                rows = tables.table_rows(scope, found, defaults, schema, is_dynamodb=is_dynamodb)
             else:
                 if schema.expires:
                     found = tables.with_expiry(found, schema.expires)

@@ -12,7 +12,8 @@ Rules:
     - An expiry column that no row has is refused. If it is misspelt, the rows would stay for ever,
       and a second import would not remove those that have expired.
     - A file does not tell which column its store has used as the expiry. So a column ``ttl``, or a
-      date in a column such as ``expires_at``, is refused until the user says what it is.
+      date in a column such as ``expires_at``, is refused until the user says what it is. DynamoDB
+      takes any name, so in its items that holds for each number that is a future Unix time.
 """
 
 from __future__ import annotations
@@ -108,7 +109,7 @@ def _names(given: object) -> tuple[str, ...]:
 
 
 def table_rows(
-    scope: Scope, rows: Entries, defaults: dict[str, Any], schema: TableSchema
+    scope: Scope, rows: Entries, defaults: dict[str, Any], schema: TableSchema, *, is_dynamodb: bool
 ) -> Iterator[ImportedRow]:
     """The storage name and the record of each row. Raises ``InvalidEntry``."""
     seen = WrittenNames()
@@ -120,7 +121,9 @@ def table_rows(
                 entry["atomic"] = True
             name, record = row_of(scope, entry, defaults)
             if schema.expires is None:
-                _refuse_possible_expiry(row, scope.clock.wall_ms())
+                now_ms = scope.clock.wall_ms()
+                future = _future_times(row, schema, now_ms) if is_dynamodb else []
+                _refuse_possible_expiry(row, future, now_ms)
             if seen.intersection([name]):
                 raise RepeatedKey(
                     "two rows get the same key: name the table's whole primary key with "
@@ -213,12 +216,24 @@ def _joined(parts: list[Any]) -> str | bytes:
     return sort_key(*parts)
 
 
-def _refuse_possible_expiry(row: dict[Any, Any], wall_ms: int) -> None:
+def _future_times(row: dict[str, Any], schema: TableSchema, wall_ms: int) -> list[str]:
+    """The columns beside the keys whose numbers may be future times, in Unix seconds."""
+    now = wall_ms // 1000
+    return [
+        name
+        for name, value in row.items()
+        if type(value) in (int, Decimal)
+        and now < value <= UNIX_SECONDS_MAX
+        and name not in schema.keys + schema.sort_keys
+    ]
+
+
+def _refuse_possible_expiry(row: dict[Any, Any], suspects: list[str], wall_ms: int) -> None:
     """Raise ``NeedsOption`` if a row has a ``ttl``, or a date under another usual name of an
-    expiry."""
+    expiry or in one of the columns ``suspects``."""
     names = [name for name in row if type(name) is str and _names_expiry(name) and row[name]]
     keep = "--expires-column '' to keep the keys for ever"
-    for name in names:
+    for name in names + suspects:
         if is_date(_as_number(row[name]), wall_ms):
             try:
                 _expiry(name, row[name])

@@ -7,6 +7,7 @@ import gzip
 import io
 import json
 import re
+import time
 import tracemalloc
 from base64 import b64encode
 from datetime import UTC, date, datetime
@@ -370,6 +371,27 @@ def test_a_date_under_a_usual_name_of_an_expiry_is_refused(name: str) -> None:
     assert len(values(file_of(item), **DYNAMODB, expires_column="")) == 1
     assert len(values(file_of(ITEM | {name: {"S": "12/27"}}), **DYNAMODB)) == 1
     assert len(values(file_of({"key": "a", "value": {name: 1_700_000_000}}))) == 1
+
+
+def test_a_future_time_of_dynamodb_is_refused_under_any_name() -> None:
+    """A table whose TTL attribute had an unusual name was imported, and no item ever expired."""
+    tomorrow = {"N": str(int(time.time()) + 86_401)}
+    item = ITEM | {"validUntil": tomorrow}
+    with pytest.raises(UsageError, match=r"--expires-column validUntil .*--expires-column ''"):
+        values(file_of(item), **DYNAMODB)
+    [entry] = backup.preview(file_of(item), **DYNAMODB, expires_column="validUntil")
+    assert "expires" in entry
+    assert len(values(file_of(item), **DYNAMODB, expires_column="")) == 1
+    with pytest.raises(UsageError, match="--expires-column ttl "):
+        values(file_of(item | {"ttl": tomorrow}), **DYNAMODB)
+    # A key, a past time, milliseconds and text are not what DynamoDB lets expire.
+    data = {
+        "id": tomorrow,
+        "created": {"N": "1700000000"},
+        "due": {"N": tomorrow["N"] + "000"},
+        "phone": {"S": tomorrow["N"]},
+    }
+    assert len(values(file_of(data), **DYNAMODB)) == 1
 
 
 @pytest.mark.parametrize(

@@ -333,6 +333,16 @@ def ttl_in_table(app, stepped):
     expect(app.bucket()["example.org"], {"host": "example.org", "ttl": "300"})
 
 
+@row("UsageError", "--expires-column")
+def future_time(app, stepped):
+    due = int(datetime.now().timestamp()) + 86_400
+    item = {"id": {"S": "a"}, "due": {"N": str(due)}}
+    file = app.file("bills.json", json.dumps({"Items": [item]}))
+    table = ["--format=dynamodb", "--key-column=id"]
+    app.command("import", file, *table, *flag("--expires-column=", stepped))
+    expect(app.bucket()["a"], {"id": "a", "due": due})
+
+
 @row("UsageError", "--as-listed")
 def cassandra_header(app, stepped):
     file = app.file("users.csv", "ada,Ada\n")
