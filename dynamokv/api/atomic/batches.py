@@ -206,8 +206,9 @@ def _write(
     deadline = _deadline(scope, timeout)
     result: BatchResult[Any] = BatchResult()
     names = batches.names_of(scope, keys, result)
-    # ``intercept`` is set within a transaction.
-    most = limits.TRANSACTIONS_AT_ONCE if scope.intercept else limits.BATCH_ITEMS_MAX
+    # ``intercept`` is set within a transaction. All keys that it may use are one part, so that no
+    # later write overtakes some of them.
+    most = limits.TRANSACTION_KEYS_MAX if scope.intercept else limits.BATCH_ITEMS_MAX
     latest = scope.pending.latest
     reserved: dict[bytes, PendingWrite] = {}
     try:

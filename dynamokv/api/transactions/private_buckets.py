@@ -106,11 +106,14 @@ class PrivateSession(Access):
         """The call that answers a request of this bucket from the workspace."""
         if isinstance(request, AtomicBatch):
             return self._answer_batch(scope, request)
-        # Any action but ``READ``, which is 0, may have to change index entries, if the bucket
-        # object declares ``indexes``, or the handle has cached any bucket's catalog of stored ones.
-        if request.action and (scope.indexes or scope.catalogs):
-            return self._answer_with_indexes(scope, request)
-        return self._space.run(partial(self._step, scope, request, None))
+        call = self._space.run(partial(self._step, scope, request, None))
+        if not request.action:  # ``READ`` is 0
+            return call
+        # A write may have to change index entries, if the bucket object declares ``indexes``, or
+        # the handle has cached any bucket's catalog of stored ones.
+        if scope.indexes or scope.catalogs:
+            call = self._answer_with_indexes(scope, request)
+        return self._space.in_order(request.names[0], call)
 
     def _answer_batch(self, scope: Scope, batch: AtomicBatch) -> Call[list[Answer]]:
         """Answer each call of a batch. The unread keys of a read come from the ring together."""

@@ -17,12 +17,14 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from math import inf
 from typing import TYPE_CHECKING, TypeVar
 
 from dynamokv import errors, limits
 from dynamokv.api.plumbing.atomic_batch import PLAIN
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.held_keys import HeldKeys, is_held
+from dynamokv.api.plumbing.turns import Turn
 from dynamokv.protocol.extensions.paxos.decision import decide
 from dynamokv.records.intents import intent_in
 from dynamokv.records.registers import Register
@@ -136,6 +138,24 @@ class Workspace:
                 except Unread as miss:
                     [name] = miss.args
             found = yield from self._read(name)
+
+    def in_order(self, name: bytes, write: Call[T]) -> Call[T]:
+        """Make a write after the earlier writes of its key. Those may still wait for their read,
+        and a put, which needs none, would overtake them."""
+        keys = self._keys
+
+        def capped(seconds: float) -> float:
+            if (left := keys.until - keys.now()) <= 0:
+                raise errors.Overloaded(keys.too_late)
+            return min(seconds, left)
+
+        turn = Turn(self, name)
+        try:
+            if not turn.enter():
+                yield from turn.wait(inf, capped)
+            return (yield from write)
+        finally:
+            turn.leave()
 
     def read_all(self, names: list[bytes]) -> Call[dict[bytes, errors.DynamoKVError]]:
         """Read those of these keys together that have no copy yet. Returns the errors. A key that

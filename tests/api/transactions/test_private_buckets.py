@@ -187,3 +187,45 @@ def test_every_attribute_works_or_says_why_not(store, key, is_ordered, is_awaite
         else:
             store.transact(blocking, name)
         bucket.delete("k")
+
+
+# --- the order of concurrent writes ---------------------------------------------------------------
+
+EARLIER = {
+    "delete": lambda rows: rows.delete("row"),
+    "incr": lambda rows: rows.incr("row"),
+    "expire": lambda rows: rows.expire("row", 100),
+    "batch": lambda rows: rows.batch_delete([*map(str, range(70)), "row"]),
+}
+
+
+@pytest.mark.parametrize("earlier", EARLIER)
+@pytest.mark.parametrize("is_batch", [False, True])
+@pytest.mark.asyncio
+async def test_gathered_writes_of_a_key_keep_their_order(store, key, earlier, is_batch):
+    """A put needs no read, so it overtook the delete before it, and the new row was lost."""
+    rows = store.asyncio.atomic(key)
+    await rows.put("row", 1)
+
+    async def replace(tx):
+        first = EARLIER[earlier](tx[rows])
+        await asyncio.gather(
+            first, tx[rows].batch_put({"row": 7}) if is_batch else tx[rows].put("row", 7)
+        )
+
+    await store.asyncio.transact(replace)
+    found = await rows.read("row")
+    assert (found.value, found.ttl) == (7, None)
+
+
+@pytest.mark.asyncio
+async def test_a_cancelled_write_keeps_no_later_one_waiting(store, key):
+    rows = store.asyncio.atomic(key)
+
+    async def replace(tx):
+        deleting = asyncio.create_task(tx[rows].batch_delete(["other", "row"]))
+        asyncio.get_running_loop().call_soon(deleting.cancel)
+        await asyncio.gather(deleting, tx[rows].put("row", 7), return_exceptions=True)
+
+    await store.asyncio.transact(replace)
+    assert await rows.get("row") == 7
