@@ -2,30 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Set
-from typing import Any
+from collections.abc import Mapping, Set
+from typing import Any, Final
 
 from dynamokv.errors import UsageError
 from dynamokv.util.interrupts import raise_interrupt
 
+_TAKES: Final = "batch_put takes a mapping, or pairs of a key and a value"
+
 
 def pairs_of(items: Any) -> dict[Any, Any]:
-    """The items of a ``batch_put`` as a dict. Raises ``UsageError`` if they are no pairs."""
+    """The items of a ``batch_put`` as a dict. Raises ``UsageError`` if they are no pairs. An
+    exception of the caller's own generator passes unchanged."""
+    if hasattr(items, "keys"):
+        return dict(items)
     try:
-        return dict(items if hasattr(items, "keys") else _checked_pairs(items))
-    except (TypeError, ValueError) as error:
+        items = iter(items)
+    except TypeError as error:
         raise_interrupt(error)
-        raise UsageError(
-            f"batch_put takes a mapping, or pairs of a key and a value: {error}"
-        ) from error
-
-
-def _checked_pairs(items: Iterable[Any]) -> Iterable[Any]:
-    """``dict`` takes anything of length two for a pair, also the field names of a record."""
+        raise UsageError(f"{_TAKES}: {error}") from error
+    pairs = {}
     for item in items:
+        # Anything of length two could be unpacked, also the field names of a record.
         if type(item) is not tuple and isinstance(item, (str, bytes, bytearray, Mapping, Set)):
-            raise TypeError(
-                f"a {type(item).__name__} is no pair. Name the key of each record, as in "
+            raise UsageError(
+                f"{_TAKES}: a {type(item).__name__} is no pair. Name the key of each record, as in "
                 "{record['id']: record for record in records}"
             )
-        yield item
+        try:
+            key, value = item
+            pairs[key] = value
+        except (TypeError, ValueError) as error:
+            raise_interrupt(error)
+            raise UsageError(f"{_TAKES}: {error}") from error
+    return pairs

@@ -39,6 +39,16 @@ def test_only_pairs_are_unpacked(bucket, item):
     assert dict(bucket.items()) == {"list": 1, "tuple": 2}
 
 
+def test_an_error_of_the_callers_generator_is_not_blamed_on_its_pairs(bucket):
+    """It became a ``UsageError``, which the caller's ``except`` did not catch."""
+    with pytest.raises(json.JSONDecodeError):
+        bucket.batch_put((line, json.loads(line)) for line in ["1", "{"])
+    for items in (None, [1], [("a", 1, 2)], [([], 1)]):
+        with pytest.raises(dynamokv.UsageError, match="batch_put"):
+            bucket.batch_put(items)
+    assert not [*bucket.keys()]
+
+
 @pytest.mark.parametrize(
     ("base", "arguments"),
     [
