@@ -120,6 +120,12 @@ def _change_of_value(given: Any, back: Any) -> str:
         for kind in map(type, given):
             if (other := classes.get(kind.__name__, kind)) is not kind:
                 return _change_of_class(kind, other)
+    if isinstance(given, (datetime, time)) and _is_equal(given, back):
+        return (
+            f"this {type(given).__name__} has no time zone, and lies in the hour that is repeated "
+            "when summer time ends (fold=1), so it would be read back as an hour earlier: give it "
+            "a zone, as in datetime.now(UTC)"
+        )
     return f"this {type(given).__name__} would be read back with another value"
 
 

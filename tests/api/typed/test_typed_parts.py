@@ -81,7 +81,7 @@ def entity(**attributes):
     ("kind", "value", "problem"),
     [
         (time, BERLIN.timetz(), "without its time zone"),
-        (datetime, datetime(2027, 10, 31, 2, 30, fold=1), "another value"),
+        (datetime, datetime(2027, 10, 31, 2, 30, fold=1), "summer time ends .* give it a zone"),
         (Tag, Tag("a", Tag("b")), "note: Tag would be read back as dict"),
         (set[Tag], {Tag("a", (1,))}, "note: tuple would be read back as list"),
         (Entity, Special(1), "Special would be read back as Entity"),
