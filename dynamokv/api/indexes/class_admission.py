@@ -37,7 +37,7 @@ from dynamokv.api.indexes.class_rules import ClassRules, Types, misfit_of, plain
 from dynamokv.api.indexes.index_definitions import keys_in
 from dynamokv.api.indexes.index_entries import IndexEntries
 from dynamokv.api.indexes.index_readers import ABANDONED_MS, IndexReader, IndexReaders, ReadersKey
-from dynamokv.api.indexes.index_samples import SAMPLE_ITEMS, sample
+from dynamokv.api.indexes.index_samples import SAMPLE_ITEMS, remember_counterexample, sample
 from dynamokv.api.plumbing.calls import Call, Key
 from dynamokv.api.plumbing.key_errors import describe_key
 from dynamokv.api.plumbing.sessions.access import Access
@@ -166,6 +166,8 @@ class ClassAdmission:
         if not as_read and self._rules.lost and not self._rules.renamed:
             return as_read is not None  # an older class keeps the field that it does not read
         if as_read not in (None, entries.present_entries(item, content)):
+            if self._has_code:
+                remember_counterexample(entries, item)
             raise errors.UsageError(
                 f"{entries.misfit}, which reads other keys from {describe_key(item)} than are "
                 "stored, as by a default, an alias or a validator: call rewrite() on the bucket, "

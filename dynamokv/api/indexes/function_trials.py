@@ -23,7 +23,7 @@ from dynamokv.api.indexes.class_proofs import ClassProof, Pace
 from dynamokv.api.indexes.class_readings import whole_fingerprint
 from dynamokv.api.indexes.index_entries import IndexEntries
 from dynamokv.api.indexes.index_readers import IndexReader
-from dynamokv.api.indexes.index_samples import contents_by_name, sample
+from dynamokv.api.indexes.index_samples import contents_by_name, remember_counterexample, sample
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.key_errors import describe_key
 from dynamokv.api.plumbing.sessions.access import Access
@@ -97,6 +97,7 @@ class FunctionTrial:
             if is_suspect and (
                 yield from run_step(entries.scope, entries.scope.budget_ms, differs)
             ):
+                remember_counterexample(entries, item, listed.get(item))
                 self._note(f"gets other keys for {describe_key(item)} than the index has")
                 raise _Differs
         return [*items.keys() - wanted.keys()]

@@ -2,6 +2,10 @@
 
 The ring stores no code, so it cannot tell that a function or a validator has changed under its old
 name. Such a change usually concerns many items, so each process tries its code on some.
+
+Rule: once a handle has met an item for which its code gives other keys, that *counterexample* is in
+each of its later samples, and its earlier trials no longer count. Otherwise ``create_index`` could
+refuse the code, while writes that have passed a smaller sample take a unique value twice.
 """
 
 from __future__ import annotations
@@ -34,7 +38,22 @@ def sample(
     pointers = yield from contents_by_name(session, entries.scope, names)
     listed = {entries.item_in(content): entry for entry, content in pointers.items()}
     others = yield from _some_names(session, Pages(entries.items.of_any_kind()), size)
+    if counterexample := entries.items.catalogs.counterexamples.get(entries.stem):
+        item, entry = counterexample
+        others.append(item)
+        if entry:
+            listed[item] = entry
     return listed, (yield from contents_by_name(session, entries.items, [*listed, *others]))
+
+
+def remember_counterexample(entries: IndexEntries, item: bytes, entry: bytes | None = None) -> None:
+    """Have the handle try its code on this item, before it relies on the index again. ``entry``
+    points at the item."""
+    catalogs = entries.items.catalogs
+    catalogs.counterexamples[entries.stem] = item, entry
+    for bucket, subject in catalogs.trials.copy():
+        if entries.items.prefix.startswith(bucket):
+            catalogs.trials.pop((bucket, subject), None)
 
 
 def _some_names(session: Access, pages: Pages, size: int) -> Call[list[bytes]]:

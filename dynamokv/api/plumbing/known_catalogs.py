@@ -30,6 +30,8 @@ class Catalogs(dict[bytes, Any]):
         session: a weak reference to the handle's session, for any thread. It returns None at first.
         trials: what the handle's classes may do with each index (``indexes/index_trials.py``), and
             until when that counts. They outlast a topology.
+        counterexamples: for each index, an item that has failed a trial, and perhaps an entry of it
+            (``indexes/index_samples.py``).
     """
 
     topology: object = None
@@ -37,6 +39,7 @@ class Catalogs(dict[bytes, Any]):
 
     def __init__(self) -> None:
         self.trials: dict[Any, tuple[Any, float]] = {}
+        self.counterexamples: dict[str, tuple[bytes, bytes | None]] = {}
 
     def follow(self, session: object) -> None:
         """Use the ring of this session. For the session of ``kv.blocking`` or ``kv.asyncio``, take

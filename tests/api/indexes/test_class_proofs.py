@@ -71,6 +71,11 @@ def found(users, email):
     return [it.key for it in users.query("email", email)]
 
 
+def no_names(*_):
+    yield 0.0
+    return []
+
+
 def no_sample(*_):
     yield 0.0
     return {}, {}
@@ -389,6 +394,42 @@ def test_a_query_returns_no_value_that_does_not_match(ring):
     old["zed"] = {"email": "Zed@x"}
     with pytest.raises(UsageError, match="rewrite"):
         found(changed, "Zed@x")
+
+
+def test_an_item_that_has_failed_a_validator_is_in_all_later_samples(ring, monkeypatch):
+    monkeypatch.setattr("dynamokv.api.indexes.index_samples._some_names", no_names)
+    old, changed = (users_of(ring, with_body(it)) for it in (str.strip, str.lower))
+    changed["ada"] = {"email": "ada@x"}
+    old["zed"] = {"email": "Zed@x"}
+    for call in (
+        lambda: found(changed, "Zed@x"),
+        lambda: found(changed, "zed@x"),
+        lambda: changed.put("eve", {"email": "zed@x"}),
+    ):
+        with pytest.raises(UsageError, match="rewrite"):
+            call()
+    assert changed.rewrite() == 1
+    assert found(changed, "zed@x") == ["zed"]
+
+
+@pytest.mark.parametrize("function", [str.lower, lambda it: it if it.islower() else None])
+def test_a_function_that_a_creation_has_refused_serves_no_request(ring, monkeypatch, function):
+    old = indexed(ring[0], "names", [Index("i", lambda it: it, unique=True)])
+    old.batch_put({str(it): f"name {it}" for it in range(5)})
+    index = Index("i", function, unique=True)
+    changed = ring.client().atomic("names", indexes=[index])
+    monkeypatch.setattr("dynamokv.api.indexes.index_trials.SAMPLE_ITEMS", 1)
+    changed["a"] = "ada"
+    old[odd := [*old.keys()][-1]] = "Zed"
+    for call in (
+        lambda: changed.create_index(index),
+        lambda: [*changed.query("i", "zed")],
+        lambda: changed.put("eve", "zed"),
+    ):
+        with pytest.raises(UsageError, match="new name"):
+            call()
+    old[odd] = "zed"
+    assert [it.key for it in changed.query("i", "zed")] == [odd]
 
 
 def test_a_running_writer_without_a_class_learns_of_the_first_class(ring):
