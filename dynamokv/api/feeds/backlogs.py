@@ -3,6 +3,10 @@
 A backlog may have millions of records, too many to list. So only the first page of each queue is
 counted. The rest is estimated from *samples*: writers note a few records, drawn by their size, in a
 second, short list. The cost therefore hardly grows with the backlog.
+
+Rule: a backlog begins at a record that a read has found. After a fault or a change of the topology,
+a listing also names deleted records, until their tombstones are collected. A feed that is fully
+acknowledged would then seem to fall further and further behind.
 """
 
 from __future__ import annotations
@@ -15,12 +19,15 @@ from dynamokv.api.atomic.bucket_catalog import FeedState
 from dynamokv.api.feeds.queues import Feed, FeedQueue, RecordList, RecordName, RecordPages
 from dynamokv.api.feeds.rosters import live_followers
 from dynamokv.api.indexes.index_listing import all_catalogs
+from dynamokv.api.plumbing.atomic_batch import PLAIN, all_done, ask_all
+from dynamokv.api.plumbing.atomic_request import ask
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
+from dynamokv.wire.messages.atomic import Action
 
 COUNTED_RECORDS: Final = limits.RANGE_ROWS_MAX
 """Records of each queue that are counted one by one."""
@@ -121,7 +128,8 @@ def _amounts_in(feed: Feed, queue: FeedQueue) -> Call[list[_Amount]]:
     done = {*position.done}
     listed: list[RecordName] = []
     while not pages.over and len(listed) < COUNTED_RECORDS:
-        listed += [it for it in (yield from pages.names()) if it not in done]
+        names = [it for it in (yield from pages.names()) if it not in done]
+        listed += names if listed else (yield from _from_first_existing(feed, queue, names))
     amounts = []
     for is_copy, samples in (False, queue.samples), (True, queue.copy_samples):
         counted = [it for it in listed if it.is_copy == is_copy]
@@ -132,6 +140,22 @@ def _amounts_in(feed: Feed, queue: FeedQueue) -> Call[list[_Amount]]:
         changes += sum(it.changes for it in counted)
         amounts.append(_Amount(is_copy, size, changes, counted[0].stamp if counted else 0))
     return amounts
+
+
+def _from_first_existing(
+    feed: Feed, queue: FeedQueue, listed: list[RecordName]
+) -> Call[list[RecordName]]:
+    """These records, without the deleted ones at their beginning. That is usually a single read."""
+    count = 1
+    while listed:
+        reads = {queue.records.key_of(it): PLAIN for it in listed[:count]}
+        found = all_done((yield from ask_all(ask, feed.scope, reads, Action.READ, None)))
+        for at, record in enumerate(found):
+            if record.content:
+                return listed[at:]
+        listed = listed[count:]
+        count = min(2 * count, limits.CALLS_AT_ONCE)
+    return []
 
 
 def _samples(samples: RecordList, start: int) -> Call[list[RecordName]]:

@@ -163,6 +163,24 @@ def test_a_backlog_is_measured(simulated, orders, monkeypatch):
     assert orders.feeds()[0][6:9] == (0, 0, 0)
 
 
+def test_deleted_records_that_an_owner_still_lists_are_no_backlog():
+    with Ring(3, partitions=2) as ring:
+        orders = ring[0].atomic("orders")
+        orders.create_feed("search", queues=1)
+        ring.crash(2)
+        with orders.changes("search") as follower:
+            for number in range(5):
+                orders[str(number)] = number
+                assert follower.get(5)
+                assert not follower.get(0)
+        ring.restart(2)
+        ring.crash(1)
+        ring.advance(3)
+        assert orders.feeds()[0][6:9] == (0, 0, 0)
+        orders["new"] = 6
+        assert orders.feeds()[0].changes == 1
+
+
 @pytest.mark.slow
 def test_beyond_its_bound_a_feed_is_lost_and_stays_so(simulated, orders, caplog):
     orders.create_feed("search", max_backlog=2**16)
