@@ -559,6 +559,16 @@ def test_every_public_call_is_traced_or_listed_as_untraced():
     }
 
 
+def test_asyncio_and_blocking_classes_trace_the_same_calls():
+    traced = {
+        kind.__name__: {it for it in methods if not it.startswith("_")}
+        for kind, methods in traced_classes().items()
+    }
+    twins = [name for name in traced if f"Async{name}" in traced]
+    assert "AtomicBucket" in twins
+    assert {it: traced[it] for it in twins} == {it: traced[f"Async{it}"] for it in twins}
+
+
 def test_a_span_says_that_its_receipt_is_sloppy(spans):
     with Ring(2, n=1, partitions=8, consistency="any") as ring:
         [owner] = ring.owners(KEY)
