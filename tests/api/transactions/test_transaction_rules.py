@@ -236,8 +236,14 @@ def test_nothing_is_undone_after_an_unknown_outcome(bank, transfer):
 def test_the_primary_stays_until_all_other_keys_are_released(bank, transfer):
     caller = transfer().before(RELEASE)
     failure = m.Failed.because(0, m.FailedCode.UNAVAILABLE, "no majority")
-    replies = [failure if it.names[0][-1:] == b"b" else caller.perform(it) for it in caller.step]
-    assert caller.resume(replies).finish() == (9, 11)
+    while caller.step is not None:
+        asked = [it._replace(budget_ms=1000) for it in caller.requests]
+        replies = [failure if it.names[0][-1:] == b"b" else caller.perform(it) for it in asked]
+        if type(caller.step) is list:
+            caller.resume(replies)
+        else:  # A batch fails as a whole, although its other keys may have been released.
+            caller.resume(failure if failure in replies else replies[0])
+    assert caller.result == (9, 11)
     assert balances(bank) == AFTER
 
 
