@@ -193,7 +193,7 @@ _PROOFS = (
     ),
     Mutant(
         "a rewrite needs the proof that it is to make possible",
-        Edit(_ADMISSION + "needs_proof", "(before and entries", "(False and entries"),
+        Edit(_ADMISSION + "needs_proof", "if before else None", "if False else None"),
         _SINGLE_ITEM,
     ),
     Mutant(

@@ -111,7 +111,7 @@ INDEXES = (
     ),
     Mutant(
         "a query leaves out a match that it cannot read",
-        Edit(_API + "index_queries:QueryPages._hand_out", "self._failure or value.error", "None"),
+        Edit(_API + "index_queries:QueryPages._hand_out", "failures[key].error", "None"),
         "catalogs",
     ),
     Mutant(
