@@ -252,9 +252,13 @@ class DynamoKVCache(BaseCache):
     def clear(self) -> bool:
         """Delete all entries of this cache's key prefix, and return True. Raises ``ConfigError``
         if another cache of this process has the same ring and prefix."""
-        CACHES.refuse_if_shared(self, "clear()")
+        CACHES.refuse_if_shared(self, "clear()", self._is_twin)
         self._bucket.clear_cache()
         return True
+
+    def _is_twin(self, other: object) -> bool:
+        """Whether another cache is known to be meant for the same entries."""
+        return False
 
     def inc(self, key: str, delta: int = 1) -> int:
         """Add to an integer atomically, and return the sum. A missing key starts at 0 and never

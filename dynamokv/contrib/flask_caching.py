@@ -27,8 +27,8 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
     ``dynamokv.from_url``, or an open ``store`` instead of the URL. ``CACHE_DYNAMOKV_EVICT = False``
     keeps the ring from evicting entries."""
 
-    application_name: str | None = None
-    """The name of the application for which ``factory`` has made this cache."""
+    _application: Flask | None = None
+    """The application for which ``factory`` has made this cache."""
 
     @classmethod
     def factory(
@@ -56,8 +56,8 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
                 f"entries under {prefix!r}, remove that setting of Redis instead"
             )
         cache = cls(*args, **options)
-        cache.application_name = app.name
-        if lacks_own_prefix and (other := _other_application(cache)):
+        cache._application = app
+        if lacks_own_prefix and (other := _other_application(cache, app)):
             cachelib.CACHES.discard(cache)
             raise dynamokv.ConfigError(
                 f"the applications {other!r} and {app.name!r} would serve each other's cached "
@@ -66,11 +66,23 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
             )
         return cache
 
+    def _is_twin(self, other: object) -> bool:
+        """An application factory may be called again, as by each test, while an earlier instance
+        of the application still lives. Both instances are meant to have the same cache."""
+        ours, theirs = self._application, _application_of(other)
+        if ours is None or theirs is None:
+            return False
+        return theirs is not ours and theirs.name == ours.name
 
-def _other_application(cache: DynamoKVCache) -> str | None:
+
+def _application_of(cache: object) -> Flask | None:
+    return cache._application if isinstance(cache, DynamoKVCache) else None
+
+
+def _other_application(cache: DynamoKVCache, app: Flask) -> str | None:
     """The name of another application that has a cache with this one's ring and prefix."""
-    names = (getattr(it, "application_name", None) for it in cachelib.CACHES.sharers(cache))
-    return next((name for name in names if name not in (None, cache.application_name)), None)
+    others = map(_application_of, cachelib.CACHES.sharers(cache))
+    return next((it.name for it in others if it is not None and it.name != app.name), None)
 
 
 def _had_own_database(config: dict[str, Any]) -> bool:

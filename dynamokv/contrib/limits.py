@@ -28,7 +28,6 @@ import dynamokv
 from dynamokv.api.plumbing.tracing import traced
 from dynamokv.contrib.boot import store_of
 from dynamokv.contrib.extras import extra
-from dynamokv.contrib.sharing import Adapters
 
 with extra("limits"):
     from limits import aio, storage
@@ -52,9 +51,6 @@ SLIDING: Final = b"sliding"
 
 NOT_ELASTIC: Final = "dynamokv has no elastic expiry, which limits 5 has removed: use fixed-window"
 
-_STORAGES: Final = Adapters("key_prefix")
-"""The storages of this process, so that ``reset`` never deletes another one's limits."""
-
 
 class _Storage:
     """What the blocking storage and the one for asyncio share."""
@@ -72,7 +68,6 @@ class _Storage:
         except dynamokv.UsageError as error:
             raise ConfigurationError(str(error)) from error
         self._bucket = bucket.asyncio if isinstance(self, aio.storage.Storage) else bucket
-        _STORAGES.add(self, self._kv, key_prefix)
         timeout = self._kv.config.request_timeout
         self._update = partial(self._bucket.update, renew=True, timeout=timeout)
 
@@ -164,9 +159,7 @@ class DynamoKVStorage(
         self._bucket.delete(_name(SLIDING, key))
 
     def reset(self) -> int:
-        """Forget all limits under this ``key_prefix``, and return how many there were. Raises
-        ``ConfigError`` if another open storage of this process has the same ring and prefix."""
-        _STORAGES.refuse_if_shared(self, "reset()")
+        """Forget all limits under this ``key_prefix``, and return how many there were."""
         return self._bucket.clear()
 
     def check(self) -> bool:
@@ -179,7 +172,6 @@ class DynamoKVStorage(
 
     def close(self) -> None:
         """Release the connection. Otherwise it is closed when the process exits."""
-        _STORAGES.discard(self)
         self._kv.close()
 
 
@@ -256,9 +248,7 @@ class AsyncDynamoKVStorage(
         await self._bucket.delete(_name(SLIDING, key))
 
     async def reset(self) -> int:
-        """Forget all limits under this ``key_prefix``, and return how many there were. Raises
-        ``ConfigError`` if another open storage of this process has the same ring and prefix."""
-        _STORAGES.refuse_if_shared(self, "reset()")
+        """Forget all limits under this ``key_prefix``, and return how many there were."""
         return await self._bucket.clear()
 
     async def check(self) -> bool:
@@ -271,7 +261,6 @@ class AsyncDynamoKVStorage(
 
     async def close(self) -> None:
         """Release the connection. Otherwise it is closed when the process exits."""
-        _STORAGES.discard(self)
         await asyncio.to_thread(self._kv.close)
 
 

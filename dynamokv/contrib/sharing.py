@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import gc
 import os
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -40,9 +40,12 @@ class Adapters:
         with ignoring(TypeError):
             self._known.pop(adapter, None)
 
-    def refuse_if_shared(self, adapter: object, call: str) -> None:
-        """Raise ``ConfigError`` if this call would delete the keys of another adapter."""
-        if self.sharers(adapter):
+    def refuse_if_shared(
+        self, adapter: object, call: str, is_twin: Callable[[object], bool] = lambda _: False
+    ) -> None:
+        """Raise ``ConfigError`` if this call would delete the keys of another adapter. ``is_twin``
+        says which adapters are meant to have the same keys."""
+        if not all(map(is_twin, self.sharers(adapter))):
             _, prefix = self._known[adapter]
             raise ConfigError(
                 f"{call} of a {type(adapter).__name__} would also delete the keys of another one, "

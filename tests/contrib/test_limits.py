@@ -227,6 +227,14 @@ def test_reset_forgets_the_limits_of_its_prefix(open_storage):
     assert [limiter.hit(FIVE) for limiter in limiters] == [True] * 3 + [False] * 3
 
 
+def test_reset_works_while_another_storage_has_the_same_prefix(open_storage):
+    """The traceback of a failed test keeps its storage alive for the next test's fixture."""
+    earlier = limiter_of(open_storage(), "fixed-window")
+    assert earlier.hit(FIVE, cost=5)
+    assert open_storage().reset() == 1
+    assert earlier.hit(FIVE)
+
+
 def test_what_is_stored_stays_as_documented(storage, node, options, clock):
     storage.incr("k", 60, 2)
     storage.acquire_entry("k", 5, 60, 3)

@@ -11,7 +11,6 @@ from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.django import DynamoCache
 from dynamokv.contrib.flask import Sessions
 from dynamokv.contrib.key_value import DynamoKVStore
-from dynamokv.contrib.limits import AsyncDynamoKVStorage, DynamoKVStorage
 from dynamokv.contrib.sharing import is_same_ring
 from dynamokv.testing import Ring
 from tests.advice.following import refusal, said
@@ -44,8 +43,6 @@ def test_open_handles_know_their_ring():
 
 ADAPTERS = {
     "clear": (lambda url, it: DynamoKVCache(url, key_prefix=it), "key_prefix"),
-    "reset": (lambda url, it: DynamoKVStorage(url, key_prefix=it), "key_prefix"),
-    "reset async": (lambda url, it: AsyncDynamoKVStorage(url, key_prefix=it), "key_prefix"),
     "destroy": (lambda url, it: DynamoKVStore(url=url, bucket=it), "bucket"),
 }
 
@@ -56,7 +53,7 @@ def test_deleting_the_keys_of_another_adapter_is_refused(url, name):
     make, setting = ADAPTERS[name]
 
     def empty(adapter):
-        if asyncio.iscoroutine(result := getattr(adapter, name.split()[0])()):
+        if asyncio.iscoroutine(result := getattr(adapter, name)()):
             asyncio.run(result)
 
     with dynamokv.from_url(url).start():
@@ -106,6 +103,17 @@ def test_two_flask_applications_never_share_the_default_prefix():
         assert flask_cache("shop", ring.client()).get("view//") == "lamps"
         assert "CACHE_KEY_PREFIX" in refusal(flask_cache, "office", ring.client())
         assert flask_cache("office", ring.client(), CACHE_KEY_PREFIX="o").get("view//") is None
+
+
+def test_a_second_instance_of_a_flask_application_may_clear_its_cache():
+    """The traceback of a failed test keeps its application alive for the next test's fixture."""
+    with Ring(1, partitions=8) as ring:
+        earlier, later = flask_cache("shop", ring[0]), flask_cache("shop", ring[0])
+        earlier.set("view//", "lamps")
+        assert later.clear()
+        assert earlier.get("view//") is None
+        second = flask_caching.Cache(later.app, config=later.config)
+        assert "its own key_prefix" in refusal(second.clear)
 
 
 def test_a_session_is_valid_only_in_the_bucket_that_an_application_names(node):
