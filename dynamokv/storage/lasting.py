@@ -19,8 +19,9 @@ SAMPLE_ROWS: Final = 256
 
 SIZE_SHARE: Final = 1 / 8
 LIMIT_SHARE: Final = 1 / 64
-"""A store is sampled again once it has changed by this share of its size, or of its limit. The
-second is less than one eviction frees, so a full cache notices when other data takes its place."""
+"""A store is sampled again once it has changed by ``SIZE_SHARE`` of its size, or by ``LIMIT_SHARE``
+of its limit. One eviction frees more than ``LIMIT_SHARE``, so a full cache notices when other data
+takes its place."""
 
 
 def has_changed(sampled_bytes: float, size_bytes: float, limit_bytes: float) -> bool:

@@ -23,8 +23,8 @@ ROW_BYTES: Final = 160
 one in a dict, which is between one and two thirds full."""
 
 RESERVE: Final = 1 / 8
-"""How far a ``BoundedMemoryEngine`` may exceed its bound. The first half is for writes that were
-under way and for repair; the second half is for tombstones."""
+"""The share by which a ``BoundedMemoryEngine`` may exceed its bound. The first half of this reserve
+is for writes that were under way and for repair; the second half is for tombstones."""
 
 
 class MemoryEngine:
@@ -190,8 +190,9 @@ class BoundedMemoryEngine(MemoryEngine):
         """Raise ``DiskFull`` if the reserve has no room for a batch.
 
         While less than half of the reserve is used, any batch is taken, because its rows are in
-        memory already. So is a batch that frees as much as it adds, such as deletes of keys of
-        which this member lacks some.
+        memory already. A batch that frees as much as it adds is always taken. For example, a batch
+        of deletes frees the values that this member has, and adds tombstones for the keys that it
+        lacks.
         """
         reserve_used = (self.used_share - 1) / RESERVE
         if reserve_used < 1 / 2 or self._growth_bytes(batch) <= 0:
@@ -200,9 +201,9 @@ class BoundedMemoryEngine(MemoryEngine):
             if value is None or self._is_essential(key):
                 continue
             held = self.rows.get(key)
-            # Growth within the slack counts as a tombstone, which may be longer than the value that
-            # it replaces. Such small rows are refused only for new keys, once the whole reserve is
-            # used.
+            # Growth of up to ``ROW_SLACK_BYTES`` counts as a tombstone, which may be longer than
+            # the value that it replaces. Such small rows are refused only for new keys, once the
+            # whole reserve is used.
             grows = len(value) - len(held or b"") > ROW_SLACK_BYTES
             grows = grows and not self._shrinks_again(key, value)
             if grows or (held is None and reserve_used >= 1):

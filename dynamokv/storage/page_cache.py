@@ -11,8 +11,8 @@ make an ordinary read.
 macOS, and file systems such as overlay and FUSE, lack that flag. There, every read counts as a
 miss, and only the engine's own caches answer at once. A file system in memory never waits.
 
-A table that was closed for lack of descriptors is opened in the same way: since Linux 5.12, an open
-with ``RESOLVE_CACHED`` fails unless the kernel has the whole path in memory.
+An SSTable that was closed for lack of descriptors is also reopened without waiting: since Linux
+5.12, an open with ``RESOLVE_CACHED`` fails unless the kernel has the whole path in memory.
 """
 
 from __future__ import annotations

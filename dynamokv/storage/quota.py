@@ -10,10 +10,11 @@ Rules:
   plus what was allocated.
 - An idle store does not probe, because a probe takes space from the application. The exception is
   a store that its quota has made full: it cannot grow until it finds that the quota was raised.
-- Probes are small where Linux reports that quotas are off. Elsewhere a probe covers the store's
-  *headroom*, the space that its compactions need. A quota that is found later leaves them no room.
+- Probes are small where Linux reports that quotas are off. Elsewhere a probe may be as large as the
+  store's *headroom*, the space that its compactions need. With a smaller probe, the store would
+  find its quota only when the compactions no longer fit.
 - A probe takes at most half of the reported free space, so it cannot fill a volume.
-- Where a probe does not find the quota, as on NFS or macOS, the first refused write does.
+- Where a probe does not find the quota, as on NFS or macOS, the first refused write reveals it.
 - A quota may be raised, so each finding is checked again after a while.
 """
 

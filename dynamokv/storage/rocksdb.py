@@ -12,7 +12,8 @@ Invariants:
   next one would not know of the loss. So the empty file ``FORGOT`` is made durable first, and stays
   until the member has handled the loss (``taken_in``).
 - The *synced mark* is a small file that says how far the log was synced. It tells a damaged log
-  from one whose last write a crash interrupted. Its flag ``damaged`` is kept as ``FORGOT`` is.
+  from one whose last write a crash interrupted. Like ``FORGOT``, its flag ``damaged`` stays until
+  the member has handled the loss.
 - No RocksDB object outlives ``close``: each would keep the directory locked.
 - A scan that damage cuts short raises an error. It never passes for a complete result.
 
@@ -24,15 +25,16 @@ Workarounds for rocksdict:
 
 - Every call uses raw mode. In the default mode, rocksdict unpickles what it reads, so that damaged
   or foreign bytes could run code.
-- The options are passed for the column family too. Otherwise rocksdict reopens a store with those
-  that it has saved, but without their Bloom filters, and with a cache of 8 MiB.
+- The options are passed for the column family too. Otherwise rocksdict reopens a store with the
+  options that it has saved, but without their Bloom filters, and with a cache of 8 MiB.
 - Errors are classified by their text, because they have no distinct types.
 - Scans use ``iter()``, not ``items()``. At a damaged block, ``items()`` ends as if there were no
   more rows, while ``iter()`` has a status to check.
 - A scan keeps the object of its upper bound. rocksdict 0.3.29 gives RocksDB a pointer into it, and
   keeps no reference, so the scan would end wherever the freed memory says.
-- A reverse walk checks its lower bound itself, because that option sets the upper one in 0.3.29.
-  It stops at the range's first row, since a further step would pass all deleted rows below it.
+- A reverse walk checks its lower bound itself, because in 0.3.29 the option for the lower bound
+  sets the upper one. The walk stops at the range's first row, since a further step would pass all
+  deleted rows below it.
 - Snapshots serve single keys only. Iterators of a snapshot in rocksdict 0.3.29 read the present
   state.
 """

@@ -6,6 +6,7 @@ size would waste a large disk, and still overflow a small one. So the size follo
 The *capacity* is what other programs leave of the volume: its free space and the store's files. The
 *bound* is the capacity without a part that is spared for the application. For example, on a volume
 of 60 GB of which others use 20, the capacity is 40, a sixth of 60 is spared, and the bound is 30.
+The store's *limit* is another size: the one at which it refuses new data (see ``lsm/space.py``).
 
 Rules:
 
@@ -13,7 +14,7 @@ Rules:
 - The bound refuses no write. It rises above data that cannot be evicted, up to the store's limit.
   Otherwise such data would leave no room for any cache entry.
 - The bound also says whether the volume is *crowded*: other programs use most of it, or have taken
-  room that the data was using. To see whether they have, the bound is compared with the largest
+  room that the data was using. To detect the second case, the bound is compared with the largest
   size that the data has had. Otherwise another program's log that grows slowly would push the cache
   out step by step, unnoticed.
 - A volume counts with the largest size that it has had. On ZFS, other datasets that fill the pool
@@ -40,8 +41,8 @@ OWN_SHARE: Final = 9 / 10
 """A volume is never crowded if the capacity is above this share of it."""
 
 YIELDED_SHARE_MAX: Final = 1 / 10
-"""Between those two shares, a volume is crowded once the bound has fallen this far below the peak
-of the data."""
+"""If the capacity lies between ``CROWDED_SHARE`` and ``OWN_SHARE``, a volume is crowded once the
+bound has fallen this far below the peak of the data."""
 
 DIP_SHARE_MAX: Final = 1 / 4
 DIP_SECONDS: Final = 1.5

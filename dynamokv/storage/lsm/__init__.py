@@ -17,7 +17,8 @@ an SSTable of level 0, and compactions move its rows down. Read ``engine.py`` fi
   ``supervisor`` starts.
 - Writing: ``record_writer`` appends and syncs, ``framing`` defines the records of log and manifest,
   ``write_stall`` begins the next memtable, and slows writers when compactions are behind.
-- Space: ``space`` finds out when the store is full and when to purge, with the estimates of
-  ``garbage``. ``small_space`` keeps the files within a bound.
+- Space: ``space`` finds out when the store is full, and when to *purge*: to rewrite tables without
+  their overwritten and deleted rows. ``garbage`` estimates the size of those rows. ``small_space``
+  keeps the files within a bound.
 - The whole store: ``opening``, ``checkpoint``, ``quarantine`` and ``inspect``.
 """

@@ -1,6 +1,6 @@
 """Row cache and block cache: a second-chance cache, bounded by bytes.
 
-One class serves both, and the cache of index parts and filter pages.
+The same class also caches the parts of large indexes and Bloom filters (``sstable/parts.py``).
 
 The cache has two generations. New entries, and old entries that are read again, go to the young
 one. When the young one holds half of the budget, it becomes the old one, and the previous old one
@@ -14,9 +14,9 @@ Invariants:
   the call. A look-up takes no lock, because it is one atomic dict operation. Every change of a
   generation holds the lock.
 - No thread waits for a reader. A signal handler or a ``__del__`` method may interrupt a reader that
-  holds the lock. If it then needs the lock, or waits for a thread that does, that is a deadlock. So
-  a reader skips its change if the lock is taken. A writer waits for a moment, then replaces the
-  cache by an empty one, which the interrupted reader cannot change.
+  holds the lock. If the interrupting code then needs the lock, or waits for a thread that does, the
+  result is a deadlock. So a reader skips its change if the lock is taken. A writer waits for a
+  moment, then replaces the cache by an empty one, which the interrupted reader cannot change.
 """
 
 from __future__ import annotations

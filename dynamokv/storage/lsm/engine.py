@@ -18,7 +18,7 @@ The engine's parts:
 ``store``           memtables, SSTables and caches; readers use its snapshot ``view``
 ``background_jobs`` flushes and compactions
 ``write_stall``     switches memtables, and slows writers down when those jobs are behind
-``streams``         sends and receives whole key ranges, past the log, when partitions move
+``streams``         moves whole key ranges between members, and bypasses the log
 ``space``           says when the store is full, and when to purge overwritten rows
 =================== =====================================================================
 
@@ -63,8 +63,8 @@ from dynamokv.util.real_time import monotonic
 from dynamokv.util.threads import OwnThread
 
 CHILD_BYTES_MIN: Final = 1 * MiB
-"""Smaller jobs start no child process, which takes a quarter of a second. They take some ten
-milliseconds in a thread of this process."""
+"""Smaller jobs start no child process. Such a start takes a quarter of a second, while these jobs
+take some ten milliseconds in a thread of this process."""
 
 NICENESS: Final = {"flush": 0, "merge": 0, "stream": 10}
 """The niceness of each worker process. Writers wait for flushes and compactions, so these keep the
@@ -107,7 +107,8 @@ class LSMEngine:
         forgot: acknowledged writes may be missing. Recovery found damage or truncated a log, now or
             at an earlier start, and ``taken_in`` has not been called since.
         damaged: ``forgot`` is true because of a damaged log or manifest, so the keys of the lost
-            writes are unknown. A torn tail is no damage, and a damaged table has its quarantine.
+            writes are unknown. A last write that a crash interrupted does not count as damage. Nor
+            does a damaged table, whose lost keys are known (``quarantined``).
         set_aside: damaged files that recovery renamed, now or at an earlier start.
 
     Raises:
@@ -305,7 +306,7 @@ class LSMEngine:
         if value is MISSING or value is None:
             return None
         if head:
-            return value  # It may be cut off, and is often about to be replaced.
+            return value  # Not cached: it may be cut off, and is often about to be replaced.
         if blocks.hits != hits or not blocks.budget_bytes:
             # The block was cached, so its rows are read repeatedly. A row that is read once would
             # only evict others, and caching it costs a tenth of a read.
@@ -481,8 +482,8 @@ class LSMEngine:
         if self.space.free_bytes < LENT_BYTES:
             self.manifest.lend_reserve()
         self._start_key = None
-        # A start on a full disk has left the torn tail of the log. ``make_room`` records that loss
-        # and cuts the tail off, which has to precede any write.
+        # After a start on a full disk, the log may still end in a partial record. ``make_room``
+        # records that loss and cuts the tail off, which has to precede any write.
         if self.wal.torn:
             self.write_stall.make_room()
 

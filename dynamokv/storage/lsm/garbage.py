@@ -15,8 +15,8 @@ Rules:
 - Of a large value, only the first bytes are read (``head=True``).
 
 A *run* is a sequence of tables in key order that do not overlap: a level, or one table of level 0.
-``Table.key_at`` returns the key of a sample, and about the size of its value, or None if the row is
-a deletion marker.
+``Table.key_at`` returns the key of a sample, and the approximate size of its value. That size is
+None if the row is a deletion marker.
 """
 
 from __future__ import annotations

@@ -5,7 +5,8 @@ Rules:
 - Eviction closes nothing. It drops the cache's reference, and the last reference closes the file.
   So a descriptor is never closed, and its number reused, under a thread that reads from it.
 - No lock is taken, because a signal handler may read. Each change is one atomic dict operation.
-  Those of an ``OrderedDict`` are not atomic: other threads run while a replaced file is closed.
+  An ``OrderedDict`` would not do, because its operations are not atomic: other threads run while a
+  replaced file is closed.
 - The file that was opened first is evicted first. To open it again takes microseconds, which is
   less than it would cost to note every read.
 """

@@ -16,7 +16,7 @@ The files:
 - ``RESERVE`` keeps some disk space free for the manifest.
 
 The keys of a damaged or missing table are put in quarantine: reads of them fail, until the member
-has copied them from other owners. Keys that a newer table holds are spared (``without_known``).
+has copied them from other owners. Keys that a newer table holds stay readable (``without_known``).
 
 Rules:
 
@@ -29,7 +29,8 @@ Rules:
   not have, and a second sync reports success (Rebello et al., "Can Applications Recover from fsync
   Failures?", USENIX ATC 2020). So data that must be durable is written again.
 - The exception is a disk without room for a new table. Then the store continues in its old log, so
-  that it can at least be read. The first write that finds room records the loss and cuts the log.
+  that it can at least be read. If that log ends in a partial record, the first write that finds
+  room records the loss and cuts that record off.
 - Damage never prevents an opening. It fails only for a disk that is too full for a repair, a
   directory that is locked or belongs to other software, a file of a newer version, or a disk error
   that may be temporary.

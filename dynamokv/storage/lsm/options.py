@@ -123,8 +123,9 @@ class LSMOptions:
 
 
 class LazyOptions(LSMOptions):
-    """The options of a store with little space. Its tables of large rows stay in level 0, in the
-    order of their age, and a *purge* rewrites single tables without their deleted rows.
+    """The options of a store with little space. They are *lazy* in that they put compactions off.
+    Tables of large rows stay in level 0, in the order of their age, and a *purge* rewrites single
+    tables without their deleted rows.
 
     A cache evicts mostly old rows. So its garbage gathers in the oldest tables, and a purge frees
     them almost without writing. Compactions would spread it over all tables.

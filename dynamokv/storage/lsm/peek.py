@@ -1,9 +1,9 @@
 """Reading single rows of a store that is not open, without changing any file.
 
 Opening a store flushes its logs and writes a new manifest, in the formats of this release. If the
-member then found that it may not run this release, the previous one might no longer open the store.
-So a starting member first looks at the ring's record in the closed store. Damage is not
-repaired, and a result may then be outdated.
+member then found that it may not run this release, the previous release might no longer be able to
+open the store. So a starting member first looks at the ring's record in the closed store. Damage is
+not repaired, and a result may then be outdated.
 """
 
 from __future__ import annotations

@@ -19,8 +19,9 @@ Rules:
 
 - The store is full when its data reaches the limit.
 - Garbage does not count as data, so a deletion makes room before its space has returned.
-- The headroom on a volume is no larger than the store. A large disk may be mostly used by other
-  programs, and still have all the space that a small store needs.
+- The headroom on a volume is at most 1 GiB, and at most half of the capacity. A fixed share of the
+  volume would not do: a large disk may be mostly used by other programs, and still have all the
+  space that a small store needs.
 - The garbage is estimated by reading samples, but only after a change: an idle store reads nothing.
 
 A purge is due in three cases:
@@ -92,12 +93,13 @@ never stops writing altogether."""
 
 QUIET_SHARE: Final = 1 / 8
 QUIET_GARBAGE_BYTES: Final = 1 * MiB
-"""In a pause, garbage is purged if it is this share of the files, and this large."""
+"""In a pause, garbage is purged if it is at least ``QUIET_SHARE`` of the files, and at least
+``QUIET_GARBAGE_BYTES``."""
 
 TRAFFIC_SHARE: Final = 1 / 5
 """While writes go on, garbage is purged if it is this share of the files. A purge then writes at
-most four bytes for each one that it frees. Small rows count half if the writes since the last purge
-have replaced them, as in a queue."""
+most four bytes for each one that it frees. Deleted small rows count half if at least as many bytes
+have been written since the last purge, as in a queue."""
 
 TRAFFIC_SECONDS: Final = 20.0
 """While writes go on, the garbage must also exceed what is written in this time."""
@@ -122,7 +124,8 @@ ESTIMATE_SECONDS_MAX: Final = 60.0
 hundred random reads, which a large store with a few deletions would otherwise make every second."""
 
 TABLE_SHARE: Final = 1 / 16
-"""A purge rewrites the tables with this share of garbage; with less if the store has little."""
+"""A purge rewrites the tables that have at least this share of garbage. The threshold is lower if
+the store as a whole has little garbage."""
 
 QUICK_SHARE: Final = 1 / 4
 """Replaces ``TABLE_SHARE`` in a small space, where purges are frequent, while no write waits."""
@@ -150,8 +153,8 @@ class Room:
         is_enforced: writers wait for a purge when garbage takes half of the headroom. Otherwise
             garbage beyond that counts as data.
         is_evictable: whether a row is a cache entry.
-        start_key: of the row that a member has to write before it can serve. On a full disk, its
-            first write gets a part of the manifest's reserve.
+        start_key: the key of the row that a member has to write before it can serve. On a full
+            disk, its first write gets a part of the manifest's reserve.
     """
 
     bytes_max: float = inf
@@ -294,7 +297,8 @@ class Space:
 
     @property
     def data_bytes(self) -> float:
-        """``used_bytes`` without any garbage. Eviction goes by this, because it adds garbage."""
+        """``used_bytes`` without any garbage. Eviction goes by this size, because evicted rows
+        become garbage, and must not count any more."""
         return self._data_offset + self._log.written_bytes
 
     @property
@@ -382,9 +386,9 @@ class Space:
             self.on_garbage()
 
     def measure(self, needed_bytes: int = 0, *, always_estimates: bool = False) -> None:
-        """Find out whether the store is full, and whether garbage takes its headroom, or the room
-        for a write that needs these bytes. ``always_estimates``: estimate the garbage even if the
-        files are far below the cache bound."""
+        """Find out whether the store is full, and whether a purge is due. ``needed_bytes``: the
+        room that a waiting write needs, which may make a purge due sooner. ``always_estimates``:
+        estimate the garbage even if the files are far below the cache bound."""
         with self._lock:
             limit = self.limit_bytes
             headroom = self.headroom_bytes

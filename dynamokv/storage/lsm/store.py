@@ -7,8 +7,8 @@ Invariants:
   store.
 - The row cache never holds an outdated value that a read could see. A reader adds a value only if
   the view in which it was found is still current. A flush refreshes the memtable's keys in the
-  cache while the memtable still hides them. Only then does the table replace it. The cache's own
-  lock keeps the two steps apart.
+  cache while the memtable still hides them. Only then does the table replace the memtable. The
+  cache's own lock keeps a reader's addition and a flush's refresh from overlapping.
 - A table that leaves the store stays readable until its last reader is done (``Folder.retire``).
 - After a failure of the manifest, nothing changes until the store is reopened, because it is
   unknown which edits are on the disk.

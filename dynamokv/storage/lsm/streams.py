@@ -8,10 +8,11 @@ writes them directly as an SSTable (``build``), and *ingests* that table: adds i
 Invariants:
 
 - An ingested table neither hides a row nor is hidden by one. Its ranges hold no live row when it is
-  installed, and their deletion markers are removed first. Those of a memtable are in its log too,
-  where a restart would find them, so that memtable is flushed.
+  installed, and their deletion markers are removed first. The markers of a memtable are in its log
+  too, where a restart would find them. So a memtable with such markers is flushed first.
 - Its sequence number is 0, so it is the oldest table of level 0, and every later write is newer.
-- The log is synced before the table is installed, so a power cut keeps the order of the two.
+- The log is synced before the table is installed, so a power cut cannot keep the table and lose
+  writes that preceded it.
 - A table is installed by one manifest edit. After a crash, all its rows are there or none.
 
 Threads: ``install`` belongs to the writing thread. ``export`` and ``build`` block on a worker

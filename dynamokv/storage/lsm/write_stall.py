@@ -92,7 +92,8 @@ class WriteStall:
         self._rotate_at = 0.0  # after a failure, no new log is tried before this time
         self._delayed_at: int | None = None  # the log's written bytes at the last delay
         self._overslept = 0.0  # seconds by which that delay was too long
-        # How many compactions level 0 would fill, minus one. It was computed for ``_tree``.
+        # How many compactions it would take to empty level 0, minus one. It was computed for
+        # ``_tree``.
         self._excess_steps = 0.0
         self._tree: LevelTree | None = None
         # ``stop_tables`` as configured. ``_stop_tables`` is lower while the disk is short of space.

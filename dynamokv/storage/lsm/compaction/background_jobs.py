@@ -21,8 +21,8 @@ Rules:
 - A compaction that has filled the disk is not retried until it may fit, because writes fail during
   each attempt. It does get a first attempt: its output may be far smaller than its inputs.
 - When partitions move between members, their rows arrive as SSTables, or are dropped. The jobs that
-  follow from this are throttled to the member's background rate. But each lasts only seconds,
-  because the next job may be one that writers wait for.
+  follow from this are throttled to the member's background rate. But the rate is raised so that
+  each of them ends within seconds, because the next job may be one that writers wait for.
 - If a write-ahead log cannot be read back, the flush uses the memtable itself. So a damaged log
   loses nothing while its memtable is in memory.
 

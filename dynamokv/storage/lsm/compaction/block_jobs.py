@@ -3,8 +3,9 @@
 The sender reads a key range as a *block* of rows (``export``). The receiver validates each block
 (``check``), before it writes the rows as an SSTable.
 
-These are the only jobs that know that rows are records. They look at each row anyway, so they also
-do what the event loop would otherwise have to: validate the records, and hash their Merkle trees.
+Other jobs treat a row's value as opaque bytes. These two know that it is a *record*: the versions
+of a key, with their vector clock. They look at each row anyway, so they also do what the event loop
+would otherwise have to: validate the records, and hash their Merkle trees.
 """
 
 from __future__ import annotations

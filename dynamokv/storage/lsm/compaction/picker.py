@@ -9,8 +9,8 @@ the table with the least overlap there (RocksDB's ``kMinOverlappingRatio``). Siz
 follows Bigtable: it merges tables of similar size and adjacent age into one of the same age.
 
 A level has a fixed limit, and a target that follows the data (RocksDB's dynamic level sizes): the
-deepest level in use is meant to be the largest, and each one above it a fifth of the next. With
-limits alone, overwrites could fill two levels with the same keys.
+deepest level in use is meant to be the largest, and each level above it a fifth as large as the one
+below. With limits alone, overwrites could fill two levels with the same keys.
 
 A *step* is one leveled compaction of the largest size (``step_bytes``). Two cases are special:
 
@@ -67,22 +67,22 @@ which for small rows costs more than compactions do."""
 
 BACKLOG_SHARE: Final = 3 / 4
 """When level 0 has a backlog, a compaction takes up to this share of ``step_bytes`` from there. The
-tables of level 1 under them have to fit into the rest. With a smaller share, level 1 is rewritten
-too often; with a larger one, level 2."""
+tables of level 1 under them have to fit into the rest. A smaller share would rewrite level 1 too
+often, and a larger one would rewrite level 2 too often."""
 
 Tables: TypeAlias = tuple[TableMeta, ...]
 
 
 def step_bytes(options: LSMOptions) -> int:
-    """The most that a leveled compaction reads: level 1, and half as much again of level 0 as
-    triggers a compaction. That is 448 MiB by default, which leaves room for flushes in 512 MiB."""
+    """The most that a leveled compaction reads: all of level 1, plus 1.5 times the size at which
+    level 0 is compacted. That is 448 MiB by default, which leaves room for flushes in 512 MiB."""
     table_bytes = max(options.memtable_bytes, options.table_bytes)
     return options.level_bytes + options.merge_tables * table_bytes * 3 // 2
 
 
 def backlog_steps(tree: LevelTree, options: LSMOptions) -> float:
-    """How many compactions of ``step_bytes`` level 0 would fill; 0 if its tables are meant to stay
-    there."""
+    """How many compactions of ``step_bytes`` it would take to empty level 0; 0 if its tables are
+    meant to stay there."""
     if options.compaction is Compaction.SIZE_TIERED or isinstance(options, LazyOptions):
         return 0.0
     tables = tree.levels[0]

@@ -5,9 +5,10 @@ The keys of the maps are append-only numbers. The decoder rejects unknown keys: 
 applied in part would give a wrong tree.
 
 The manifest is the log of changes to a store's list of SSTables. Each of its edits removes and adds
-SSTables. Its ``lost`` ranges are quarantined from now on, and its
-``healed`` ones no longer. A lost range is ``mixed`` if some of its keys are readable. ``forgot``
-says whether opening the store has found a loss of data that the member has yet to handle.
+SSTables. An edit's ``lost`` key ranges were in a damaged file, and are *quarantined* from now on:
+reads of them fail. Its ``healed`` ranges leave the quarantine. A lost range is ``mixed`` if some of
+its keys are readable. ``forgot`` says whether opening the store has found a loss of data that the
+member has yet to handle.
 """
 
 from __future__ import annotations

@@ -48,7 +48,8 @@ RESERVE_BYTES: Final = 256 * KiB
 
 LENT_BYTES: Final = 16 * KiB
 """The part of the reserve that is freed for the first writes of a member that starts on a full
-disk. Other programs take what those writes leave, so each such start needs a part of its own."""
+disk. Other programs may take the freed space that those writes do not use, so each such start needs
+a part of its own."""
 
 _logger = get_logger("dynamokv.storage")
 

@@ -11,8 +11,9 @@ some. The file ``CURRENT`` names the manifest in use. This module changes no fil
 - If edits may be lost, ``could_have_had`` tells which tables they may have added.
 
 An orphan is an SSTable that the manifest does not list. Normally it is the output of an interrupted
-compaction, and is deleted. But if edits were lost, it may replace tables that are already deleted.
-Its rows would then be lost with it, so it is added to the tree again.
+compaction, and is deleted. But if edits were lost, it may be the output of a finished compaction,
+whose inputs are already deleted. It then has the only copy of their rows, so it is added to the
+tree again.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ NO_CURRENT: Final = FileFault(CURRENT, 0, "the file is missing")
 @dataclass(slots=True)
 class FoundManifest:
     """The recovered tree, and where it was found. The store then begins a new manifest. Only on a
-    full disk it continues this one, cut to ``size_bytes``."""
+    full disk does it continue this one, cut to ``size_bytes``."""
 
     tree: LevelTree = field(default_factory=LevelTree)
     number: int = 0

@@ -130,7 +130,8 @@ class TableFile:
         return TableDamaged(self.number, self.name, keys or self.keys, reason)
 
     def read_at(self, offset: int, size_bytes: int) -> bytes:
-        """Up to ``size_bytes`` bytes; fewer at the end of the file. Every read ends here."""
+        """Up to ``size_bytes`` bytes; fewer at the end of the file. All reads go through this
+        method."""
         file = self._cached.get(self.number) or self._open()
         try:
             return file.read_at(offset, size_bytes)

@@ -51,7 +51,8 @@ WHOLE_BYTES_MAX: Final = 16 * KiB
 """A table gets parts if its index or its filter is larger than this."""
 
 PART_BYTES: Final = 2 * KiB
-"""The least size of an index part. In a large index, parts are as large as the top level."""
+"""The least size of an index part. In a large index, each part is about as large as the top-level
+index."""
 
 RAW_SHARE_MAX: Final = 1 / 32
 """Index parts are compressed only if they would take more than this share of their table. To

@@ -198,7 +198,7 @@ class Table:
         return table
 
     def pin(self, *, index: bool, filter: bool) -> None:
-        """Choose what stays in memory, and release the rest. At first, both do."""
+        """Choose whether the index and the filter stay in memory. In a new ``Table``, both do."""
         self._pins_index = index
         self._pins_filter = filter
         if self._index and not index:

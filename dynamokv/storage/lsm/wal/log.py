@@ -33,8 +33,9 @@ class WriteAheadLog:
     Attributes:
         writer: appends to the current file.
         mark: how far the logs were synced.
-        torn: the recovered log still has its torn tail, which is the evidence of a loss. Writes
-            must wait until the loss is recorded elsewhere and the tail is removed (``cut``).
+        torn: the recovered log still ends in a partial record, its *torn tail*, which is the
+            evidence of a loss. Writes must wait until the loss is recorded elsewhere and the tail
+            is removed (``cut``).
     """
 
     def __init__(self, files: FileSystem, directory: Path, salt: Callable[[], bytes]) -> None:

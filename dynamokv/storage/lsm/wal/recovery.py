@@ -15,9 +15,9 @@ The rules, which ``docs/formats/wal.md`` explains:
   lost.
 - Invalid bytes are a lost record too, even at the end of the last log, if they lie below the
   *synced mark*: the sequence up to which the log is known to have been on the disk.
-- A start that was interrupted leaves a next log as well. Its header claims only the batches in
-  tables, because what that start read may never have been on the disk. So such a log proves no
-  loss.
+- A start that was interrupted leaves a next log as well. That log's header claims only that the
+  batches in tables are durable, because the records that the start read from the logs may never
+  have been on the disk. So such a log proves no loss.
 - All other invalid bytes are damage. The valid rows around them count, and the file is kept for
   inspection.
 """
@@ -48,7 +48,7 @@ from dynamokv.storage.lsm.wal.batch import decode_batch
 @dataclass(slots=True)
 class FoundLogs:
     """The recovered rows and logs. The store then starts a new log. Only on a full disk, and
-    without ``faults``, it continues the last of these."""
+    without ``faults``, does it continue the last of these."""
 
     rows: dict[bytes, bytes | None] = field(default_factory=dict)
     sequence: int = 0

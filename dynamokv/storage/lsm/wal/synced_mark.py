@@ -1,7 +1,7 @@
 """The synced mark: a small file that says how far the logs were on the disk.
 
 A log that has lost its end looks like one whose last write was interrupted. The mark tells the two
-apart: a crash never takes a record that was synced. Its ``sequence`` is the number of the first
+apart: a crash never removes a record that was synced. Its ``sequence`` is the number of the first
 record that may not have been synced.
 
 ::
