@@ -1,8 +1,8 @@
 """What a new backup can take over from earlier ones: whole partitions, and single records.
 
-A backup has *data files* with records, and *lists* that name each key with its *head*, which is its
-record without the values, and with the place of the whole record. An *extent* is a range of bytes
-in a list. The backup's manifest has, for each partition, the extents that list its keys, and its
+A backup has *data files* with records, and *lists* of its keys. For each key, a list has the place
+of its record, and its *head*: the record without the values. An *extent* is a range of bytes in a
+list. The backup's manifest has, for each partition, the extents that list its keys, and its
 *fingerprint*: a hash of the partition's state.
 
 Rules:
@@ -13,7 +13,7 @@ Rules:
       may have left out keys as expired that are alive by the present clock.
     - The dots of a record show whether it has changed, because a dot identifies one write. So a key
       whose expiry was extended is not copied again, and only its list entry is new. Only an
-      eviction changes a version under its dot: it becomes a tombstone.
+      eviction changes a version without giving it a new dot: the version becomes a tombstone.
     - A key is listed with ``UNSETTLED_HEAD`` if a transaction holds it, or its copies differ. Such
       a key is always read, because its row does not tell its value.
     - The values of an interrupted backup are reused, but its keys are listed again. So a backup
@@ -21,7 +21,8 @@ Rules:
     - A data file of which only a small part is still needed is no longer referred to. Its remaining
       values are copied, so that pruning can free its space.
     - A backup refers to at most ``REFERRED_MAX`` others, because a restore keeps a frame of each in
-      memory. Beyond that, it refers to the half that it needs most of, and copies the other values.
+      memory. Beyond that, it keeps referring to half as many, those from which it needs the most
+      bytes. It copies the other values again.
     - What is damaged, gone or unreadable counts as if it had never been copied. So each data file
       is checked before the new backup refers to it.
 """
@@ -199,7 +200,8 @@ class Earlier:
 
 
 def _surplus_files(manifest: BackupManifest) -> set[str]:
-    """If a backup needs data of too many backups, the files of those that it needs least of."""
+    """If a backup refers to too many others, the files of those from which it needs the fewest
+    bytes."""
     needed = Counter[str]()
     for name, _, size in manifest.data:
         needed[name.partition("/")[0]] += size

@@ -10,7 +10,8 @@ frame* holds whole records. A *list frame* holds a part of a key list, in five c
     refs    for each key, its data frame, as a position in ``frames``
     indexes  for each key, its position in that frame
 
-Columns of like bytes compress to a third of what rows of all five would take.
+The fields are stored in columns because similar bytes compress better: to a third of the size that
+one row for each key would take.
 """
 
 from __future__ import annotations

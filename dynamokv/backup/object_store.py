@@ -54,7 +54,7 @@ SILENCE: Final = "30 seconds"
 
 PAUSES_SECONDS: Final = (0.25, 0.5, 1, 2, 4, *[8] * 15)
 """Before each retry of a request: two minutes in all, as for requests to the ring. No retry begins
-later than that after the first failure, however long the attempts take."""
+more than two minutes after the first failure, however long the attempts take."""
 
 QUICK_RETRIES: Final = 2
 QUICK_RETRY_TIME: Final = timedelta(seconds=10)

@@ -10,7 +10,8 @@ Rules:
     - A file is deleted only if a manifest names it, or it begins with the magic bytes of a backup.
       Other programs also name their folders after the time.
     - A folder that cannot be read may be a backup of another user, and a later unfinished backup
-      may still be running. Either may refer to any older data file, so none of those is deleted.
+      may still be running. Either may refer to any older data file, so no older data file is
+      deleted.
 """
 
 from __future__ import annotations

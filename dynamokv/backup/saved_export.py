@@ -44,7 +44,7 @@ def export_backup(
         accept_no_snapshot: export the atomic keys of a backup that had no snapshot.
 
     Raises:
-        UsageError: an argument is invalid, or a word of the selection matches no key.
+        UsageError: an argument is invalid, or a selected bucket, key or prefix matches nothing.
         BackupError: the backup does not exist, or cannot be read.
         NoSnapshot: several atomic keys are selected, and the backup had no snapshot.
     """

@@ -2,13 +2,16 @@
 
 A backup without a snapshot has read its atomic keys at different times. So it may have one key from
 before a transfer and the other from after it. A restore and an export both refuse such keys, unless
-the operator accepts them. Even a restore that only adds missing keys would bring that half back.
+the operator accepts them. Even a restore that only adds missing keys would bring half of the
+transaction back.
 
 Rules:
     - Ordinary keys take part in no transaction, and a single atomic key always has a committed
-      value. So only a selection with two atomic keys of the application can be torn.
+      value. So only a selection with at least two atomic keys of the application can be *torn*:
+      hold half a transaction.
     - An old manifest does not say whether there was a snapshot, and most such backups are older
-      than transactions. One counts as torn if a selected atomic key was written while it ran.
+      than transactions. Such a backup counts as torn if a selected atomic key was written while it
+      ran.
 """
 
 from __future__ import annotations

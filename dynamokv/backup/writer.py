@@ -14,8 +14,9 @@ Rules:
       that a list never refers to bytes that a disk or a network has lost.
     - A list frame has keys of one partition only. So the next backup can copy the frames of an
       unchanged partition without decoding them.
-    - Copied frames are searched for catalogs of indexes too, because the earlier manifest does not
-      say in which partitions they are.
+    - The manifest says whether the backup has *catalogs*: the keys that define a bucket's indexes.
+      Copied frames are searched for those keys too, because the earlier manifest does not say in
+      which partitions they are.
     - A piece is stored while the next one is filled. Memory holds these two at most,
       whatever the size of the ring.
 """
@@ -50,7 +51,7 @@ FRAME_KEYS: Final = 8192
 """Keys in a list frame, if few of them have new records."""
 
 DATA_BYTES: Final = 32 * MiB
-"""Size of a data file, compressed: what an interrupted backup copies again at most."""
+"""Size of a data file, compressed. After an interruption, an unfinished file is copied again."""
 
 LIST_BYTES: Final = 4 * MiB
 """Size of a list, compressed: some 100,000 keys."""

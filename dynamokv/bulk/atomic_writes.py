@@ -1,18 +1,21 @@
 """Writes the atomic keys of a restore or an import: a read, and then a compare-and-set.
 
 Rules:
-    - A key is written as any application writes it, so its indexes are kept. A write of the
-      application between the read and the compare-and-set stays.
+    - A key is written as any application writes it, so its indexes are kept up to date. If the
+      application writes the key between the read and the compare-and-set, the application's value
+      stays.
     - A key that has its saved value already is not written, so that watchers see no change.
     - A key gets a version above its saved one, because ``compare_and_set`` and fencing rely on
-      versions that only grow. Versions are hybrid times, so a lower one means that this ring's
-      clock is behind. The key is then written again when that clock has caught up.
+      versions that only grow. Versions are timestamps of a hybrid logical clock, so a lower one
+      means that this ring's clock is behind. The key is then written again when that clock has
+      caught up.
     - A unique index may refuse an item for now. Say that Ada had an address in the backup, and Bob
       has it today. Ada's item is then *blocked*, and Bob's is the *holder* of the value. Blocked
       items are written after all others, each after its holder.
     - Blocked items that wait for each other in a cycle are written in one transaction, so no two
       items ever share a value. If they are too many for that, one of them is deleted until the
-      others are written. A repeated restore adds it again.
+      others are written. If the restore is interrupted just then, a repeated restore adds that item
+      again.
 """
 
 from __future__ import annotations

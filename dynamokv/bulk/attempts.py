@@ -1,6 +1,7 @@
 """Retries of a backup or an export whose snapshot is lost, and the fallback to none.
 
-A snapshot shows the atomic keys at one instant. To take it, all members pause their writes briefly.
+A snapshot shows the atomic keys at one instant. To take it, all members pause their writes briefly
+(see ``snapshot.py``). It is *lost* if it cannot be taken, or ends before all keys are read.
 
 Rules:
     - Members end a snapshot at any trouble, so the task begins again with a new one. Later attempts

@@ -1,4 +1,4 @@
-"""What a restore or an import does to each key, and the counts of that."""
+"""What a restore or an import does to each key, and how many keys it adds, changes and deletes."""
 
 from __future__ import annotations
 

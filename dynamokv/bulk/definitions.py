@@ -1,7 +1,8 @@
 """The definitions of stored indexes, as backups and exports hold them.
 
-A backup has the row of a bucket's catalog (``api/atomic/bucket_catalog.py``). An export has an
-entry with the definitions alone, which an import turns into such a row::
+A bucket's *catalog* is the key that defines its indexes and its change feeds
+(``api/atomic/bucket_catalog.py``). A backup has the row of that key. An export has an entry with
+the definitions alone, which an import turns into such a row::
 
     {"bucket": "users", "value": [{"name": "email", "field": "email"}], "indexes": true}
 

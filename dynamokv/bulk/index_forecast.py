@@ -1,13 +1,15 @@
 """Finds out in a dry run whether the ring's indexes or feeds would refuse an item.
 
-The dry run passes each atomic key that it would write or delete to ``note``. Only after the last
-one is it known whether an item that has a saved unique value, its *holder*, gives that value up.
+The dry run passes each atomic key that it would write or delete to ``note``. A saved item may need
+a unique value that another item of the ring, the *holder*, has now. Only after the last key is it
+known whether the holder gives that value up.
 
 Rules:
     - A bucket with an index by a function takes no write from a process without that function.
     - A bucket with an index or a feed takes no value that is evictable or stored in parts.
     - Each index must be able to read the saved value. It may have been created after the backup.
-    - The value must have its keys in the types that the index's class stores now.
+    - If an index was created for a class of values, the indexed fields of the saved value must have
+      the types that this class stores now.
     - A saved item gets its unique value if no other item that is written has it too, and if its
       present holder is written or deleted.
 """

@@ -2,7 +2,8 @@
 
 Rules:
     - A request is followed by a pause in proportion to its duration, because a slow answer is a
-      sign of load. A caller that knows that no other requests suffer leaves the pause out.
+      sign of load. A caller leaves the pause out if it knows that the ring's other requests are not
+      slowed down.
     - A request that fails for lack of a quorum, or times out, is retried with exponential backoff.
       A backup that takes hours must survive the restart of a member.
     - A request that a rate limit refuses is sent again alone, for as long as that takes.

@@ -1,7 +1,8 @@
 """Selections: the keys that a restore or an export takes.
 
 The operator names buckets, partition keys, keys or prefixes; each such name is a *word*. The ring
-knows only storage names, which also encode the kind of a key. A ``Selection`` translates.
+knows only storage names, which also encode the kind of a key. A ``Selection`` translates the words
+into storage names.
 
 Rules:
     - A bucket's name stands for all its kinds of key: ordinary and atomic keys, sets, counters and

@@ -15,13 +15,15 @@ This is the client's side. It sends each member these steps:
 
 Rules:
     - No member is resumed before all have answered or timed out, and a member counts only if it was
-      still paused then. So all that count were paused at one instant, whatever the clocks say.
-      Otherwise the snapshot could have a write without an earlier one.
-    - Each partition is read from one fixed majority of its owners, its *sources*. The copy with the
-      highest Paxos ballot wins. A single owner may be stale, and another majority may differ about
-      a write that was under way. If all sources have listed the same head, only one sends values.
+      still paused when it was resumed. So all that count were paused at one instant, whatever the
+      clocks say. Otherwise the snapshot could have a write without an earlier one.
+    - Each partition is read from one fixed majority of its owners, its *sources*. It takes a
+      majority because a single owner may be stale. It is fixed because two majorities may differ
+      about a write that was under way. The copy with the highest Paxos ballot wins. If all sources
+      have listed the same head, only one sends values.
     - A source must have the same ring version as this process, so that both agree on the owners.
-      A partition that is moving needs a majority of its old owners, and a majority of its next.
+      A partition that is moving needs a majority of its old owners, and a majority of its next
+      owners.
     - Members that have failed earlier snapshots of the task are chosen last. Otherwise one full or
       faulty disk would end every attempt, though the other owners are a majority. Among equals, a
       member that is leaving the ring is chosen last, because it may be gone before the end.
@@ -126,7 +128,7 @@ class RingSnapshot:
     def take(self, pause_ms: int) -> None:
         """Pause and resume all members. None pauses for longer than ``pause_ms``."""
         members = {it.node_id for it in self._ring.members if it.state is not MemberState.LOST}
-        # The other half of the time is for the answers, and for the way of the next step.
+        # The other half of the time is for the answers, and for the next step to reach the members.
         paused = self._tell(members, SnapshotStep.PAUSE, pause_ms // 2, pause_ms)
         self._ids = {member: it.snapshot for member, it in paused.items()}
         resumed = self._tell(paused, SnapshotStep.RESUME)

@@ -10,13 +10,15 @@ It commits by marking the intent of one key, its *primary*.
 
 Rules:
     - A key that a transaction holds has its new value if the transaction's primary key shows the
-      commit in the same snapshot. The live primary cannot tell, because its intent may be gone.
+      commit in the same snapshot. Reading the primary in the live ring would not do, because its
+      intent may be gone by then.
     - So a held key can change while its row stays the same. The next backup takes over neither its
       record nor its partition.
     - A write that only some sources have may have failed. So it is left out if the ring still has
       the value that it was to replace. Otherwise the backup could lack a key that was never gone.
-    - A partition has a fingerprint only if its ordinary keys were read in the state that the
-      snapshot has. Otherwise no state of the ring ever had these rows together.
+    - A partition gets a fingerprint only if it has not changed between the snapshot and the reading
+      of its ordinary keys. Otherwise the copied rows mix two states, and no fingerprint describes
+      them.
 """
 
 from __future__ import annotations
