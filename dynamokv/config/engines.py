@@ -1,8 +1,9 @@
 """The setting ``engine``: the names of the built-in engines, and the import of any other.
 
-A path or an entry point is imported when the settings are made, on the caller's thread. The store
-opens on another thread, which would wait for ever for a module that calls ``join`` while it is
-being imported.
+A path or an entry point is imported when the settings are made, on the caller's thread. Importing
+it when the store opens could deadlock, because that happens on another thread. If the engine's
+module calls ``join`` while it is being imported, that thread would wait for ever for the import to
+end.
 """
 
 from __future__ import annotations
@@ -107,6 +108,6 @@ def name_of(setting: EngineSetting) -> str | None:
 
 
 def short_name(name: str) -> str:
-    """What identifies an engine. Not its module: that of a script is ``__main__`` in one process
-    and not in the next."""
+    """The name without its module, which is what identifies an engine. The module of a script is
+    ``__main__`` in one process and not in the next."""
     return name.rpartition(".")[2]

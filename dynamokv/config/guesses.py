@@ -55,7 +55,7 @@ _ADVICE: Final = {
         "{request_timeout} limits a call, and the argument timeout the wait to join or connect"
     ),
 }
-"""By the names that are guessed. Our own settings are in braces."""
+"""Each key lists names that users may try. In the advice, our own settings are in braces."""
 
 
 def advice_for_guess(

@@ -1,8 +1,9 @@
 """The settings as keyword arguments, for type checkers: ``**settings: Unpack[NodeSettings]``.
 
 Each key is a field of ``NodeConfig`` or ``ClientConfig``, with the types that its parser accepts.
-A function must not have a parameter that its ``**`` also has. So the ``Overrides`` leave out what
-``join`` and ``connect`` name themselves, and the ``Settings`` have all their keywords.
+A function must not have a parameter that its ``**`` also has. So the ``...Overrides`` classes leave
+out the named parameters of ``join`` and ``connect``. The ``...Settings`` classes have all keywords
+of those functions.
 
 ``import dynamokv`` does not load this module.
 """

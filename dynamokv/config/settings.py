@@ -81,11 +81,11 @@ SWITCH_SECONDS: Final = 0.001
 
 
 class _NotGiven(str):
-    """The default address, which can be told from the same text as a setting."""
+    """Marks the default address, so that it can be told from a setting with the same text."""
 
 
 class _DefaultBytes(int):
-    """A default size, which can be told from the same number as a setting."""
+    """Marks a default size, so that it can be told from a setting with the same number."""
 
 
 # Only its subclasses are built, and each generated method costs time at the import.
@@ -136,13 +136,14 @@ class CommonConfig:
     request_timeout: float = 10.0
     """Default timeout of a call, in seconds.
 
-    A longer one rides out a pause of a member."""
+    With a longer timeout, a call can outlast a pause of a member."""
 
     in_flight_max: int = limits.IN_FLIGHT_MAX
     """Maximum number of requests that this process has in progress at once.
 
     Above the limit, this process's own calls queue, and a member refuses the requests of others
-    with ``Overloaded``. Requests at ``ONE`` may exceed this limit and the next by an eighth."""
+    with ``Overloaded``. Requests at ``ONE`` may exceed this limit and ``in_flight_bytes_max`` by an
+    eighth."""
 
     in_flight_bytes_max: int = field(default=_DefaultBytes(limits.IN_FLIGHT_BYTES_MAX))
     """Maximum total size of the keys, values and replies of the requests in progress.
@@ -471,7 +472,7 @@ class NodeConfig(CommonConfig):
     """Seconds for which the ring keeps the record of a deleted or expired value, at least. Keep it
     above the largest difference between clocks, and above the longest timeout of a call.
 
-    All members must agree to the collection. A shorter period frees space sooner."""
+    The record is removed only once all members agree. A shorter period frees space sooner."""
 
     rollback_to: str | None = None
     """The number of the previous release, as a string. It keeps the ring able to go back to that
@@ -499,8 +500,8 @@ class NodeConfig(CommonConfig):
     """Maximum bytes of memory for the data of a member without ``data_dir``. In a container with a
     memory limit, the default is half of that limit.
 
-    At the limit, new data is refused; reads and deletes go on. Half of the container's limit is
-    also used if you set more than the container could hold. The limit also applies to a shared
+    At the limit, new data is refused; reads and deletes go on. If you set more than the container
+    could hold, half of the container's limit applies instead. The setting also applies to a shared
     member in ``/dev/shm``, and to a ``data_dir`` on tmpfs.
 
     Hints may take an eighth of the limit. Repair and tombstones may exceed the limit by an eighth.
@@ -532,8 +533,8 @@ class NodeConfig(CommonConfig):
     another. With ``memory``, it holds no data, which ends with the process that runs the member.
 
     A member notices that the files of your own engine were taken away only if the directory, or a
-    file ``LOCK`` in it, is gone. When it gives way to a rival, it moves all files of the directory
-    to the folder ``removed``."""
+    file ``LOCK`` in it, is gone. If two rings of one name meet, and the member has to give up its
+    own to join the other, it moves all files of the directory to the folder ``removed``."""
 
     def __post_init__(self) -> None:
         address = self.address

@@ -6,7 +6,8 @@
 - An empty variable counts as unset, because deployments often leave unused variables empty. An
   empty ``data_dir`` is an error instead, because a member without a directory loses its data.
 - A *remark*, a ``# comment`` that an env file has left in a variable, is refused. In the name of a
-  ring, zone or region, it would put the process into another one. Quotes make it part of the name.
+  ring, zone or region, it would put the process into another ring, zone or region. Within quotes, a
+  ``#`` is part of the name.
 """
 
 from __future__ import annotations
