@@ -88,8 +88,8 @@ class Fault:
         error: an ``errno`` value.
         done: how much of the failing call is done. For an append, the share of its bytes. For a
             sync, the share of the unsynced changes that were written before the disk failed. The
-            rest is dropped, and no later sync restores it. Other calls are done at 1.0, and not
-            done below.
+            rest is dropped, and no later sync restores it. Any other call takes full effect if this
+            is 1.0, and otherwise has no effect.
         reverts: after a failed sync, the process no longer sees the dropped changes (btrfs).
             Otherwise it still sees them, though they are on no disk (ext4, xfs).
         struck: number of failures so far.

@@ -14,8 +14,8 @@ Rules:
 - Synced changes survive everything.
 - Each file and each directory is independent. A name may survive without the content of its file,
   and the other way round.
-- A change of names, such as a rename, is atomic. If it changes two directories, it needs the
-  earlier steps of both.
+- A change of names, such as a rename, is atomic. If it changes two directories, a ``PowerCut``
+  keeps it only together with the earlier steps of both.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """A simulated cluster that several threads may use: only one at a time lets virtual time pass.
 
-A ``Cluster`` has no thread of its own. Whoever waits for something runs its events. An application
-under test may wait in several threads, so a lock guards the cluster. This module also logs the last
-events, for the report of a failed test.
+A ``Cluster`` has no thread of its own. A thread that waits for something runs the cluster's events
+meanwhile. An application under test may wait in several threads, so a lock guards the cluster. This
+module also logs the last events, for the report of a failed test.
 """
 
 from __future__ import annotations

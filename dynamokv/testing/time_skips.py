@@ -11,11 +11,11 @@ Rules:
     - A lock whose holder has renewed it during this wait would have been renewed during a skip too,
       because no fault begins within a wait. So it is renewed in advance, with a longer ``ttl``.
       Other locks expire.
-    - Each skip multiplies the time that has passed by ``GROWTH`` at most. So a lock is renewed, or
-      fails to be, before a skip could outlast it.
+    - A skip ends at most ``GROWTH`` times as far into the wait as it begins. So a lock is renewed,
+      or fails to be, before a skip could outlast it.
     - If the setting ``remove_after`` is on, and a member is away, that whole time is simulated
-      (``exact_seconds``). A member that has stalled cannot tell who was away, and would begin to
-      count again after each skip.
+      (``exact_seconds``). To the other members, a skip looks like a stall of their own. They cannot
+      tell who was away during it, and would begin to count again after each skip.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ PREPARE_SECONDS: Final = 3.0
 ring may have no such moment."""
 
 GROWTH: Final = 4
-"""A skip multiplies the time that has passed by this at most. A holder renews its lock after a
-twentieth of the ``ttl``. Skips can delay that renewal to four twentieths, which is still in
+"""A skip ends at most this many times as far into the wait as it begins. A holder renews its lock
+after a twentieth of the ``ttl``. Skips can delay that renewal to four twentieths, which is still in
 time."""
 
 

@@ -1,5 +1,6 @@
-"""Deterministic simulation of whole clusters in one process, in virtual time. The real core,
-executor and store run over a simulated network, simulated disks and simulated clocks.
+"""Deterministic simulation of whole clusters in one process, in virtual time. The real store,
+*core* (the protocol's state machine) and *executor* (which carries out the core's effects) run over
+a simulated network, simulated disks and simulated clocks.
 
 ``schedule`` is the event queue, ``clocks`` the time of each machine, ``network`` and ``disk`` (one
 folder up) the sources of faults. A ``machine`` keeps what survives a process, ``process`` is one

@@ -10,7 +10,8 @@
 Rules:
 
 - A run is deterministic: the same seed gives the same run, to the last byte.
-- Events happen only during ``run`` and ``ask``, and at once where a method says so.
+- Events happen only while virtual time passes, as in ``run`` and ``ask``, unless a method says that
+  it acts at once.
 - If a process dies while it writes a batch, the batch may be on the disk completely, partly or not
   at all. The batch was never acknowledged.
 - Every frame is encoded and decoded. An exception of a core is raised to the caller.

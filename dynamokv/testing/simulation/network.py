@@ -4,15 +4,16 @@ demand.
 Rules:
 
 - A process keeps a *link* to each address that it connects to, which reconnects forever. The other
-  end knows that connection by a *route*, as a ROUTER socket of ZeroMQ does. A frame for a peer
-  leaves on the own link to it, or else on the route by which the peer's frames arrive. Without
-  either, ``send`` returns False.
+  end knows that connection by a *route*, as a ROUTER socket of ZeroMQ does. A *frame*, which is one
+  encoded message, leaves on the sender's own link to the peer, or else on the route by which the
+  peer's frames arrive. Without either, ``send`` returns False.
 - Frames in one direction of a connection arrive in order, or not at all. Only faults make a frame
   late or repeat it, out of order. Such frames stand for those in the queue of a broken connection.
 - If a connection breaks, its frames in flight are lost. So are frames that are sent into it before
   the break is noticed.
-- An address may have a ``Place``. Between two sites, a frame takes half a round trip more, and a
-  new connection ``CONNECT_ROUND_TRIPS``. Distance is no fault, so it outlasts ``heal``.
+- An address may have a ``Place``. Its *site* is its region, or else its zone. Between two sites, a
+  frame takes half a round trip more, and a new connection takes ``CONNECT_ROUND_TRIPS`` round trips
+  more. Distance is no fault, so it outlasts ``heal``.
 """
 
 from __future__ import annotations

@@ -2,8 +2,9 @@
 
 A simulation can only find the bugs of the code that it runs. So a process has the real *core*, the
 protocol's state machine, and the real *executor*, which carries out the effects that the core
-returns. Only the transport, the disk and the event loop are simulated, the loop by this module. A
-*round* is one pass of that loop. A *ticket* is the number that matches a reply to its request.
+returns. Only the transport, the disk and the event loop are simulated. This module simulates the
+loop. A *round* is one pass of that loop. A *ticket* is the number that matches a reply to its
+request.
 
 Rules:
 
