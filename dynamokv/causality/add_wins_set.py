@@ -7,6 +7,9 @@ leave no marks, and an add that a removal has not seen wins over it.
 For example, two writers read {a}. One removes a, and the other adds b. Their siblings {} and {a, b}
 merge to {b}: the first has seen the add of a, and lacks it, but has not seen the add of b.
 
+``vector_clock.py`` defines the terms: a *dot* identifies one write, a *context* is a version
+vector, and its *floor* is a time up to which it covers the writes of all actors.
+
 Rules:
     - An add is known by the dot of the version that first stored it. A sibling has seen the adds
       that the vector clock of its writer's read covers. So a set needs no actor ids for clients.
@@ -31,8 +34,8 @@ from dynamokv.causality.vector_clock import FLOOR, Context, Dot, covers, join_co
 from dynamokv.util.classes import NamedTuple
 
 RECENT_ADDS_MAX: Final = 32
-"""Ids that a sibling lists. The two copies of a repeated write meet within a few later writes, and
-each id costs every write of the set 9 bytes."""
+"""How many ids of adds a sibling lists in ``recent``. The two copies of a repeated write meet
+within a few later writes, and each id costs every write of the set 9 bytes."""
 
 
 class Add(NamedTuple):

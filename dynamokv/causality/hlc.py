@@ -7,7 +7,10 @@ tombstone collection needs.
 
 A hybrid clock follows the wall clock, never goes back, and exceeds every time that it has observed.
 So it orders causally related events, and makes times of different machines comparable (Kulkarni et
-al. 2014). It must not read a clock: the caller passes the wall time.
+al. 2014). This module reads no clock itself: the caller passes the wall time.
+
+The time must not go back after a restart either, but storing each tick would cost too much. So the
+member stores a *ceiling*, an upper bound of the clock, and resumes there.
 
 Rules:
     - ``tick`` returns a time above all earlier results and all observed times. Otherwise a new
@@ -18,8 +21,8 @@ Rules:
     - A ceiling is only a little ahead of the wall clock. After a crash the clock resumes there, and
       its writes would otherwise win against those that other nodes make later.
     - A time too far ahead of the wall clock is not adopted. So one wrong clock does not advance all
-      others. A wall clock that was set back counts with the time that it had reached. Otherwise
-      members whose clocks go back together would refuse each other's writes.
+      others. If the wall clock was set back, the limit counts from the latest time that it had
+      shown. Otherwise members whose clocks go back together would refuse each other's writes.
 """
 
 from __future__ import annotations

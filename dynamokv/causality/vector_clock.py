@@ -105,8 +105,8 @@ def known_until(context: Context, actor: Actor) -> int:
 
 
 def dot_entry(dot: Dot) -> Context:
-    """The context that covers this write alone. Its actor begins like that of the write, because
-    the first two bytes tell a fallback replica from an owner."""
+    """The context that covers this write alone. Its made-up actor id keeps the first two bytes of
+    the writer's, because those show whether the writer was an owner or a fallback member."""
     digest = blake2b(dot.actor + dot.time.to_bytes(8), digest_size=6).digest()
     return {Actor(dot.actor[:2] + digest): dot.time}
 

@@ -2,8 +2,9 @@
 
 A bucket has up to three *groups* of rows, each named by the prefix that its names share: the items
 of its ordered buckets, its counters, and its other keys. Each write has to update four sums for its
-group. To do that in one addition, they are packed into one number, the group's *tally*: the sum of
-its rows' weights modulo 2^128. It has four fields of 32 bits, from the highest::
+group. To do that in one addition, the sums are packed into one number modulo 2^128, the group's
+*tally*. What a row adds to it is the row's *weight*. A tally has four fields of 32 bits, from the
+highest::
 
     sum of the hashes of the live keys | live rows | uncertain rows | all rows
 
@@ -14,8 +15,9 @@ Rules:
     - A tally depends only on the rows, so changes may be added in any order.
     - Equal numbers of live rows do not show that two replicas have the same keys. Equal sums of
       their hashes do, well enough for a count.
-    - At most ``GROUPS_MAX`` groups are counted. Once one was left out, the counts are *partial*,
-      and take no further group: its earlier rows would be missing from its tally.
+    - At most ``GROUPS_MAX`` groups are counted. Once a group was left out, the counts are
+      *partial*. From then on no group is added, even if there is room again, because its tally
+      might lack its earlier rows.
 """
 
 from __future__ import annotations
@@ -95,7 +97,7 @@ class BucketCounts:
             del tallies[group]
 
     def may_have(self, groups: tuple[bytes, ...]) -> bool:
-        """Whether any of these groups may have a row, be it a tombstone."""
+        """Whether any of these groups may have a row, even if only a tombstone."""
         return self.is_partial or not self._tallies.keys().isdisjoint(groups)
 
     def live(self, keys: bytes, items: bytes) -> int | None:

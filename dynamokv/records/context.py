@@ -2,8 +2,8 @@
 
 A context lists the writes that a client has seen, and a put replaces those writes. A forged context
 could replace writes that no client has seen, even future ones. A context used for another key would
-replace writes there. So each token carries a keyed checksum of key and context, and a token with a
-wrong checksum is refused::
+replace writes there. So each token carries a keyed checksum of key and context, its *seal*, and a
+token with a wrong checksum is refused::
 
     of a read     kind u8 = 1 | checksum 8 bytes | context entries
     of a write    kind u8 = 2 | checksum 8 bytes | dot 16 bytes | context entries
@@ -11,15 +11,15 @@ wrong checksum is refused::
     of a rewrite  kind u8 = 4 | the rest of the token of a read
 
 The token of a write covers the context that the client sent, and the write itself. It does not
-cover siblings that the coordinator kept, because the client has not seen them. The dot of the write
-is stored separately: a context that covered it would also cover every earlier write of the same
-actor.
+cover siblings that the coordinator kept, because the client has not seen them. The *dot* of the
+write (its coordinator's actor id and its time) is stored separately: a context that covered it
+would also cover every earlier write of the same actor.
 
-A restore or an import copies siblings that a ring has held already, so its token says that
-``sibling_cap`` does not apply.
+A *copy* is a put of a restore or an import. It writes siblings that a ring has held already, so its
+token says that ``sibling_cap`` does not apply.
 
-A rewrite stores a value again in another form, so its token asks for a version that is older than
-any concurrent write.
+A *rewrite* stores a value again in another form. It must not hide a concurrent write, so its token
+asks for a version that is older than any such write.
 
 Members below feature level 20 refuse the tokens of copies and of rewrites.
 
@@ -52,12 +52,12 @@ replaces nothing, and is valid for every key without a checksum."""
 _HEAD_BYTES = len(READ_TOKEN) + SEAL_BYTES
 
 _RINGS_MAX = 16
-"""Rings of one process whose keys are kept ready."""
+"""For how many rings a process caches the keyed hash object."""
 
 
 @lru_cache(_RINGS_MAX)
 def _keyed(context_key: bytes) -> blake2b:
-    """A checksum of nothing yet. A copy of it costs less than a new one."""
+    """A keyed hash object without any data yet. To copy it costs less than to make a new one."""
     return blake2b(digest_size=SEAL_BYTES, key=context_key)
 
 

@@ -7,9 +7,10 @@ of three *parts*, whose bytes are in ``docs/formats/counters.md``:
 - A *share* is the running total of one actor, which alone replaces it. So concurrent increments are
   siblings, and a read adds them up. A share that has not changed for ``rest_ms`` milliseconds is
   *closed*: it never changes again, and its actor opens a new one.
-- A *base* keeps the record short. An owner *folds* all shares that had closed before some time, its
-  *cut*, into their sum, which replaces them.
-- A *reset* replaces all that it has seen, and notes the last total of each actor as an *offset*.
+- A *base* keeps the record short. An owner *folds* all shares that had closed before some time: it
+  replaces them with a base, which holds their sum. That time is the base's *cut*.
+- A *reset* replaces all that it has seen, and notes the last total of each actor as an *offset*. It
+  also has a cut, just after its own time.
 
 For example, a reset replaces a's share of 100, while a raises that share to 105. The merge has the
 share of 105 and the offset of 100, so the count is 5.
@@ -211,7 +212,8 @@ class CounterParts:
 
 def count_of(record: bytes, wall_ms: int) -> Count | None:
     """The count in a record with its values; ``None`` if the counter is missing, deleted or has
-    expired. The head of a record does not tell: a deleted counter may have a live sibling.
+    expired. The record's metadata alone would not tell, because a deleted counter may keep a reset
+    that has not expired.
 
     Raises:
         ValueError: the record holds a value that is no part of a counter.
@@ -230,8 +232,9 @@ def is_long(record: bytes) -> bool:
 
 
 def may_change_expiry(sent: bytes, merged: bytes) -> bool:
-    """Whether ``sent`` has a share whose coordinator might have chosen another expiry, had it known
-    ``merged``. Shares that have only grown do not matter, so a hot counter is rarely reported."""
+    """Whether the record ``sent`` has a share whose coordinator might have chosen another expiry,
+    had it known the record ``merged``. An owner then reports ``merged`` to that coordinator. Shares
+    that have only grown do not matter, so this is rare even for a hot counter."""
     return _outline(sent) != _outline(merged) and bool(CounterParts.of(sent).shares)
 
 

@@ -13,7 +13,7 @@ kind, so it gets another kind::
 Rules:
     - A mark is at the start, which no application chooses. So no other value has one by chance.
     - The header's first byte starts no CBOR item, so a marked value is never decoded as it is.
-    - An atomic integer has no mark, because it may be a counter.
+    - An atomic integer has no mark, because it may be a counter, which an eviction would reset.
 """
 
 from __future__ import annotations

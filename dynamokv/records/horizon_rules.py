@@ -61,8 +61,10 @@ def part_below(record: bytes | None, time: int) -> bytes:
 
 
 def gains_below(earlier: bytes | None, later: bytes | None, time: int) -> bool:
-    """Whether the later record of a key has a version below this time that the earlier one lacked,
-    or that had expired by this time and has another expiry now. Their heads are enough.
+    """Whether a key has gained something below ``time`` between two of its records: a version that
+    the ``earlier`` record lacked, or another expiry for a version that had expired by ``time``. A
+    comparison of the earlier record with other owners then proves nothing. The records' heads,
+    without the values, are enough.
 
     An eviction turns a version into a tombstone with the same dot. That does not count: it makes no
     record collectable below a time under which the members have promised to make no more writes.

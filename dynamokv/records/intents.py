@@ -2,7 +2,7 @@
 
 A transaction is a two-phase commit. It first replaces the content of each key that it writes by an
 intent, which has the old and the new content. After the commit or the abort, it *releases* the key,
-which leaves one of the two::
+which leaves either the new or the old content::
 
     intent = 5 u8 | 0xFF | CBOR array of the fields of ``WriteIntent``
 
@@ -49,17 +49,17 @@ class WriteIntent(NamedTuple):
     """A change that takes effect if its transaction commits. The key keeps its version until then.
 
     Attributes:
-        id: of one attempt.
+        id: identifies one attempt of the transaction.
         primary: the name of the key whose intent decides the outcome.
         others: in the primary's intent, the names of the other held keys.
-        patience_ms: from ``began_ms``; afterwards anyone may abort the transaction.
+        patience_ms: this long after ``began_ms``, anyone may abort the transaction.
         new: the content after a commit; None if content and version stay.
         new_expires_ms, old_expires_ms: when the new and the old content expire; 0 for never.
         old, new_version, began_ms: the content before the transaction, the key's version after a
             commit, and when the hold began. The member that takes the hold sets them.
         is_committed: in the primary's intent, the transaction has committed.
-        catalog_version: of the bucket's catalog that the writer knows; 0 for none. Only a request
-            has it. It is not stored.
+        catalog_version: the version that the writer knows of the bucket's *catalog*, the list of
+            its stored indexes and feeds; 0 for none. Only a request has it. It is not stored.
     """
 
     id: bytes

@@ -5,13 +5,16 @@
     item    = 0xFF | partition key | SEPARATOR | sort key
     counter = 0xFE | SEPARATOR | key
 
-Both are valid keys, so records, repair, hints and transfers treat them like any other.
+In an ordered bucket, an *item* has a key of two parts: a partition key, and a sort key that orders
+the items of one partition key. Both encodings above are valid keys, so records, repair, hints and
+transfers treat them like any other.
 
 Rules:
     - An item is hashed without its sort key. So the items of one partition key share a partition,
       in which the store sorts them.
     - No text has either shape, and random bytes have one with a chance of 2^-64 for each position.
-      The API refuses such keys, so no call of another kind reaches an item or a counter.
+      The API refuses an ordinary key of such a shape, so no ordinary call reaches an item or a
+      counter.
     - The first byte keeps each kind together, so that a listing can ask for that kind alone.
 """
 
@@ -24,7 +27,8 @@ from dynamokv import limits
 from dynamokv.records.keys import split_name
 
 SEPARATOR: Final = bytes.fromhex("f89d3be671c0a4")
-"""Random, and no valid UTF-8. Its bytes differ, so no end of a partition key can overlap it."""
+"""Random, and no valid UTF-8. Its bytes all differ, so a search for it cannot find a match that
+begins in the partition key and ends in the real separator."""
 
 ITEM_BYTE: Final = 0xFF
 ITEMS: Final = bytes((ITEM_BYTE,))

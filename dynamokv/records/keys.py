@@ -38,20 +38,21 @@ ROW_KEY_BYTES_MAX: Final = (
 IMAGES: Final = b"\xff\xf9"
 END_OF_IMAGES: Final = b"\xff\xfa"
 SNAPSHOT_ID_BYTES: Final = 8
-"""The atomic rows as they were when a backup began."""
+"""The *images*: copies of atomic rows as they were when a backup's snapshot began."""
 
 BALLOTS: Final = b"\xff\xfa"
 END_OF_BALLOTS: Final = b"\xff\xfb"
-"""The promises to coordinators of atomic keys, one row for each partition."""
+"""The Paxos ballots that this member has promised for atomic keys, one row for each partition."""
 
 COPIES: Final = b"\xff\xfb"
 END_OF_COPIES: Final = b"\xff\xfc"
-"""Which move the rows of a partition belong to, one row for each."""
+"""One row for each partition: the move in which this member has copied its data."""
 
 HORIZONS: Final = b"\xff\xfc"
 WATERMARK_ROW: Final = HORIZONS + b"\xff\xff"
-"""The horizons, one row for each partition, followed by the row of the *write watermark*: the time
-below which this member has promised to create no write."""
+"""One row for each partition with its *horizon*, the time below which its tombstones may be
+collected. They are followed by the row of the *write watermark*: the time below which this member
+has promised to create no write."""
 
 TREE_ROWS: Final = b"\xff\xfd"
 END_OF_TREES: Final = b"\xff\xfe"
@@ -61,7 +62,7 @@ TREE_SEAL_ROW: Final = TREE_ROWS + b"\x80\x00"
 JOURNAL_PAGES: Final = TREE_ROWS + b"\x80\x01"
 JOURNAL_TAIL: Final = TREE_ROWS + b"\x80\x02"
 """The *journal* lists the changes since the trees were saved: in pages, and in a tail with one row
-for each batch. The *seal* names the journal's start."""
+for each batch. The *seal* names the journal's start (``replica/saved_trees.py``)."""
 
 HINTS: Final = b"\xff\xfe"
 END_OF_HINTS: Final = b"\xff\xff"
@@ -75,15 +76,17 @@ DOUBT_ROW: Final = b"\xff\xff\x00doubt"
 LENDING_ROW: Final = b"\xff\xff\x00lending"
 """Present while other processes may cache records that this member has lent."""
 LONG_LEASES_ROW: Final = b"\xff\xff\x00long leases"
-"""Present while a lease or loan may be running that is longer than the setting."""
+"""Present while a read lease or a loan may be running that is longer than ``read_lease``."""
 LEASE_SETTING_ROW: Final = b"\xff\xff\x00lease setting"
 """The longest ``read_lease`` under which a lease may be running, if that is above the default."""
 SUCCESSOR_ROW: Final = b"\xff\xff\x00successor"
-"""The addresses of the ring or copy to which this member has given way."""
+"""The addresses of the other ring, or of the copy of this member, to which it has given way."""
 UNCONFIRMED_ROW: Final = b"\xff\xff\x00unconfirmed"
-"""After a start at a new address: the members' addresses to which no seed has led yet."""
+"""After a start at a new address: the stored addresses that this member must not use yet, because
+its directory may be a copy from another ring (``joining/remembered.py``)."""
 FORMER_SEEDS_ROW: Final = b"\xff\xff\x00former seeds"
-"""The seeds that were members' addresses."""
+"""The seeds that were addresses of members earlier. They show that the settings name this ring,
+even if those members have moved."""
 LAST_ADDRESS_ROW: Final = b"\xff\xff\x00last address"
 """The address that this member had before it was removed."""
 HANDED_OVER_ROW: Final = b"\xff\xff\x00handed over"

@@ -22,7 +22,8 @@ from dynamokv.records.keys import atomic_name
 from dynamokv.records.registers import latest
 
 PARTS_BUCKET: Final = "dynamokv.parts"
-"""The atomic bucket of all parts, and of the labels that belong to large entries."""
+"""The atomic bucket of all parts, and of the *labels* by which unused parts are found later
+(``docs/formats/large-entries.md``)."""
 
 PART_BYTES: Final = MiB // 2
 """The size of a part. With its encoding, it stays well below the size limit of a value."""
@@ -69,8 +70,8 @@ def parts_of(record: bytes) -> list[bytes]:
 
 
 def parts_beside(name: bytes) -> dict[bytes, int]:
-    """For the storage name of a part, those of all parts of its entry, with their sizes. Empty for
-    any other name, and if the token has no size."""
+    """Given the storage name of one part, the names of all parts of its entry, with their sizes.
+    Empty for any other name, and if the token has no size."""
     if not (stem := _STEM.match(name)):
         return {}
     # Each part's number, with the bytes from its start to the end of the entry.

@@ -4,12 +4,13 @@ A full member refuses writes that add data, and accepts deletes, so that the app
 room. But two features add a row even for a delete.
 
 A write with a ``request`` id leaves a receipt (``api/transactions/request_receipts.py``), which is
-new data. Without it, the repeat of a delete could remove a value that was written in between. So
-the receipt of a delete counts like its tombstone: it is small, and is gone after ten minutes.
+new data. A delete needs its receipt, or a repetition could remove a value that was written in
+between. So a full member accepts that receipt, as it does the tombstone: it is small, and is gone
+after ten minutes.
 
-In a bucket with a feed, a delete leaves a record with the old value (``api/feeds/records.py``). A
-full ring could not be emptied without it. The record takes the room of the deleted value until the
-feed has delivered it.
+In a bucket with a feed, a delete leaves a record with the old value (``api/feeds/records.py``). If
+full members refused that record, a full ring could not be emptied. The record takes the room of the
+deleted value until the feed has delivered it.
 """
 
 from __future__ import annotations
@@ -23,8 +24,8 @@ _RECEIPT_OF_DELETE: Final = b"\0\x84"
 Other receipts have three items."""
 
 _RECORD_OF_DELETES: Final = b"\0\x83"
-"""Begins a key of a feed's record of deletes: a list of three items. Those of other records have
-two items."""
+"""Begins the content of a key that belongs to a feed's record of deletes: the byte for a plain
+value, and then a CBOR list of three items. Other records have lists of two items."""
 
 
 def is_left_by_delete(key: bytes, content: bytes) -> bool:

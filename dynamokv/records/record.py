@@ -105,10 +105,12 @@ SHORT_ENTRIES = 6
 leave room for a floor and five owners, so that a ring without crashes needs no floors."""
 
 ENTRY_COUNT, SHORT = slice(4, 6), SHORT_ENTRIES.to_bytes(2)
-"""``record[ENTRY_COUNT] > SHORT`` tells a long context. Every write asks, so it is no function."""
+"""``record[ENTRY_COUNT] > SHORT`` is true for a long context. Every write makes this test, so it is
+written out to save a call."""
 
 VERSION_COUNT, ONE_VERSION = slice(2, 4), _ONE
-"""``record[VERSION_COUNT] > ONE_VERSION`` tells a record with siblings, also without a call."""
+"""``record[VERSION_COUNT] > ONE_VERSION`` is true for a record with siblings, also without a
+call."""
 
 _FEW_START = bytes((RECORD_VERSION, 0)) + _SINGLE
 _ONE_VALUE = [Struct(f">5sx{_ENTRY.size * actors}s16sB8xI") for actors in range(SHORT_ENTRIES + 1)]
@@ -300,7 +302,8 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
 
 
 def _time_beside(record: bytes, held: bytes, own: Actor) -> int:
-    """``time_over`` for a record with a few siblings, of which one has a later dot."""
+    """``time_over`` for a record with a few siblings, of which one has got a later dot than it has
+    in ``held``, as the share of a counter does at an increment."""
     _, _, version_count, actor_count = _HEAD.unpack_from(held)
     start = _HEAD.size + _ENTRY.size * actor_count
     ours = dict(_ENTRY.iter_unpack(held[_HEAD.size : start]))
@@ -452,8 +455,8 @@ def are_single(found: Iterable[bytes]) -> bool:
 
 def beside(record: bytes, joined: bytes) -> bytes:
     """The encoded context of the merged record ``joined``, if that has several versions although
-    ``record`` has only one; else ``b""``. By it, an owner reports siblings that the coordinator of
-    a put did not know."""
+    ``record`` has only one; else ``b""``. An owner sends this context to report siblings that the
+    coordinator of a put did not know."""
     several = record[VERSION_COUNT] == _ONE < joined[VERSION_COUNT]
     return context_bytes(joined) if several else b""
 
@@ -520,15 +523,15 @@ def size_of(head: bytes) -> int:
 
 
 def replaces(incoming: bytes, theirs: Context, head: bytes) -> bool:
-    """Whether a record with this context replaces every version of another. Their merge then needs
-    only the other's head."""
+    """Whether ``incoming``, whose context is ``theirs``, replaces every version of the stored
+    record with this ``head``. Their merge then needs none of the stored values."""
     ours = context_of(head)
     is_ahead = dominates(theirs, ours) and not dominates(ours, theirs)
     return is_ahead and set(dots_of(head)).isdisjoint(dots_of(incoming))
 
 
 def adds_nothing(incoming: bytes, theirs: Context, head: bytes) -> bool:
-    """Whether the head of a record shows that a merge with ``incoming`` leaves it as it is."""
+    """Whether ``head`` shows that its record would stay as it is in a merge with ``incoming``."""
     ours = context_of(head)
     if dominates(theirs, ours):
         return head_of(head) == head_of(incoming)
@@ -539,8 +542,8 @@ def adds_nothing(incoming: bytes, theirs: Context, head: bytes) -> bool:
 
 
 def without_values(record: bytes) -> bytes:
-    """A record of the same versions with empty values. It merges with others of its kind as the
-    whole record does. The head is enough."""
+    """A record of the same versions with empty values. A merge of such records keeps the same
+    versions as a merge of the whole ones. ``record`` may be only a head."""
     if record[2:5] == _SINGLE:
         return record[: _ENDS[record[5]] - len(_NO_LENGTH)] + _NO_LENGTH
     return encode(KeyState(tuple(versions_without_values(record)), context_of(record)))
@@ -583,8 +586,8 @@ def digests(found: Iterable[bytes | None]) -> list[int]:
 
 
 def fitting(found: Iterable[bytes | None]) -> list[bytes]:
-    """The first records that fit into one answer; at least one. It takes only one more than those,
-    so a lazy read of many large records holds few of them."""
+    """The first records that fit into one answer; at least one. It consumes only one further record
+    of ``found``, so an iterator over many large records reads few of them."""
     taken: list[bytes] = []
     room = limits.ANSWER_BYTES_MAX
     for record in found:
@@ -611,8 +614,8 @@ def _is_lasting(record: bytes) -> bool:
 
 
 def _may_differ_in_expiry(held: bytes, incoming: bytes) -> bool:
-    """Whether both records have the same write, and it may expire. One that never expires does not
-    in any copy."""
+    """Whether both records have the same write, and it may expire. A write without an expiry in one
+    copy has none in any copy."""
     if _is_lasting(held) or _is_lasting(incoming):
         return False
     return not set(dots_of(held)).isdisjoint(dots_of(incoming))

@@ -12,8 +12,9 @@ usually has the time at which the request began), so that a retry is applied onl
 
 The list is bounded, so old requests are *crowded out* of it. ``crowded_ms`` is the latest time at
 which such a request began. With each token go the version that its request made, and a *number*:
-the result of an increment, which a retry returns again. Ballots compare as bytes. ``content`` is a
-byte for its kind and then the value, or nothing if the key has none.
+the result of an increment, which a retry returns again. A *version* is a time of the hybrid clock.
+Ballots compare as bytes. ``content`` is a byte for its kind and then the value, or nothing if the
+key has none.
 """
 
 from __future__ import annotations
@@ -34,14 +35,14 @@ _APPLIED: Final = struct.Struct(">16sQq")
 _APPLIED_BYTES: Final = _APPLIED.size
 
 EMPTIED_BYTES_MAX: Final = _HEAD.size + 255 * _APPLIED_BYTES
-"""A longer register has content."""
+"""The longest encoding of a register without content, so any longer one has content."""
 
 
 class Register(NamedTuple):
     """What an atomic key holds.
 
     Attributes:
-        ballot: under which it was written.
+        ballot: the Paxos ballot under which this register was written.
         version: of the value, or of the delete: a time of the hybrid clock. It does not change when
             another coordinator writes the same again.
         expires_ms: 0 for never.

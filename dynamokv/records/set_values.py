@@ -17,7 +17,8 @@ SET_HEADER: Final = bytes.fromhex("db5e7c41d2a9306b03")
 
 SHAPE, SMALL_SHAPE = slice(2, 6), b"\0\1\0\x09"
 """``record[SHAPE] <= SMALL_SHAPE`` says that a record has one version and at most 9 actors. Its
-first ``ROW_HEAD_BYTES`` then include the header of a set. Every put asks, so it is no function."""
+first ``ROW_HEAD_BYTES`` then include the header of a set. Every put makes this test, so it is
+written out to save a call."""
 
 _NEW_ADD: Final = re.compile(rb"\x84\x48.{8}\x40\x00", re.DOTALL)
 """The CBOR that begins an add which this write makes: a list of four (0x84), an id of 8 bytes
