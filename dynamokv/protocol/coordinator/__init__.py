@@ -13,6 +13,6 @@ store it (sections 4.5 and 4.6 of the Dynamo paper). Begin with ``quorum_put`` a
   and cross regions through a ``relay``. One for large values may be ``waiting`` for memory.
 - After a failure: ``retransmission``, ``retries`` and ``lost_write``. Before a stop:
   ``request_drain``.
-- Other requests: ``touch``, ``inspection``, ``range_listing``, and ``scan`` with ``agreed_pages``
-  and ``undecided_rows``.
+- Other requests: ``touch`` with ``kept_expiry``, ``inspection``, ``range_listing``, and ``scan``
+  with ``agreed_pages`` and ``undecided_rows``.
 """

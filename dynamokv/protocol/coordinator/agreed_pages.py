@@ -71,17 +71,18 @@ class Comparison:
         self._differing |= {*self._asked[peer]}.difference(answer.partitions)
 
     def end(self, prefix: bytes) -> int:
-        """The first partition whose names with this prefix this node cannot list alone: another
-        owner's root differs, or the comparison is outdated."""
+        """The first partition in which this node cannot list the names with this prefix alone,
+        because another owner's root differs, or the comparison is outdated."""
         end = min(self._differing, default=max(self._roots) + 1)
         # Only these partitions will be read.
         filled = self._state.trees.with_prefix(range(min(self._roots), end), prefix)
         return next((it for it in filled if self._is_outdated(it, prefix)), end)
 
     def _is_outdated(self, partition: int, prefix: bytes) -> bool:
-        """Whether the local tree has been dropped since, or an atomic key may have changed. A page
-        may show a later write of an ordinary key. But what is stored for an atomic key may be a
-        Paxos proposal that is never chosen, so it must be what the quorum has agreed on."""
+        """Whether the local tree was dropped after the comparison, or an atomic key may have
+        changed. It does no harm if a page shows a later write of an ordinary key. But a later write
+        of an atomic key may be a Paxos proposal that is never chosen, so the page must show what
+        the quorum has agreed on."""
         reader = self._state.reader
         trees = self._state.trees
         if partition not in trees.by_partition:
@@ -119,9 +120,9 @@ def read(state: NodeState, scan: Scan, content: int | None) -> tuple[Scanned, in
     filled = filter(state.trees.rows, scan.partitions)  # A tree knows if its partition is empty.
     pages = state.load.background_rate.part_of(PAGES_AT_ONCE)
     whole = content == Content.RECORDS
-    # A listing leaves out deleted keys: it is merged with no other copy, in which they would have
-    # to hide an older value. Expired keys stay in it. Otherwise a member whose clock is ahead would
-    # hide live keys from ``clear()``.
+    # A listing can leave out tombstones, because it is not merged with another copy whose older
+    # values they would have to hide. Expired keys stay in it. Otherwise a member whose clock is
+    # ahead would hide live keys from ``clear()``.
     return read_partitions(
         state, scan, filled, pages, with_values=whole, skips_deleted=content is None
     )

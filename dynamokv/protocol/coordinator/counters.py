@@ -25,8 +25,9 @@ increment folds it into a base of 4. The count is still the sum of all parts.
 
 A reset, or a delete, takes two requests. The caller (``api/counters/calls.py``) first reads the
 counter, and then puts with the context of that read. That context may cover shares which the
-coordinator lacks, and it has no totals. So the caller sends the offsets of what it has read in the
-put's value. The coordinator joins the context into the counter's vector clock, and calls ``reset``.
+coordinator lacks, but does not say what their totals were. So the caller sends the offsets of what
+it has read in the put's value. The coordinator joins the context into the counter's vector clock,
+and calls ``reset``.
 
 Rules:
     - An increment replaces only the latest share of its own actor. A member that may have lost a
@@ -66,7 +67,8 @@ of a member that has crashed can soon be folded."""
 
 REST_MAX_MS: Final = 3_600_000
 """Each further share stays open for twice the pause that closed the last one, up to this limit.
-Nothing is folded while a member is down, and rare increments would otherwise add a share each."""
+Otherwise rare increments would add a share each, and those would pile up while a member is down,
+because nothing is folded then."""
 
 
 class SentIncrement(NamedTuple):
@@ -98,8 +100,8 @@ class SentIncrement(NamedTuple):
         # Whether the merge has a reset that the coordinator lacked, and that has seen this share.
         was_reset = offset and offset != self.parts.offsets.get(actor) and opened <= offset.time
         earlier_total = total - self.amount
-        # Go on only if this increment is all that counts of the share: it has opened the share, or
-        # a reset that the coordinator had missed cancels the earlier ones.
+        # Go on only if no earlier increment counts in the share: either this increment has opened
+        # it, or a reset that the coordinator had missed cancels the earlier ones.
         if not (is_new or (was_reset and parts.offset_of(held) == earlier_total)):
             return None
         # Without live parts there is no count: the counter is missing, deleted or expired.

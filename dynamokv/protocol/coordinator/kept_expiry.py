@@ -1,13 +1,14 @@
 """Keeps an extension of an expiry that races with an update of its key.
 
-An update writes a new version with the expiry that it has read. A touch extends the expiry of the
-version that it has read. For example, a session expires at 12:00. An update and a touch both read
-it, and the touch extends it to 13:00. The update then writes its new version with 12:00, and the
-session would expire an hour before the time that the touch has promised.
+An *update* writes a new version with the expiry that it has read. A *touch* extends the expiry of
+the version that it has read, and makes no new one. For example, a session expires at 12:00. An
+update and a touch both read it, and the touch extends it to 13:00. The update then writes its new
+version with 12:00, and the session would expire an hour before the time that the touch has
+promised.
 
 The quorums of the two writes have an owner in common, which gets one write before the other. So
-both writes carry the flag ``keeps_expiry``, at which an owner reports its copy if that has another
-expiry:
+both writes carry the flag ``keeps_expiry``. An owner that gets such a write reports its own copy,
+if that copy has another expiry:
 
 - If the touch came first, the update learns of the later expiry.
 - If the update came first, the touch learns of the new version.

@@ -185,8 +185,9 @@ class LostPutLookup:
         if self._read_count:
             return Next.ASK
         if len(self.found) < len(names):
-            # Absence proves something only while deletes are remembered, if all owners have
-            # answered, and after a barrier.
+            # That a write was not found proves something only under three conditions: no tombstone
+            # since the put can have been collected, all owners have answered, and a barrier came
+            # before the read.
             if state.clock.monotonic() - self._began >= state.settings.tombstone_grace:
                 return Next.GIVE_UP
             if self._level != Consistency.ALL:
@@ -220,7 +221,8 @@ class LostPutLookup:
         """Whether the record knows a write that may be later than the beginning of the put."""
         token = self._token(at)
         # A dot is earlier than the put if the put's context covers it, or a context that this
-        # worker had received before. An old timestamp shows that only if the put has no context.
+        # worker had received before. If the put has no context, an old timestamp is proof enough
+        # too.
         earlier = join_contexts(self._earlier, _covered_by([token]))
         # The entry ``FLOOR`` is no write, but a time up to which the context knows all writes. It
         # replaces the entries below it. If it hides the put's dot, then the write that raised it is

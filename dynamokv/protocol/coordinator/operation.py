@@ -4,7 +4,7 @@ An operation does no I/O. It is told of each event (an answer, a lost peer, a ti
 effects: messages to send, rows to write, and at last the reply to its client.
 
 A ``PendingOperation`` handles every event. A ``FastOperation`` expects only the answers of a
-healthy ring, and is converted into the former before any other event reaches it.
+healthy ring, and is converted into a ``PendingOperation`` before any other event reaches it.
 
 Their base class, ``Coordinated``, only holds data: ``id``, ``origin``, ``turn`` and ``sent``, which
 are described below, the ``request`` message, when it ``began``, and its ``deadline``. All times are
@@ -75,7 +75,7 @@ class PendingOperation(Coordinated, Generic[State]):
         """Whether an answer of this peer is awaited."""
 
     def on_withdrawn(self, state: State, member: NodeId) -> list[Effect]:
-        """Stop waiting for the stalled disk of this member, which may be the own one."""
+        """Stop waiting for ``member``, whose disk has stalled. It may be this node itself."""
         return []
 
 

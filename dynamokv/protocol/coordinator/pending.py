@@ -44,8 +44,9 @@ from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.schema import HEAVY_ANSWERS
 
 LIGHT_LOAD_REQUESTS: Final = 16
-"""With fewer requests in flight, a member refuses none for its long queue. That queue has another
-cause, such as a lack of CPU time or a change of the ring, and refusals would not shorten it."""
+"""With fewer requests in flight, a member refuses none just because incoming messages queue up. The
+queue then has another cause, such as a lack of CPU time or a change of the ring, and refusals would
+not shorten it."""
 
 SWEEP_SECONDS: Final = 2 * limits.UPKEEP_SECONDS
 """Most fast operations get no timer. Instead, ``tick`` *sweeps* the table for those that are due
@@ -127,7 +128,8 @@ class PendingRequests(Generic[State]):
             refusal = admission.refusal(size, reads=reads)
         if refusal and admission.fits_reserve(request, size):
             refusal = None  # Requests at the level ``ONE`` may exceed the limits a little.
-        # Only a peer's request is refused for a long queue, and none that has waited for memory.
+        # If incoming messages queue up, peers' requests are refused. The exception is one that
+        # ``is_paced``, for example because it has waited for memory already.
         may_shed = operation.origin.peer and not operation.is_paced
         is_behind = may_shed and state.load.queue_delay.is_behind(now)
         if is_behind and admission.requests >= LIGHT_LOAD_REQUESTS:
@@ -285,7 +287,8 @@ class PendingRequests(Generic[State]):
         request as soon as this node knows them, too."""
         operation = self.full_operation(id)
         if isinstance(operation, ForwardOp) and peer not in operation.asked:
-            # Its coordinator has not refused it, so a restart could apply a write twice.
+            # The refusal is not from the owner that has the request now. That owner may still carry
+            # it out, so a restart could apply a write twice.
             return self.fail(id, peer, "knows later owners", untouched=True)
         self.state.load.credit.give_back(peer, id, self.state.clock.monotonic())
         self.state.unacknowledged.on_refused(peer, id)

@@ -5,8 +5,8 @@ of them must answer. No other member counts, so two majorities have an owner in 
 sloppy levels may make a quorum of other members (``sloppy_quorum.py``).
 
 Some requests need a quorum in each of several *groups*. With regions, a level may ask for one in
-each region. While a partition moves, it is needed among both the old and the new owners, as in
-Raft's joint consensus. Otherwise a read could ask old owners only, and miss a write that has
+each region. While a partition moves, a quorum is needed among both the old and the new owners, as
+in Raft's joint consensus. Otherwise a read could ask old owners only, and miss a write that has
 settled on the new ones. One answer counts in all groups of its owner.
 """
 
@@ -42,7 +42,7 @@ PENDING, WON, LOST = QuorumResult
 
 
 class Quorum:
-    """The answers of ``owners``, of which ``needed`` must be positive.
+    """Counts the answers of ``owners``, of whom ``needed`` have to acknowledge.
 
     Args:
         further: other groups that need a quorum too, each as a pair ``(owners, needed)``.

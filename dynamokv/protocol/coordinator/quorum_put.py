@@ -58,7 +58,8 @@ class QuorumPut(QuorumOperation[NodeState]):
             # The ring has changed since the sender made this batch. It groups the names again.
             return self._end(FailedCode.REGROUP, "the keys have different owners now")
         if state.node_id not in owners:
-            # The sender took this node for a former member at its address. It tries the next owner.
+            # The sender has mistaken this node for a former member that had the same address. After
+            # this refusal, it tries the next owner.
             text = "the put was sent to a member that does not own its keys: retry the call"
             return self._end(FailedCode.UNAVAILABLE, text)
         self.owner_sets = (owners,)
@@ -93,8 +94,8 @@ class QuorumPut(QuorumOperation[NodeState]):
         """Give each key a new version, whose vector clock covers the versions that it replaces."""
         if state.reader.working_set.may_retry:
             # If a row is not in memory, the runtime fetches it and repeats this step. That is no
-            # longer possible once versions exist. So load the rows now that the hints for
-            # unreachable owners will need.
+            # longer possible once versions exist. The hints for unreachable owners will need some
+            # rows later, so load those first.
             others = [it for it in self.owner_sets[0] if it != state.node_id]
             state.hints.require(filter(state.why_not, others), keys)
         writes = WriteSet(keys, make_all(state, self.request, keys), self.request.contexts)

@@ -3,7 +3,8 @@
 In such a bucket, the *items* under one partition key have the same owners, and are ordered by their
 *sort keys*. The coordinator asks R owners for the sort keys in a range, and replies with their
 union. An owner that has missed a delete adds a key too many. So the caller then reads these keys
-(``api/ordered/ranges.py``). That read merges and repairs, so nothing of that is needed here.
+(``api/ordered/ranges.py``). That read merges the copies and repairs them, so the listing does
+neither.
 
 Each answer has ``sort_keys``, a ``cursor`` after which the range goes on (empty at its end), and
 the ``doubtful`` keys, whose existence only a read can tell.

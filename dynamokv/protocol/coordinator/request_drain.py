@@ -22,8 +22,8 @@ HANDED_OVER: Final = having(Trait.HANDED_OVER)
 """The types of requests that a client can take to another member."""
 
 QUIET_POLLS: Final = 10
-"""Clients have moved on if none has called during this many calls of ``poll_done``. This is no
-number of seconds, because a stalled event loop would let those pass without reading any message."""
+"""Clients have moved on if none has called during this many calls of ``poll_done``. A time limit
+would not do: it could pass while a stalled event loop reads no message."""
 
 
 class RequestDrain:

@@ -1,12 +1,13 @@
-"""Retransmission: a question that a healthy member has not answered for a second or two is sent
-to it again.
+"""Retransmission: if a healthy member has not answered a message for a second or two, the message
+is sent again.
 
 A member learns when its own link to a peer breaks. But answers come by the peer's link, whose
-break only the peer notices, and a peer drops what exceeds its bounded queues. Without this, such a
-request would wait for its whole timeout.
+break only the peer notices, and a peer drops what exceeds its bounded queues. Without
+retransmission, a request whose message or answer was lost in this way would wait for its whole
+timeout.
 
-It is the same message under the same id, so whichever answer comes first counts. Each question is
-sent again once at most, and flow control does not count it twice.
+The repetition is the same message under the same id, so whichever answer comes first counts. Each
+message is repeated once at most, and flow control does not count it twice.
 """
 
 from __future__ import annotations

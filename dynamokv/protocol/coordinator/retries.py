@@ -35,7 +35,8 @@ from dynamokv.wire.messages.features import RaiseLevel
 from dynamokv.wire.messages.fences import FenceRequest
 
 PAUSE_SECONDS: Final = 0.05
-"""Time between two attempts. One that finds its owners down sends nothing."""
+"""Time between two attempts. It can be short, because an attempt that finds its owners down sends
+nothing."""
 
 BACKOFF_SHARE: Final = 1 / 4
 BACKOFF_SECONDS_MAX: Final = 0.5
@@ -63,7 +64,8 @@ def is_recent(state: ProcessState, since: float) -> bool:
 
 def may_recover(state: ProcessState, request: Any) -> bool:
     """Whether the owners that this request lacks are expected to serve it soon."""
-    # The members that have gone or come lately, or whose topology has changed.
+    # The members that have lately gone down or come up. A new topology counts as such a change for
+    # all that are up.
     changed = {peer for peer, at in state.peers.changed_at.items() if is_recent(state, at)}
     expected = (state.peers.up | changed) - state.peers.full
     needs = _needs_of(state, request)

@@ -25,8 +25,9 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.schema import Trait, having
 
 PUT_LAG_SECONDS: Final = 0.002
-"""A put stays with the first owner up to this lag. Concurrent puts at one coordinator replace each
-other, but at two they become siblings, so a small gain is not worth the change."""
+"""A put goes to the first owner unless that owner lags by more than this. Concurrent puts at one
+coordinator replace each other, but at two they become siblings, so a small gain is not worth the
+change."""
 
 LOCAL_LEVELS: Final = SINGLES | LOCAL_MAJORITIES
 """The levels that need no far owner: ``ONE``, ``ANY``, ``LOCAL_QUORUM`` and ``SLOPPY_QUORUM``."""

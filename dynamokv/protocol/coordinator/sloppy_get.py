@@ -5,9 +5,9 @@ they cannot, it *spreads*: it asks the first N reachable members of the key's pr
 that are no owners are *fallback members*, and answer with what their hints hold. A member that
 fails or is silent is passed over, and the next one takes its place.
 
-A fallback member knows only the writes since the owners went away. So the get waits for all whom it
-has asked, and not only for R of them. For the same reason, it reports a key as missing only if an
-owner has answered.
+A fallback member knows only the writes since the owners went away. So the get waits for all members
+that it has asked, and not only for R of them. For the same reason, it reports a key as missing only
+if an owner has answered.
 
 An example, with the owners A, B and C, and R = 2. A and B are down, so the get spreads to C, D and
 E. If C is silent for about a second, the get replies with the hints of D and E, provided that they

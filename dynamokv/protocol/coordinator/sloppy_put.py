@@ -18,8 +18,9 @@ If no owner can coordinate, a fallback member does (``_stand_in``). Three rules 
 exact:
 
 1. It builds the new version on the merge of all its hints for the key, and stores it as a hint.
-2. It writes under an *actor* id (its name in vector clocks) that it gives up when it deletes a
-   hint. Otherwise its next version would cover the deleted hint's, which no writer has seen.
+2. It writes under a temporary *actor* id (its name in vector clocks), and gives that id up when it
+   deletes a hint. Otherwise its next version would replace the version in the deleted hint,
+   although the new writer has never seen that one.
 3. Tombstones that are newer than an undelivered hint are not collected, so the hint cannot bring a
    deleted value back.
 """
@@ -109,7 +110,8 @@ class SloppyPut(PutOp):
             return self._with_owners(state)
         self.epoch = state.ring.epoch
         self.owner_sets = (owners,)
-        # An owner that hangs runs out of credit before it counts as down.
+        # An owner that hangs runs out of flow-control credit before it counts as down, so pass over
+        # such owners too.
         busy = [it for it in replicas_of(owners) if state.why_not(it) is NotAsked.NO_CREDIT]
         self.passed_over = dict.fromkeys(busy, NotAsked.NO_CREDIT)
         self.quorum = first_reachable(state, self.request.level, owners, self.passed_over)
@@ -209,7 +211,8 @@ class SloppyPut(PutOp):
         write = self._message(state, self.writes.keys, self.writes.records)
         present = [it for it in other_owners if it not in away]
         effects = replicate(state, self.id, rows, write, present)
-        # Each fallback member keeps its copy for another owner, those of this region first.
+        # Each fallback member keeps its copy for a different owner. The owners in this region get
+        # theirs first.
         away.sort(key=state.ring.abroad.__contains__)
         fallbacks = [it for it in quorum.owners if it not in (state.node_id, *other_owners)]
         return effects + [

@@ -12,8 +12,8 @@ Rules:
       oldest sibling and has expired: it neither shows a deleted key nor hides a live one.
     - For a backup, the mark is alive, so that the key is read. It has the present time, or the next
       backup could take the row for unchanged after another proposal has won.
-    - A deleted key equals a missing one. Otherwise a read could renew a tombstone that some owners
-      have collected.
+    - Owners do not count as differing if one has a tombstone, and another has no row. Otherwise the
+      caller's read could write a tombstone again that some owners have collected.
 """
 
 from __future__ import annotations

@@ -48,7 +48,8 @@ def start_in_turn(
     large = state.load.large_records
     has_reservation = origin in large.turns  # It was deferred before, and now has its turn.
     is_background = origin.id < BACKGROUND_TICKETS  # the member's own, such as an eviction
-    # The table of pending requests does not refuse a paced request because messages queue up.
+    # The table of pending requests refuses some requests if incoming messages queue up, but never
+    # one that ``is_paced``.
     operation.is_paced = has_reservation or is_background
     if not operation.is_paced:
         keys = state.ring.locate_all(request.names)[0]

@@ -129,8 +129,8 @@ class WriteSet:
         rows: list[Row] = []
         for at, (key, record) in enumerate(zip(self.keys, self.records, strict=True)):
             if not is_replica(state.ring, state.node_id, key):
-                # The key has moved away. A merge that brings a write of this node which the store
-                # lacks concludes that the disk has lost it. Here that would be wrong.
+                # The key has moved away, so the store may lack this node's own write. A merge would
+                # take that as a sign that the disk has lost data.
                 continue
             # ``merge_valid`` skips the check for timestamps from the future. This node's own record
             # could fail it, if the clock has been set back.
@@ -189,7 +189,7 @@ class WriteSet:
         calls that share this batch need not wait for the reissue of another call's key.
 
         Both replies have an entry for every key. A key that the other reply answers has the code
-        ``ELSEWHERE``, at which the runtime lets that key's call go on waiting.
+        ``ELSEWHERE``, which tells the runtime that this reply does not end that key's call.
         """
         finished = copy(self)
         missed = self.missed
@@ -214,9 +214,10 @@ class WriteSet:
         unfit = state.health.why_not(eligibility.COUNT, map(partition_of, keys))
         has_left = not all(is_replica(state.ring, state.node_id, key) for key in keys)
         if has_left or unfit is eligibility.UNPREPARED:
-            # Without a copy, it does not know its own later writes, which a new dot would cover.
-            # The other reasons do no harm: a member that has lost writes has taken a new actor id,
-            # and one with a stalled disk still sees the writes that it has staged.
+            # Without a copy, this node does not know its own later writes, and a new dot would
+            # replace them unseen. The other reasons for being ``unfit`` do no harm: a member that
+            # has lost writes has taken a new actor id, and one with a stalled disk still sees the
+            # writes that it has staged.
             return "the key moved to other owners while it was being written concurrently"
         return None
 

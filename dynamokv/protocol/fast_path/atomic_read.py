@@ -1,9 +1,10 @@
 """A linearizable read of one atomic key on the fast path: one round trip, and nothing is written.
 
 An atomic key is a register that its owners (replicas) decide by Paxos. Its value is decided if a
-majority holds it, and has promised no later ballot than that of the value. So this member sends
-another owner a Prepare with the ballot that it has promised itself, and a digest of its record. If
-the digest matches, ``finish`` replies. At any other answer, a general operation takes over.
+majority of the owners holds it, and none of those has promised a later ballot than the value's. So
+this member sends another owner a Prepare with the ballot that it has promised itself, and a digest
+of its record. If the digest matches, ``finish`` replies. At any other answer, a general operation
+takes over.
 
 The message depends on where the read comes from. A read of this process's application can be served
 by any owner, and sends a ``PrepareAll``, which only checks an existing promise. A peer's read

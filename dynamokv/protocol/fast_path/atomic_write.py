@@ -122,8 +122,8 @@ def coordinate_for(
     rows = state.reader.stage(zip(keys, made, strict=True))
     stored = e.Send(submitter, m.Replicated(id))
     not_stored = e.Send(submitter, m.Failed.because(id, m.FailedCode.REPEAT, DISK_REFUSED))
-    # A failure has to reach both this member and the submitter, but a ``Write`` names only one. So
-    # a second one without rows joins the same commit, and fails with it.
+    # A failure has to reach both this member and the submitter, but a ``Write`` has only one
+    # ``otherwise``. So a second ``Write`` without rows joins the same commit, and fails with it.
     effects: list[e.Effect] = [
         e.Write(rows, then=stored, otherwise=_WRITE_FAILED),
         e.Write(e.NO_ROWS, otherwise=not_stored),

@@ -40,7 +40,7 @@ class FastPath:
         messages: handlers of what clients and other members send.
         on_stored: called when an owner (a replica), such as this member, has stored a write.
         on_proposal: called when the Paxos Accept arrives for an atomic write that this member has
-            handed to the key's coordinator (its proposer), and whose answers it counts.
+            submitted to the key's coordinator (``submitted.py``).
         submit_for: passes a client's atomic write on to its coordinator, which is far away.
         healthy_others: a cache of the peers that the fast path can use. The router clears it after
             any event that may change a peer's health.

@@ -90,7 +90,7 @@ class FastWrite(_Counted):
         reply: what the caller gets at the quorum; ``None`` until the records are known here.
         written: those records. ``acknowledge`` holds the reply back until no holder of a read
             lease, which serves reads from its own copy, has older ones.
-        awaits_own_disk: the two peers are no quorum without this member.
+        awaits_own_disk: the reply waits for this member's disk, even if both peers have the write.
         keeps_siblings: each key has a context, so the write replaces only what its writer has seen.
             An owner's report of other siblings then counts as a plain acknowledgement.
     """

@@ -10,10 +10,10 @@ saves the way back through the coordinator::
                         <-      Replicated
                         <-------------------------------    Replicated
 
-The write is decided when the coordinator and one more owner have stored it. The reply then waits
-until no holder of a *read lease* from this member, which serves reads from its own copy, has an
-older value. A coordinator that cannot propose at once runs both phases of Paxos, and replies
-itself.
+The write is decided when the coordinator and one more owner have stored it. A holder of a *read
+lease* serves reads from its own copy, so the reply then waits until no holder of a lease from this
+member has an older value. A coordinator that cannot propose at once runs both phases of Paxos, and
+replies itself.
 
 The write starts as a ``FastSubmission``, which expects only the messages above. At any other event,
 a ``SubmittedWrite`` takes over.
@@ -42,7 +42,7 @@ OWN_DISK_SECONDS: Final = 0.02
 write is stored here, the next read of the key needs no message."""
 
 LOST_SECONDS: Final = 1.0
-"""A proposal that has not come this long after the third owner's answer is lost."""
+"""If the proposal has not arrived this long after the third owner's answer, it counts as lost."""
 
 _LOST: Final = "the coordinator's proposal was lost"
 
