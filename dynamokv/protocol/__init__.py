@@ -4,7 +4,8 @@ No socket, file, thread, clock or random source is imported here, so tests and s
 replay every decision. ``node`` is the core of a member, and ``router`` chooses the path of each
 request. ``client`` and ``worker`` are the cores of processes that own no data.
 
-Four folders are the Dynamo. The sections are those of DeCandia et al., "Dynamo", SOSP 2007:
+Four folders implement Amazon's Dynamo, and other docstrings call them *the Dynamo*. The section
+numbers are those of DeCandia et al., "Dynamo", SOSP 2007:
 
 - ``coordinator/`` runs puts and gets against a quorum of replicas (4.5).
 - ``replica/`` stores and merges the versions of keys (4.4).

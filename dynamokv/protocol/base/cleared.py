@@ -66,14 +66,15 @@ def emptied(
         return register
     # ``without_values`` leaves nothing of a plain value, and of an intent all but its values.
     register = register._replace(content=without_values(register.content), expires_ms=0)
-    # A retry that is found among the applied requests is told that it has succeeded. That stays
-    # true if this member wrote the list, and the clear waited for it (it was not ``absent``).
+    # A retry that is found among the applied requests is told that it has succeeded. That answer is
+    # still right if this member wrote the register, and the clear waited for this member (which is
+    # then not ``absent``).
     if register.ballot.endswith(actor) and not any(node_id in mark.absent for mark in clearing):
         return register
-    # Any other writer may have missed the mark, and taken a request after the clear had returned.
-    # So drop the list. ``youngest_ms`` is the latest time at which any of its requests began.
-    # It is kept as ``crowded_ms``: a retry of a request that began by then is told that its
-    # outcome is unknown.
+    # Any other writer may have missed the mark, and applied a request after the clear had returned.
+    # The mark hides that write, so it must not be reported as a success: drop the list.
+    # ``youngest_ms`` is the latest time at which any of its requests began. It is kept as
+    # ``crowded_ms``: a retry of a request that began by then is told that its outcome is unknown.
     return register._replace(applied=b"", crowded_ms=register.youngest_ms())
 
 

@@ -36,7 +36,8 @@ from dynamokv.wire.messages.read_leases import LeaseGranted
 from dynamokv.wire.messages.votes import RingPrepare, VoteAnswer
 
 LOCAL = b""
-"""The ``peer`` of requests made by this process. It is empty, so ``not origin.peer`` tells them."""
+"""The ``peer`` of requests made by this process. It is empty, so ``not origin.peer`` is true for
+them."""
 
 
 class Origin(NamedTuple):
@@ -332,8 +333,8 @@ class WriteBarrier(NamedTuple):
     applied, and what it asked to store is durable. Its handler can go on with current data.
 
     During a collection, a *fence* keeps old writes out of a partition. Fences are numbered, and
-    ``drawn`` is the latest number when the message arrived. A fence with a higher number was set
-    later, so it has not protected the whole wait.
+    ``drawn`` is the highest number that had been given out when the message arrived. A fence with a
+    higher number was set later, so it has not protected the whole wait.
     """
 
     peer: bytes
@@ -436,7 +437,7 @@ class Write(NamedTuple):
     fsync. The rows come from ``Reader.stage``, which shows them to the rest of the same step, so
     that no update is lost.
 
-    ``synced``: sync to disk first, whatever the node's durability setting.
+    ``synced``: release ``then`` only after an fsync, whatever the node's durability setting.
     """
 
     rows: Staged
@@ -541,7 +542,8 @@ class LossAcknowledged(NamedTuple):
 
 class DropRange(NamedTuple):
     """Delete the rows with start <= key < end in one operation of the store, before any write that
-    is staged later. Until that has ended, the range ``is_changing``. Some rows may be left."""
+    is staged later. Until that has ended, ``Reader.is_changing`` is true for the range. The store
+    may leave some rows behind."""
 
     start: bytes
     end: bytes
@@ -561,8 +563,8 @@ class ReadBlock(NamedTuple):
 class BuildTable(NamedTuple):
     """Check these blocks, which are in key order, and make a table of them that is not visible.
 
-    Each block gets a summary. That has the block's Merkle tree, hashed with ``tree_seed``, and says
-    whether any of its vector clocks names ``actor``, which is this member's.
+    Each block gets a summary, which has the block's Merkle tree, hashed with ``tree_seed``. It also
+    says whether any vector clock in the block names ``actor``, this member's own actor id.
     """
 
     blocks: tuple[Block, ...]

@@ -1,8 +1,9 @@
-"""The interface by which a member passes events to its mechanisms, such as repair or eviction.
+"""The interface by which a member passes events to its background jobs, the *mechanisms*.
 
-``node.py`` has one ordered tuple of them, and passes each event to all. A mechanism overrides what
-concerns it. A new mechanism is added to that tuple, and to no other list. Mechanisms do no I/O:
-they return *effects*, such as messages to send and rows to write, which the runtime carries out.
+Repair and eviction are examples. ``node.py`` has one ordered tuple of all mechanisms, and passes
+each event to all. A mechanism overrides what concerns it. A new mechanism is added to that tuple,
+and to no other list. Mechanisms do no I/O: they return *effects*, such as messages to send and rows
+to write, which the runtime carries out.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ class Mechanism:
         events: the handlers of the results of its own effects, such as a finished write, by type.
         due: when ``tick`` has something to do, in the clock's monotonic seconds. It is a float, and
             may be an attribute or a property. The node reads it after ticks and background events.
-            If a read or write of keys brings it forward, call ``state.deadlines.report``.
+            If a get or a put makes it earlier, the mechanism has to call
+            ``state.deadlines.report``.
         upkeep_needs_ready: ``upkeep`` is called only while the member serves.
     """
 

@@ -32,10 +32,11 @@ class Peers:
         in_doubt: those that have said that they may have lost writes.
         unheard: the peers that have not yet said how far this member had written before its
             restart. Their answers show whether this member has started from an outdated disk.
-        displaced: those at whose address a different process answered the last time.
+        displaced: those at whose address some other process gave the latest answer.
         seen_up: those that have been up before.
         greeted_by: those whose own connection to this process has worked.
-        changed_at: when each last went down or came up. A new topology resets it for those up.
+        changed_at: when each last went down or came up. A new topology counts as a change of all
+            that are up.
         returned: when each that was unreachable came back.
         seeds_were_removed: all seeds of this client are processes that the ring no longer has.
     """

@@ -4,8 +4,8 @@ Requests wait while the loop reads, so a task that read a whole partition at onc
 all. Each such task therefore reads through ``ReadBudget.page``, one page in a step, and these rules
 hold for all of them:
 
-    - A page ends at a number of rows, of bytes, or of seconds, whichever comes first. Rows alone
-      are no bound if values are large, and bytes are none if the disk is slow.
+    - A page ends at a number of rows, of bytes, or of seconds, whichever comes first. A limit on
+      rows alone would fail with large values, and one on bytes with a slow disk.
     - A page has at least one row, so every task makes progress.
     - A page also ends at a *cold* row, one that is not in memory, which is then fetched in the
       background. If that is its first row, it raises ``WouldBlock``, and the task tries again
@@ -14,9 +14,9 @@ hold for all of them:
       at most ``DISK_SHARE`` of the time. A task that has waited *rests* until the total is within
       that share again. Later reads of other tasks do not prolong its rest, so none starves.
 
-The *background rate* is the token bucket that each task asks for a turn before it moves data. It
-gives a resting task none. If a peer drives the task, the answer is held back instead (``paced``),
-which delays the peer's next request.
+The *background rate* is the token bucket that each task asks for a turn before it moves data. A
+resting task gets no turn. A task that only answers a peer's requests has its answer held back
+instead (``paced``), which delays the peer's next request.
 """
 
 from __future__ import annotations
@@ -48,11 +48,12 @@ DISK_SHARE: Final = 1 / 5
 """With the work on the rows, that leaves requests about three quarters of the loop's time."""
 
 BURST_SECONDS: Final = 0.1
-"""The time over which an unused share is saved, so that a single slow read causes no rest."""
+"""Tasks may save up their unused share of this much time, so that a single slow read causes no
+rest."""
 
 REST_SECONDS_MAX: Final = 1.0
-"""The longest rest. It is below the timeouts of peers, and a process that was suspended during a
-read does not rest for several times as long."""
+"""The longest rest, which is below the timeouts of peers. Without this limit, a process that was
+suspended during a read would then rest for several times as long as it was suspended."""
 
 
 @runtime_checkable

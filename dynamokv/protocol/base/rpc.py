@@ -33,7 +33,8 @@ Subject = TypeVar("Subject")
 
 ANY_LEADER: Final = NodeId(b"any leader")
 """The peer of a request that its caller sends to whichever member leads at the time. Several may
-answer, so such a call is the one exception: it reports every answer, until it is cancelled."""
+answer, so such a call is the only kind with several outcomes: it reports every answer, until it is
+cancelled."""
 
 DEADLINE: Final = attrgetter("deadline")
 
@@ -70,8 +71,9 @@ class RpcCaller(Generic[Subject]):
 
     Args:
         on_outcome: gets a call that has ended, and its outcome. The answer may be of any type.
-        ignores: the types of answers that leave a call open. ``Refresh`` says that the peer has a
-            newer topology, on whose arrival most callers cancel their calls anyway.
+        ignores: the types of answers that leave a call open. The default is ``Refresh``, which says
+            that the peer has a newer topology. Most callers cancel their calls anyway when that
+            topology arrives.
         on_repeat: gets the subject of a request that is sent again.
         require: gets a call and its answer before ``on_outcome`` does, to load the rows that the
             outcome needs. If it raises ``WouldBlock``, the call stays open, and the runtime

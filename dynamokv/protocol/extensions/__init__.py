@@ -1,6 +1,6 @@
-"""What is built on the Dynamo, and is not in its paper.
+"""The features that are built on Dynamo's design, and are not in its paper.
 
-- ``paxos`` makes atomic keys linearizable. Locks and counters are such keys.
+- ``paxos`` makes atomic keys linearizable. Locks and atomic integers are such keys.
 - ``leases`` lets a member answer quorum reads from its own copy.
 - ``eviction`` and ``clearing`` remove the entries of caches.
 - ``polls`` tells subscribers of changed keys and of published messages.

@@ -8,8 +8,8 @@ extension points, which do next to nothing there. This file overrides them for t
 - Paxos decides the values of atomic keys. Its acceptor must never go back on a promise, even if the
   store has lost it.
 
-A request without leases must not pay for a call. So the methods first test a collection of
-``leases``, which is empty if there is nothing to do.
+While no lease is in use, a request should not pay for further function calls. So the methods first
+test an attribute of ``leases`` that is empty if there is nothing to do.
 """
 
 from __future__ import annotations
@@ -49,7 +49,8 @@ class ExtendedState(NodeState):
         self.leases = Leases(self, self.reader, table)
 
     def sent_with_write(self, peers: Iterable[bytes]) -> list[Effect]:
-        """The recalls that the write has caused, and the notices of earlier writes' ends."""
+        """The messages that share a write's frames: the recalls of lent copies that it has caused,
+        and notices to lease holders that earlier writes have ended."""
         leases = self.leases
         recalls = leases.loans.flush() if leases.loans.unsent else []
         # ``untold``: some holders have yet to be told that a write was answered.
