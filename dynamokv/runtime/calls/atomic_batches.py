@@ -11,15 +11,16 @@ sends one *group* of them at a time, as one request. So a large batch leaves the
 other callers, and a slow coordinator holds up only its own keys.
 
 Rules:
-    - A batch of writes *claims* its keys in the order of writes until each has its outcome, so no
-      later write overtakes a retry. A key with an earlier write under way is sent alone, after that
-      write.
+    - A batch of writes *claims* its keys: this process's later writes of a key wait until the batch
+      has that key's outcome (``write_order.py``). So no later write overtakes a retry. A key with
+      an earlier write under way is sent alone, after that write.
     - A group that a busy member or queue refuses is sent again after a pause, until the deadline.
     - After a group has failed as a whole, one key of each of its partitions goes alone, because
       only a single request can win a partition's Paxos ballot. A missing ballot is the usual cause,
       so the other keys follow as one group. After further failures, they are retried in smaller
       groups.
-    - A call that may have been applied is marked as a retry. Its key recognises it by its token.
+    - A call that may have been applied is marked as a retry. The key's owners recognise it by its
+      unique token, and do not apply it twice.
     - A cancelled write that was sent may still be applied, so it keeps its claim until its answer.
     - A read ends early once it has ``BATCH_BYTES_MAX``, and the remaining outcomes are empty. Its
       caller asks for those with a new timeout.
@@ -57,8 +58,8 @@ FEW_CALLS: Final = 4
 those with the other callers' requests."""
 
 RETRY_PARTS: Final = 4
-"""The parts of a group that has failed again. Five such splits isolate a key that causes the
-failures."""
+"""A group that has failed again is split into this many parts. Five such splits isolate a key that
+causes the failures."""
 
 _SEND_AGAIN: Final = (m.FailedCode.REGROUP, m.FailedCode.REPEAT)
 
@@ -223,8 +224,8 @@ class AtomicBatches:
         return True
 
     def release(self) -> None:
-        """Submit all groups that wait. The process closes, and so refuses them, or holds them for
-        its next member."""
+        """Submit all groups that wait. This is called when the runtime closes, which then refuses
+        them, or holds them for the member that replaces it."""
         for batch in [*self._batches.values()]:
             for lane in batch.lanes:
                 while lane:

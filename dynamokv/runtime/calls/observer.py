@@ -1,7 +1,8 @@
 """What a process observes of its own calls, for operators: the slow ones, and the hot keys.
 
-The API times each call, and passes a slow one to ``note_slow``. It also answers *local reads* from
-caches in this process, which no member sees. So their keys are sampled here, while ``top`` runs.
+The API times each call, and passes a slow one to ``note_slow``. The API also answers *local reads*
+from caches in this process, and no member sees those reads. So their keys are sampled here, while
+the command ``top`` runs.
 
 This base class only collects. In a worker or a client, a subclass sends the findings to a member.
 In a member, a subclass keeps them, and adds what each slow call has waited for.

@@ -4,7 +4,7 @@ Without a wait, calls that arrive one by one would fill the members' queues with
 And callers whose next keys have different owners would split into ever smaller batches.
 
 Calls of one *kind* can share a request: they have the same options, and the same *route*, which is
-their verb and the members that serve them.
+their type of request and the members that serve them.
 
 Rules:
     - Under load, a batch waits for all requests with its options, whichever owners they have. So
@@ -32,7 +32,8 @@ WAIT_SECONDS_MAX: Final = 0.5
 """The longest that a batch waits under load, however slow answers are."""
 
 UNCOUNTED_SHARE: Final = 1 / 16
-"""A wait under this share of a timeout is not deducted, so that the call still shares a batch."""
+"""A wait below this share of a call's timeout is not deducted from that timeout. Only calls with
+equal timeouts share a batch, so a deduction would keep the call out of its batch."""
 
 PATIENCE: Final = 5
 """Under load, a request is waited for until it has taken this multiple of the usual time."""

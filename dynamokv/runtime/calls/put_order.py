@@ -14,7 +14,7 @@ Rules:
       round trip for each write.
     - If a shared request is refused, its writes keep their places, and are sent one by one.
     - A cancelled write that was sent may still be applied, so the next one waits for its answer.
-    - A thread that sends its write past the event loop *claims* its keys for that time.
+    - A thread that sends its write itself, without the event loop, *claims* its keys for that time.
     - A batch has one place in the order, however many requests it needs (``reservation.py``).
     - Counters take no part, because their increments have no order.
 """
@@ -160,8 +160,8 @@ class PutOrder:
         return True
 
     def release(self) -> None:
-        """Submit all waiting writes in their order. The process closes, and so refuses them, or
-        holds them for its next member."""
+        """Submit all waiting writes in their order. This is called when the runtime closes, which
+        then refuses them, or holds them for the member that replaces it."""
         self._lines.clear()
         for put in [*self._puts.values()]:
             if put.timer is not None:
@@ -390,7 +390,8 @@ class PutOrder:
             for put in puts:
                 self._answer(put, reply)
         if puts[1:]:
-            # These callers may write again at once. An empty line keeps the first from going alone.
+            # These callers may write again at once. With an empty line in place, the first of them
+            # waits there too, and shares the next request with the others.
             self._lines.setdefault(names[0], deque())
         for name in names:
             self._in_flight.pop(name, None)

@@ -36,8 +36,9 @@ INTERVAL_SECONDS: Final = 0.1
 """Arrivals and answers are compared over this time."""
 
 BALANCED: Final = (0.8, 1.1)
-"""The range of arrivals for each answer. It is wider below 1, because gathered tasks that make
-several calls each are a closed loop whose callers leave one by one."""
+"""An interval is balanced if its ratio of arrivals to answers is in this range. It is wider below
+1, because gathered tasks that make several calls each are a closed loop whose callers leave one by
+one."""
 
 
 STEADY_INTERVALS: Final = 5

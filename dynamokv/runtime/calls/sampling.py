@@ -17,7 +17,8 @@ from random import Random
 from typing import Any, Final
 
 SAMPLE_MAX: Final = 2048
-"""Fewer calls are counted exactly. Among more, a key with a fifth of them is off by about 6 %."""
+"""The size of a sample. Fewer calls are counted exactly. With more, the count of a key that gets a
+fifth of the calls is off by about 6 %."""
 
 HOT_KEYS_MAX: Final = 200
 """The most frequent keys, which are passed on."""
@@ -83,8 +84,8 @@ class Taps:
         return bool(self._targets)
 
     def set(self, target: object, method: str, tap: Callable[..., Any]) -> None:
-        """Call ``tap`` instead of a method, with that as its first argument. An earlier target,
-        such as the cache of a member that has ended, is released."""
+        """Call ``tap`` instead of a method, with the original method as its first argument. An
+        earlier target, such as the cache of a member that has ended, is released."""
         if self._targets.get(method) is target:
             return
         if method in self._targets:

@@ -146,7 +146,8 @@ class WriteWaits(Generic[W]):
         return bool(is_late)
 
     def _end_round(self) -> None:
-        """Give the new writes the time back for which the loop has been busy since."""
+        """Extend the deadline of each new write by the time for which the loop has been busy since
+        that write arrived."""
         arrivals = self._arrivals
         self._arrivals = []
         now = self._now()

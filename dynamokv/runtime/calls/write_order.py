@@ -14,7 +14,8 @@ Rules:
       come back behind the later writes. If it may have been applied, it is marked ``again``. The
       owners recognise it by its unique token, and do not apply it twice.
     - A cancelled write that was sent may still be applied, so the next one waits for its answer.
-    - A batch of many keys (``atomic_batches.py``) *claims* them, and so is their request in flight.
+    - A batch of many keys (``atomic_batches.py``) *claims* them. It then counts as the request in
+      flight of each.
     - Locks and elections take no part. Their writes name the version that they replace, and a
       renewal must not wait for an attempt to acquire.
 """
@@ -37,7 +38,8 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 
 WRITES_MAX: Final = limits.REQUESTS_KEPT
-"""Writes in one request. If they have to be repeated, their key remembers all their tokens."""
+"""Writes in one request: as many as a key remembers tokens of, so that all can be repeated
+safely."""
 
 CANCELLED_SECONDS: Final = 1.0
 """A cancelled write holds up its key for this long at most: a few round trips between regions."""
@@ -134,8 +136,8 @@ class WriteOrder:
         return True
 
     def release(self) -> None:
-        """Submit all waiting writes in their order. The process closes, and so refuses them, or
-        holds them for its next member."""
+        """Submit all waiting writes in their order. This is called when the runtime closes, which
+        then refuses them, or holds them for the member that replaces it."""
         for line in [*self._lines.values()]:
             while writes := self._take(line, 1):
                 line.in_flight += 1
@@ -270,8 +272,9 @@ class WriteOrder:
 
 
 def after_lost_attempt(failed: m.Failed) -> m.Failed:
-    """The failure of a write whose earlier attempt may have been applied, which has to say so. Only
-    a refusal because of the bucket's indexes rules out the earlier attempts too."""
+    """Adapt the failure of a write whose earlier attempt may have been applied, so that it does not
+    claim "not applied". Only a refusal because of the bucket's indexes rules out the earlier
+    attempts too."""
     if m.Cause.INDEXED in failed.cause:
         return failed
     return failed._replace(code=m.FailedCode(failed.code).if_uncertain)

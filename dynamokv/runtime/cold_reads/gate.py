@@ -4,9 +4,9 @@ A *cold* row is one that is only on the disk. Three parts work together, and thi
 them:
 
 1. The *working set* caches the rows in use. At a cold row it starts a *fetch* on another thread,
-and raises ``WouldBlock``, which ends the core's step.
+   and raises ``WouldBlock``, which ends the core's step.
 2. The member's waiting *line* keeps the message of that step, and calls ``fetch`` here for the
-condition on which it waits.
+   condition on which it waits.
 3. When the fetch ends, the gate wakes the message, and the line repeats its step.
 
 A record's *head* is its versions without their values. This module does no I/O, so the simulator

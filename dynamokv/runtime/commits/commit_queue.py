@@ -340,8 +340,8 @@ class CommitQueue(StoreView):
             action()
 
     def probe(self, look: Callable[[], None]) -> None:
-        """Find out whether an idle disk hangs: run ``look`` as a job, which ``disk_waits`` shows.
-        It counts as no commit, and leaves ``last_error`` as it is."""
+        """Find out whether an idle disk hangs: run ``look`` as a job, so that ``disk_waits`` shows
+        it until it ends. The job counts as no commit, and leaves ``last_error`` as it is."""
         if self.idle and not self._closed:
             self._busy = True
             self._probes += 1
@@ -458,8 +458,8 @@ class CommitQueue(StoreView):
         raise NotImplementedError
 
     def _start_batch(self, job: Job, *, waits: bool, is_lone: bool) -> None:
-        """``_start`` for a batch, with hints at its duration. ``waits``: for an fsync, or for room
-        in the engine. ``is_lone``: it is one small write."""
+        """``_start`` for a batch, with two clues to its duration. ``waits``: it waits for an fsync,
+        or for room in the engine. ``is_lone``: it is one small write."""
         self._start(job)
 
     def _start_aside(self, job: Job) -> None:

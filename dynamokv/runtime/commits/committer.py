@@ -265,8 +265,8 @@ class _CommitThreadState:
                         self.watched = loop
 
     def close_pipe(self) -> None:
-        """Only after the thread has ended, or it might write to another file that has got the same
-        descriptor. A second call does nothing."""
+        """Close the pipe. Call this only after the commit thread has ended, or that thread might
+        write to another file that has got the same descriptor. A second call does nothing."""
         ends = self.pipe
         self.pipe = ()
         for end in ends:

@@ -2,10 +2,11 @@
 
 A *walk* reads the rows of a range in either direction, and yields ``None`` for a deleted one.
 
-An engine keeps a marker for each deleted row until a compaction drops it, and each poll of a queue
-would pass them all. A *gap* is a range in which a walk has found no row, and its *cost* is the
-number of markers that the walk has passed there. Later walks skip the gap. Gaps are kept in memory,
-and only the event loop uses them.
+An engine keeps a marker for each deleted row until a compaction drops it, so an application that
+polls an ordered bucket as a queue would pass the markers of all finished items each time. A *gap*
+is a range in which a walk has found no row, and its *cost* is the number of markers that the walk
+has passed there. Later walks skip the gap. Gaps are kept in memory, and only the event loop uses
+them.
 
 Rules:
     - A write splits its gap. Each part gets half of the cost, and cheap parts are forgotten.
@@ -22,7 +23,8 @@ from typing import Final
 from dynamokv.ports import Row
 
 COST_MIN: Final = 32
-"""Costs count deletion markers. To pass fewer is cheaper than to begin a new walk behind them."""
+"""The least cost of a gap that is kept. To pass fewer deletion markers is cheaper than to begin a
+new walk behind them."""
 
 MARKER_SECONDS: Final = 5e-6
 """The time that counts as one marker, in an engine that does not show its markers."""

@@ -8,13 +8,16 @@ batch, and ``records`` and ``heads`` read for the backup. All may wait for the d
 the event loop, and beside each other.
 
 Rules:
-    - A missing row gets an empty image, or a key that is created after the cut would show.
-    - A reader takes the row first, and the image second. In the other order, a batch between the
-      two reads would show. So readers need no lock, and hold up no commit.
-    - Listings include the images, or a key that is removed after the cut would vanish.
+    - A missing row gets an empty image. Otherwise the backup would have keys that were created
+      after the cut.
+    - A reader takes the row first, and the image second. In the other order, it could find no
+      image, and then read a row that a batch has changed in between. With this order, readers need
+      no lock, and hold up no commit.
+    - Listings include the images. Otherwise the backup would lack keys that were removed after the
+      cut.
     - Images are rows, so any engine can keep them. They are never synced: a restart ends them.
     - Trouble ends the snapshot, and never a write. ``loss`` is set before the batch is applied, so
-      a read is right if there is no loss after it.
+      a read is correct if ``loss`` is still unset afterwards.
 """
 
 from __future__ import annotations
@@ -50,8 +53,9 @@ PAGE_SECONDS: Final = 0.05
 Images are also written in pieces of that size."""
 
 FREE_SHARE_MIN: Final = 1 / 16
-"""Images may take half of a store's free room. They end before a batch leaves less than this share
-of the bound free, so that no write is refused for them: cache entries are refused at 1/20."""
+"""Images may take half of a store's free room. The snapshot ends before a batch would leave less
+than this share of the store's bound free, so that no write is refused because of images: a store
+refuses cache entries when 1/20 is left."""
 
 READ_SECONDS_MAX: Final = 2.0
 """The longest that a batch waits for the reads of its images. They follow one another, so a large

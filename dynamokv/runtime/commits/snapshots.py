@@ -19,8 +19,10 @@ Rules:
     - A paused member begins no batch. Otherwise a backup could have a write without an earlier one.
     - A pause ends by itself, and its snapshot with it. So a dead backup blocks nobody for long, and
       a wrong clock only causes a retry. Pauses that overlap share one limit.
-    - The member chooses the id. Otherwise a repeated ``PAUSE`` would pass for the first.
-    - A copy that could not answer a Paxos Prepare does not count for a snapshot either.
+    - The member chooses the snapshot's id. Otherwise a repeated ``PAUSE`` could be mistaken for the
+      first one.
+    - If this member's copy may not count in Paxos, as when it may have lost writes, it does not
+      count for a snapshot either.
     - A snapshot *pins* its partitions: the rows of one that moves away are deleted only after its
       end. So no move waits for a backup, and no move ends a snapshot. A store that is short of room
       pins nothing, because that room may be what the move is for.

@@ -1,14 +1,14 @@
-"""Which engine a data directory belongs to. Any other engine would find no rows in it, and its
-member would serve as a new, empty one.
+"""Checks that a data directory is opened only by the engine that wrote it. Any other engine would
+find no rows in it, and its member would serve as a new, empty one.
 
 Rules:
     - A directory with a *mark*, a file that names its engine, refuses an engine of another name.
-    - An engine that finds no member is refused if other files in the directory hold one. This
-      protects directories that have no mark, and tells apart two engines of one name. It also makes
-      it safe to delete the mark after a class was renamed.
+    - An engine that finds no member's identity in its own files is refused if other files in the
+      directory hold one. This protects directories that have no mark, and tells apart two engines
+      of one name. It also makes it safe to delete the mark after a class was renamed.
     - Unknown files alone are no reason to refuse: applications keep their own in the directory.
-    - Both checks come before the engine opens, if they can. Otherwise a refused engine may leave
-      the files of an empty store, but never its mark.
+    - Both checks come before the engine opens, if they can. If they cannot, a refused engine may
+      leave the files of an empty store, but never its mark.
 """
 
 from __future__ import annotations

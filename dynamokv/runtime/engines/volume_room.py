@@ -5,8 +5,8 @@ The ring uses that to decide whether a partition may move to this member. It doe
 which go on until the engine refuses them.
 
 Rules:
-    - The headroom is that of the default engine. A compaction may rewrite all of a small store, and
-      RocksDB takes no further write once it has met a full disk.
+    - The same *headroom* stays free on the volume as with the default engine. A compaction may
+      rewrite all of a small store, and RocksDB takes no further write once it has met a full disk.
     - The engine is asked for its size only when the free space has changed, because ``stats`` may
       count every row.
 """

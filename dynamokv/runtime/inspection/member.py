@@ -15,8 +15,9 @@ Rules:
       So nothing counts twice.
     - Each asker has its own counts, and has to ask again within ``LOOK_SECONDS``. Without askers,
       no key is sampled.
-    - A slow call gets its cause when it arrives, because the log of waits is soon overwritten. That
-      of a client gets the cause ``ring``, for the asker to look up at the owners.
+    - A slow call gets its cause when it arrives, because the log of waits is soon overwritten. A
+      client's slow call gets the cause ``ring``, and the asker then asks the key's owners for the
+      real one.
 """
 
 from __future__ import annotations
@@ -145,7 +146,8 @@ class MemberObserver(CallObserver):
     # --- slow calls -------------------------------------------------------------------------------
 
     def _blame(self, call: wire.SlowCall) -> Blame:
-        """The cause of a call of this host. What the member has not seen was in the caller."""
+        """The cause of a call of this host. If the member has seen no wait, the cause was in the
+        caller's process."""
         since = call.since_ms / 1000
         until = (call.since_ms + call.duration_ms) / 1000
         return self._waits.blame(call.name, since, until) or Blame(cause_in_caller(call), ())

@@ -10,8 +10,8 @@ holds one of these:
   names its *parts*, which are other rows. An *item* is an atomic key of an ordered bucket.
 
 Rules:
-    - Rows are read past the coordinator and the table of copies. So nothing is repaired, and no key
-      counts as used for eviction.
+    - Rows are read directly from the store, without the coordinator or the read table. So nothing
+      is repaired, and no key counts as used for eviction.
     - No value is sent, and only intents and the parts of counters are decoded.
 """
 

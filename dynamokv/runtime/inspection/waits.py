@@ -45,7 +45,8 @@ IDLE_COMMITS: Final = 4
 """Background jobs commit too: less than once a second, and at most this many times in a row."""
 
 LATE_SECONDS: Final = 0.008
-"""A timer that is less late has waited for the GIL once, or for an ordinary round of the loop."""
+"""The timer counts as late only beyond this. A shorter delay is just one wait for the GIL, or an
+ordinary round of the loop."""
 
 SPANS_MAX: Final = 1024
 REQUESTS_MAX: Final = 32

@@ -13,8 +13,8 @@ Rules:
     - A pause shows as a gap between two beats of a timer. A call may come before the late beat, so
       each call checks for a gap too. It reads the wall clock, because the monotonic one stops in a
       suspend.
-    - If only the event loop has paused, libzmq has kept watch. The links that have stayed up need
-      no probe, so a busy loop delays no call.
+    - If only the event loop has paused, libzmq's own thread has kept up the heartbeats. The links
+      that have stayed up need no probe, so a busy loop delays no call.
     - A probe has a new id after each freeze, because older answers may still be queued.
       No working link is closed, so a false alarm costs one round trip.
     - A member counts an answer only once it knows the topology of the answer's epoch. The ring may
@@ -24,7 +24,8 @@ Rules:
     - The check ends when each member has answered or cannot be reached, or when a call has waited
       for half of its timeout.
     - If no member can be reached within ``CHECK_SECONDS``, the outage counts from the start of the
-      pause. So calls do not also wait for a restart of a ring that is long gone.
+      pause. Calls wait out a short outage, as for a restart, but should not do so for a ring that
+      is long gone.
 """
 
 from __future__ import annotations

@@ -226,7 +226,7 @@ class MemberRuntime(Runtime):
             if self.core.request_drain.poll_done() or self.loop.time() > deadline:
                 break
             await real_time.sleep(DRAIN_POLL_SECONDS)
-        # ``Stop`` writes the mark of a clean shutdown. No timer may write rows behind that.
+        # ``Stop`` writes the mark of a clean shutdown. No timer may write rows after that mark.
         self._stop_timers()
         self.executor.step(e.Stop())
         self.flush()

@@ -12,10 +12,12 @@ Rules:
       other is not limited.
     - Each limit is a token bucket for calls, and one for bytes. A call needs tokens in all of them,
       or takes none.
-    - A call that is larger than a full token bucket overdraws it, and the next ones wait for that.
+    - A call that is larger than a full token bucket overdraws it, and later calls have to wait
+      until the debt is paid off.
     - The size of an answer is known afterwards, so it is taken then.
     - A client is one handle with all its connections, known by the number that its frames carry.
-      With authorized keys it is a key, whose holder gains nothing by connecting again.
+      With ``authorized_keys``, a client is known by its public key instead, so that it gains
+      nothing by connecting again.
     - Renewals and releases of locks are never limited, and take no tokens. Otherwise a job that
       uses its whole allowance would lose its lock. If their batch is refused because of its other
       calls, the sender repeats each call alone.
@@ -25,8 +27,10 @@ Rules:
     - A question of ``explain`` or ``buckets`` reads the store, and counts as a call. Those of
       ``top`` do not count, because it has to show what uses the limit up.
     - A page of a backup's snapshot counts like a page of a listing of all buckets. Its other steps
-      are free, because a refusal would prolong a pause, or leave images behind.
-    - With a limit of the member or of a bucket, even a cached record is read by a request.
+      are free, because a refusal would prolong a pause, or keep the snapshot's copied rows in the
+      store.
+    - With a limit of the member or of a bucket, even a cached record is read by a request, so that
+      the read can be counted.
     - Without limits, requests go to the core directly and pay nothing.
 """
 

@@ -1,13 +1,14 @@
-"""The secret of a user, for systems that do not say which user has opened a connection.
+"""A default secret for each user of a machine, on systems that do not say which user has opened a
+connection.
 
 On Linux, a member without a secret asks the kernel, and admits only its own user. Elsewhere it
-would admit every user of the machine. So there its ring has the secret in a file that only this
-user can read. The first process that needs the file creates it.
+would admit every user of the machine. So on those systems it takes its secret from a file that only
+its user can read. The first process that needs the file creates it.
 
 Rules:
     - The file is in the home directory. A temporary one may be emptied while a member runs.
-    - A client uses it only for members on loopback, and not if one of them greets without keys:
-      ``insecure=True``, or a port that is forwarded from a container.
+    - A client uses it only for members on loopback, and not if one of them accepts connections
+      without keys, as with ``insecure=True``, or at a port that is forwarded from a container.
 """
 
 from __future__ import annotations

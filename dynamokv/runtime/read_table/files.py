@@ -4,10 +4,11 @@ The *read table* has the values that may be read without a call, while the membe
 last. A *run* is one start of the member.
 
 The table of a shared member is in an anonymous file, which is never written to a disk. It outlives
-a member that is killed, and workers go on reading it until its leases end. The next run must not
-acknowledge a write meanwhile, and may never have seen that table. So each run writes a random
-*stamp* into a file of the data directory. Workers map that file too, and use a table only while it
-has the stamp of the table's run.
+a member that is killed, and workers go on reading it until its leases end. If the next run
+acknowledged a write meanwhile, those workers would still read the old value. And that run cannot
+close the old table, because its process may never have seen it. So each run writes a random *stamp*
+into a file of the data directory. Workers map that file too, and use a table only while it has the
+stamp of the table's run.
 
 Rules:
     - The table is not in ``/dev/shm``. In a container, that file system is no larger than the

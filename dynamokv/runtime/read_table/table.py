@@ -24,11 +24,12 @@ each turn of the log.
 
 Rules:
     - Readers take no lock. They copy what they need, and check the copy against its checksum.
-      Whatever is torn or overwritten is a miss.
-    - Only the gate needs an order of stores. When a lease has ended, its copies are dropped, and
-      the gate opens again for the others. Whoever sees that gate must see the drops too, which ARM
-      does not promise by itself. So there is a memory barrier before the gate is written, and one
-      after a reader has found it changed. A read under an unchanged gate needs none.
+      Whatever is half written or overwritten counts as a miss.
+    - Only at the gate does it matter in which order other processors see the writes to memory. When
+      a lease has ended, its copies are dropped, and the gate opens again for the others. Whoever
+      sees that gate must see the drops too, which ARM does not promise by itself. So there is a
+      memory barrier before the gate is written, and one after a reader has found it changed. A read
+      under an unchanged gate needs none.
     - A tag has one slot at most, and entries never move. To drop a copy is to wipe that slot, and
       to clear the table is to change the seed. The system call that then sends an acknowledgement
       makes the change visible to all processors.

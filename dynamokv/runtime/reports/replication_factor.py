@@ -1,8 +1,9 @@
-"""The copies that keys have, against the ring's ``n``, for ``status()`` and its readers.
+"""Compares the number of copies that keys have with the ring's ``n``, for ``status()`` and its
+readers.
 
 ``n`` is a target. Keys have fewer copies while it exceeds the members or is being raised, and more
 while it is being lowered. Only copies below ``safe_n`` (``n``, up to three) are *missing*. Those
-beyond are *extra*, and a ring without them is well.
+beyond are *extra*, and a ring without them is healthy.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Celery's worker, which waits for its running tasks at a warm shutdown."""
+"""Support for Celery: notices that its worker begins to shut down.
+
+At a warm shutdown, the worker first waits for its running tasks, so its exit may come much later.
+"""
 
 from __future__ import annotations
 

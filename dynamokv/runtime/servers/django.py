@@ -1,4 +1,4 @@
-"""Django's command line, and its development server."""
+"""Recognises a process of Django's command line, and the reloader of its development server."""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
-"""hypercorn, which ends all its workers by one event. It kills the others when the first has
-exited, so each of them has to wait for the hand-over."""
+"""Support for the web server hypercorn, which ends all its workers by setting one event.
+
+When the first worker has exited, hypercorn kills the others. So each worker has to wait until the
+member has given its data to the other members (the *hand-over*).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""What Linux's ``/proc`` shows of other processes. Without it, they look as if they had ended."""
+"""Reads what Linux's ``/proc`` shows of other processes, such as a server's master and workers. On
+a system without ``/proc``, all of them look as if they had ended."""
 
 from __future__ import annotations
 

@@ -5,12 +5,14 @@ from that process. It runs no fork hooks of Python, and its master forks without
 If another thread holds the GIL at that moment, the worker hangs before it runs any Python code.
 
 Rules:
-    - No connection outlives the preloading. One that can wait is opened ``in_workers``, and one
-      that a call has needed is closed ``when_loaded``.
+    - No handle stays connected beyond the preloading, because its thread could hold the GIL at a
+      fork. A connection that can wait is opened later (``in_workers``), and one that a call has
+      needed is closed before the forks (``when_loaded``).
     - uWSGI has no hook before its forks. But it calls the application from C, so the loading has
       ended when the outermost frame returns. A trace function sees that. Under pyuwsgi, a Python
       script calls uWSGI, so that frame never returns, and calls during the preloading are refused.
-    - A member without files would lose its data when it is closed, so it refuses such calls too.
+    - A member without files would lose its data when it is closed, so it too refuses calls during
+      the preloading.
     - uWSGI has room for one ``post_fork_hook``, which ``uwsgidecorators`` and applications
       overwrite. So ours is set again after the loading, and calls the one that it has replaced.
     - uWSGI does not tell a worker why it ends. But its signal handlers do their work before they

@@ -1,9 +1,10 @@
 """The member's side of direct calls: it accepts the connections of workers (``unix_stream``), and
-serves them on its event loop.
+serves them on its event loop. In a *direct call*, a thread of a worker sends its request itself,
+and waits for the reply, without the worker's event loop.
 
 Rules:
-    - A worker uses a connection only after the member's greeting. So no request waits in a
-      connection that the member has no descriptor for.
+    - A worker uses a connection only after the member's *greeting*, the first message on it. So no
+      request waits in a connection that the member has no descriptor for.
     - A write is dropped if its connection has ended before the write is read. Its caller has given
       up, and may have sent a later write of the same key by another connection.
 """

@@ -31,15 +31,17 @@ WORKERS.lock      each process of a member in memory  shared     the data is sti
 ================  ==================================  =========  ===========================
 
 Rules:
-    - A process with a fixed address has a higher rank than any without. Otherwise a shell that
-      names only the directory would keep the member at a random port, where no peer or client looks
-      for it. Next, a server goes before a script, and a script before a shell, which may be
-      suspended at any time.
-    - Data in memory outlives single processes. The first one that finds no other deletes it.
+    - A process of the highest *rank* runs the member. One with a fixed address has a higher rank
+      than any without. Otherwise a shell that names only the directory would keep the member at a
+      random port, where no peer or client looks for it. Next, a server goes before a script, and a
+      script before a shell, which may be suspended at any time.
+    - Data in memory outlives single processes. A process deletes it if it finds no other process
+      there when it opens or closes.
     - While ``LEFT.lock`` exists, a process that takes the member over forwards calls, and does not
       join the ring again. A process that starts deletes the file, unless it is locked.
-    - A process that *attaches* never runs the member. It creates nothing and holds no lock. So it
-      may be of another user, such as root, and leaves no file that the service could not open.
+    - A process that *attaches* (``shared="attach"``) never runs the member. It creates nothing and
+      holds no lock. So it may be of another user, such as root, and leaves no file that the service
+      could not open.
     - Closing changes no file on a disk, because that would block on a frozen file system.
     - If the directory is deleted, its locks are lost. Each process takes its own again in the new
       directory.
@@ -110,7 +112,8 @@ RENEW_SECONDS: Final = 1.0
 would fail on them."""
 
 WATCH_SECONDS: Final = 0.03
-"""Before a takeover, no file may vanish for this long."""
+"""Before a takeover, the directory is watched for this long. If a file vanishes meanwhile, somebody
+is deleting the directory, and the takeover waits."""
 
 HINT_SHARE: Final = 1 / 8
 """Share of the file system in memory for hints. Another member that is down must not fill it."""

@@ -6,16 +6,16 @@ lock files in the member's directory. Whoever can ``take`` the lock opens the me
 server (``Workers``) through which all call it.
 
 When its host is about to stop, the member *hands over* its data to the other members. It is then
-*drained*, which the file ``directory.drained`` tells the next process that runs it. That mark
-expires, so a host that does not stop after all returns to the ring. A member that has left
+*drained*. A file (``directory.drained``) says so to the next process that runs the member. That
+mark expires, so a host that does not stop after all returns to the ring. A member that has left
 permanently is marked by a lock file instead (``lock_if_left``).
 
 Rules:
     - Each process is a worker, also the one that runs the member. So nothing changes for its calls
       when another process takes over.
     - Whenever no process runs the member, the first process that notices starts it, under the same
-      identity, with the same data. A process that attaches never does: its calls wait for another
-      one.
+      identity, with the same data. A process with ``shared="attach"`` never does: its calls wait
+      for another one.
     - A process that closes lets the member answer what it has begun, and closes it completely
       before another one may open it.
     - A process that opens waits for as long as the member copies its share, and otherwise no longer

@@ -6,8 +6,8 @@ A *user* is a process that has the shared member open, and is not about to end. 
 server that runs this process. Its ``is_stopping()`` says whether it ends all its workers: True,
 False, or None if that is unknown.
 
-Only the last process of a host may ask for that. If a single worker did when it is replaced, the
-host would copy all its data away and back again.
+Only the last process of a host may ask for a hand-over. If each worker asked when its server
+replaces it, the host would copy all its data away and back again.
 
 ``SharedStop`` acts in the process that runs the member, on signs of a shutdown. ``SharedExit`` acts
 in each process, when its handle closes.
@@ -18,7 +18,8 @@ Rules:
     - If a server is known to stop, each of its workers asks at once, unless another application
       uses the member. So a worker that is stuck in a request until the kill holds nothing up.
     - Otherwise the last process decides. The one that runs the member waits a moment to be the
-      last, because a takeover would use up the grace period.
+      last, because a takeover by another process would use up the *grace period*, the time between
+      the platform's stop signal and its kill.
     - After the command ``drain``, the last process hands over once more, because a member that
       keeps its place in the ring may have taken its partitions back meanwhile.
 """

@@ -9,8 +9,8 @@ Rules:
       ring, and the directory refuses another engine.
     - A member that syncs less often than this process asks for is refused too, because a power cut
       would lose writes that the process takes for durable.
-    - A process that attaches needs no settings, so its defaults are no difference. The exception is
-      the serializer, with which it reads the values of the others.
+    - A process with ``shared="attach"`` needs no settings, so its defaults are no difference. The
+      exception is the serializer, with which it reads the values of the others.
     - Secrets are compared by a hash, and not even that is logged.
 """
 

@@ -7,9 +7,12 @@ the current one. A worker opens one such connection only for that. A plain read 
 discards the files.
 
 Rules:
-    - The member reads its monotonic clock between the worker's question and the answer. A worker
-      whose clock contradicts that, as in another time namespace, uses no table. Otherwise its clock
-      is behind by no more than the question took, and it stops reading earlier by that much.
+    - The table's leases end by the member's monotonic clock, so a worker has to compare clocks. The
+      member writes its time into the table just before the greeting. By the worker's clock, that
+      time must lie between its connect and the arrival of the greeting. If it does not, as in
+      another time namespace, the worker uses no table. If it does, the worker's clock is behind by
+      no more than the time from the connect to the member's reading, and the worker stops reading
+      earlier by that much.
     - Without the table, for whatever reason, calls go to the member.
 """
 

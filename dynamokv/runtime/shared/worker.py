@@ -3,13 +3,13 @@
 A handle with ``shared`` calls ``open_shared``. The worker's ``Host`` runs the member in this
 process whenever no other process does.
 
-A single blocking call is *direct*: it goes past the worker's core. In the process that runs the
-member, it goes to the member on the event loop. In the others it goes by a connection of its own
-(``pool``), on which the calling thread waits.
+A single blocking call is *direct*: it bypasses the worker's protocol core. In the process that runs
+the member, it goes to the member on the event loop. In the others it goes by a connection of its
+own (``pool``), on which the calling thread waits.
 
 Rules for direct calls:
-    - Only the plain case is handled here: a member is linked, and answers. Otherwise the core gets
-      the request (``protocol.worker``), and is told if a member may have applied it.
+    - Only the plain case is handled here: a member is linked, and answers. In any other case the
+      core gets the request (``protocol.worker``), and is told whether a member may have applied it.
     - A direct call must not overtake a request that its caller no longer waits for, such as an
       interrupted write. Until the member has read that request, calls follow it through the core.
     - Greenlets do not wait on connections. They share a thread with the loop, so they would save

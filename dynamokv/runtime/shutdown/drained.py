@@ -1,8 +1,9 @@
 """A file that marks a shared member as *drained*: it has given its data to the other members
 because its host is about to stop, but its application server still runs.
 
-The workers of that server may take the member over from each other meanwhile. The *grace period* is
-the time that the platform gives a host between the stop signal and the kill.
+The workers of that server may take the member over from each other meanwhile. Without the file, the
+next of them would join the ring, and copy all the data back just before the stop. The *grace
+period* is the time that the platform gives a host between the stop signal and the kill.
 
 Rules:
     - A worker of the same server that takes the member over forwards calls, and does not join the

@@ -18,18 +18,19 @@ For all but the first, the ``Program`` (the server that runs this process) says 
 application ends, or only this process.
 
 Rules:
-    - Signals are the application's, and no handler is set or wrapped. A signal that is handled need
-      not end the process. A signal that kills the process cannot be put off for a hand-over,
-      because the application would run on meanwhile, perhaps without its locks. The member then
-      stops as in a crash. The one exception is a worker of granian that still loads
-      (``servers/granian.py``).
+    - Signals belong to the application, so no handler is set or wrapped. A handler would not help.
+      If the application handles a signal, the signal need not end the process, and so is no sign of
+      a stop. If a signal kills the process, it cannot be put off for a hand-over, because the
+      application would run on meanwhile, perhaps without its locks. So the member then stops as in
+      a crash. Only a worker of granian that still loads gets a handler (``servers/granian.py``).
     - After the hand-over the member still serves its application, as a client if it has left. If
       the application still waits for the join, that wait is ended, because a server shuts down only
       after its start-up.
     - A new member that joins together with other new ones leaves, even without ``leave_on_exit``.
       If a ring grows from two members to five, and the three new hosts are then switched off, the
-      old two would have no majority. That holds also if the others have finished their joins
-      meanwhile. A member that joins alone keeps its place, and resumes its copy at the next start.
+      old two would have no majority. The new member leaves even if the others have finished their
+      joins meanwhile. A member that joins alone keeps its place, and resumes its copy at the next
+      start.
     - A member whose host does not stop after all returns to the ring.
 """
 
@@ -199,7 +200,9 @@ class MemberStop:
         self._request.answer(result)
 
     async def _at_shutdown(self) -> None:
-        """Repeated until it has handed over: it may get a place, or its last user may end."""
+        """Hand over at a server's shutdown. ``_poll`` repeats this until a hand-over was tried,
+        because the member may get a place in the ring only later, or its last user may end only
+        later."""
         began = monotonic()
         if not self._has_acted:
             self._has_acted = await self.hand_over_if_it_ends()

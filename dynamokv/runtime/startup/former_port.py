@@ -1,13 +1,13 @@
 """Port reuse: a member with port 0 listens at its recorded port again, if that is free.
 
-A new address needs a majority of the voters, so a ring whose members all took new ports could not
-start one member at a time.
+The ring records a new address only with a majority of its voters. If all members took new ports at
+a restart, their ring could not start one member at a time.
 
 Rules:
     - A copy of the directory takes a new port. At the port of a stopped original, the ring would
-      mistake the copy for that member. So a stamp names the directory in which the member last
-      served at its recorded address, by inode and by path. A directory that matches neither is a
-      copy.
+      mistake the copy for that member. So a file in the directory, the *stamp*, names the directory
+      in which the member last served at its recorded address, by inode and by path. A directory
+      that matches neither is a copy.
     - A directory without a stamp counts as the original, unless it holds a store that was set
       aside.
     - The only member of a ring records a new address by itself, and takes any port.

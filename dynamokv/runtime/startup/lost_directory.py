@@ -4,12 +4,14 @@ one, as its own replacement, and copies its share from its peers.
 Rules:
     - A member with the only copy of a partition stays, and refuses writes. An empty successor
       would answer that its keys do not exist, although the directory may only have moved.
-    - If the very same files are back by then, the member only restarts on them. Its peers may have
-      had the same outage, and if all set their stores aside, no ring would be left.
+    - If the very same files are back when the replacement is due, the member only restarts on them.
+      Its peers may have had the same outage, and if all set their stores aside, no ring would be
+      left.
     - Otherwise the successor has a new id, because this member's votes and promises are lost. It
       names the member that it replaces, whose port it may not get, and it never founds a ring.
-    - That is on the disk before this member closes, for whichever process opens the directory next.
-      Any store that is there by then is set aside: it may be an old copy, or a part of this one.
+    - These instructions are written to the disk before this member closes, for whichever process
+      opens the directory next. Any store that is there by then is set aside (``set_aside.py``): it
+      may be an old copy, or a part of this one.
     - A shared member in memory just starts again, as after a reboot.
 """
 

@@ -5,9 +5,11 @@ Rules:
       for the application, Python and the requests in flight. Without a bound the kernel would kill
       the process, and the member would never evict.
     - If the data leaves less than ``AMPLE_BYTES``, all buffers and queues shrink in proportion. The
-      helper processes follow, because they hold a memtable or the blocks of a stream.
-    - So does the number of reading threads, because glibc's ``malloc`` keeps the freed memory of
-      each in an arena of its own. Files in memory never make a read wait, and get none.
+      store's helper processes then need less too, because they hold a memtable or the blocks of a
+      stream.
+    - The number of reading threads shrinks too, because glibc's ``malloc`` keeps the freed memory
+      of each in an arena of its own. Files in memory never make a read wait, so their member has no
+      such threads.
     - A size that the user has set stays, even if it equals the default.
 """
 

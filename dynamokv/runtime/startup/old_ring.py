@@ -3,8 +3,9 @@
 Each ring record has a feature level, and this release needs at least ``BASE_LEVEL``. A stored
 record with a lower level is *lifted* when it is read: it is converted to that level. That is safe
 only if the whole ring was stopped: members that still run with the old record would misread what
-this one stores. So a member with such a record first asks the others, as a client, which refuses a
-ring that is too old. It starts if none answers, or if one has a record of ``BASE_LEVEL`` or above.
+this one stores. So a member with such a record first connects to the others as a client, because a
+client refuses a ring that is too old. The member starts if none answers, or if one has a record of
+``BASE_LEVEL`` or above.
 
 The operator must be able to run the old release on the directory again. So the default engine's
 store is only peeked at, before it is opened. Any other engine has to be opened to read it, but gets

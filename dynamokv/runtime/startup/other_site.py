@@ -9,11 +9,12 @@ Rules:
       program there is an ordinary conflict of ports, which may pass.
     - A directory of the same path means the same URL, and so the same site: a sidecar without the
       member's volume, or the container that replaces it.
-    - The refusal is noted in the directory, and holds for that cluster and address. Once the
-      member has stopped, nothing else tells this process from its replacement.
+    - The refusal is noted in the directory, and holds for that cluster and address. Without the
+      note, this process would look like that member's replacement once the member has stopped.
     - A directory that has had a place in the ring is not refused: the other one may be the
       intruder. A process with the setting ``replace`` is not refused either.
-    - A command is refused too, before it becomes a client of the seeds. Only ``status`` is allowed.
+    - A command of ``python -m dynamokv`` is refused too, before it becomes a client of the seeds.
+      Only ``status`` is allowed.
 """
 
 from __future__ import annotations

@@ -5,12 +5,12 @@ Rules:
     - A seed that is an address of this machine is this member. Any other machine takes the address
       from which it reaches the seeds. If several addresses qualify, none is guessed.
     - Names and routes may appear after the process has started, so it waits for them.
-    - A member that knows its ring does not need them. If no seed resolves, it takes the address
+    - A member that knows its ring need not wait for them. If no seed resolves, it takes the address
       that it had, or else the one from which it reaches the other members.
     - Many systems resolve their own host name to a loopback address, which peers cannot reach.
       The member then listens at all addresses, and advertises the name.
-    - If all seeds have been given with ports, and run on this machine already, the member is a
-      further one beside them, at a free loopback port.
+    - If all seeds have been given with ports, all are on this machine, and one of them runs
+      already, the member is a further one beside them, at a free loopback port.
 """
 
 from __future__ import annotations

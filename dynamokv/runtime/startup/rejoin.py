@@ -2,8 +2,8 @@
 and the application keeps its handle.
 
 A member with a data directory rejoins only under ``remove_after`` or ``leave_on_exit``, or if it
-gives way to a rival ring, or its directory is lost. Otherwise it was removed on purpose, or its
-place was given away.
+gives way to a rival ring, or its directory is lost. In any other case it stays out, because it was
+removed on purpose, or its place was given to another member.
 """
 
 from __future__ import annotations

@@ -3,13 +3,15 @@ directory, after it has moved to a new address.
 
 Usually it may not: the directory may be a copy, such as one for a test, which must not join the
 ring of the original. So such a member joins only a ring that its seeds lead to. But the founder of
-a ring needs no seeds, and a container gets a new address at each start. Hence this exception.
+a ring needs no seeds, and a container gets a new address at each start. So the stored addresses
+stand in for seeds if both rules below hold.
 
 Rules:
-    - The member has no seeds, and was given an address. A process with neither is somebody who
-      looks into a directory, and other hosts could not reach it.
+    - The member has no seeds, and was given an address. A process with neither seeds nor an address
+      is only looking into the directory, and other hosts could not reach it.
     - A directory that is known to be a copy qualifies only if the original had no seeds either.
-      Otherwise somebody has taken them out, to keep the copy away from the ring.
+      Otherwise somebody has removed the seeds from the settings, to keep the copy away from the
+      ring.
 """
 
 from __future__ import annotations

@@ -17,8 +17,8 @@ Rules:
     - A folder with any unknown file is never deleted: that file may be the application's.
     - The addresses of the ring are kept too. The new member waits for that ring, and asks there as
       well as at its seeds. After the loss of a directory, the id of the member to replace is kept.
-    - These addresses are used only from the address of the first start. Elsewhere, the directory
-      may be a copy.
+    - The first start after the move notes its own address, and only a member at that address may
+      use the ring's addresses. At any other address, the directory may be a copy.
 """
 
 from __future__ import annotations

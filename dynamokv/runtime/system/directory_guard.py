@@ -1,13 +1,13 @@
-"""Fencing of a store whose directory was deleted, emptied, moved, or hidden by a mount. Writes to
-its open files still succeed, but the next start would not find them.
+"""Stops the writes to a store whose directory was deleted, emptied, moved, or hidden by a mount.
+Writes to its open files would still succeed, but the next start would not find them.
 
 Rules:
     - The directory is lost if a path of the store leads to no file, or to another one than before.
-      Any other error may pass, and proves nothing.
+      Any other error may be temporary, and proves nothing.
     - A batch begins only if the paths were checked within ``TRUST_SECONDS``. A check for each batch
       would cost every write further waits for the GIL.
-    - The loss is final, and stops flushes and compactions too. They work by path, where the files
-      of another store may be by now.
+    - The loss is final, and stops flushes and compactions too. These open and delete files by their
+      paths, which may lead to the files of another store by now.
 """
 
 from __future__ import annotations

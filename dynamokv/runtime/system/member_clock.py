@@ -1,5 +1,5 @@
-"""A member's wall clock, with holdover: while the system's time is impossible, it continues from
-the last possible one.
+"""A member's wall clock, with holdover: while the system's clock shows an impossible time, this
+clock counts on from the last possible one.
 
 A hybrid logical clock never goes back, so one reading of a wrong date would stay in the store: in
 versions, clock ceilings, collection horizons and ballots. The core never sees such a reading.

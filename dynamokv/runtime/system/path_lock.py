@@ -2,8 +2,9 @@
 goes, so a second member could start at the same path while the first still serves.
 
 Rules:
-    - A path is one byte of a file in the user's private folder, so locks leave no files behind. The
-      kernel releases it however the process ends (an open file description lock of Linux).
+    - Each path is hashed to one byte of a single file in the user's private folder, and that byte
+      is locked. So locks leave no files behind. The kernel releases the lock however the process
+      ends (an open file description lock of Linux).
     - The same path in another mount namespace gets another lock: containers may share ``/dev/shm``.
     - Where this lock cannot be had, the member starts with the lock of its directory alone.
 """

@@ -9,7 +9,8 @@ Rules:
     - A value that this module did not set is the application's. It stays until the next handle
       opens or closes, and it is the one that is restored.
     - A forked child has no open handle, so it gets the application's value.
-    - Values are whole microseconds, as in the interpreter. Seconds would lose one at a round trip.
+    - Values are whole microseconds, as in the interpreter. In seconds, a value that is read and set
+      again could lose a microsecond by rounding.
 """
 
 from __future__ import annotations

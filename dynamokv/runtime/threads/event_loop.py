@@ -1,8 +1,9 @@
 """The event loop of the blocking API, which releases the GIL only when it has nothing to do.
 
-asyncio's loop releases it in every *round* (one look for events, and the callbacks that are then
-ready), even if callbacks are waiting. A call from another thread costs three more releases: to
-write to the loop's self-pipe, and to drain it.
+While a thread of the application computes, each release costs up to a switch interval, until the
+GIL comes back. asyncio's loop releases it in every *round* (one look for events, and the callbacks
+that are then ready), even if callbacks are waiting. A call from another thread costs three more
+releases: to write to the loop's self-pipe, and to drain it.
 
 ``_Loop`` avoids that by using these private parts of asyncio:
 

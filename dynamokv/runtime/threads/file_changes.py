@@ -19,7 +19,8 @@ shutdown may take three quarters of that. This wait fits into the rest."""
 
 
 class FileChanges:
-    """Changes of which each replaces the ones before it, and whose ``OSError`` does no harm."""
+    """Makes changes one at a time. A change that still waits is dropped in favour of a later one,
+    and an ``OSError`` is ignored."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

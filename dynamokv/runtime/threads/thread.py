@@ -6,9 +6,10 @@ A member has to answer its peers while the application computes or sleeps, so it
 
 Rules:
     - A calling thread takes no shared lock. A signal handler, a ``__del__`` method or a resolver
-      may interrupt any call, and call again or raise. It would wait for a lock that its own thread
-      holds, or leave the lock taken. So calls reach the loop only through ``call_soon_threadsafe``,
-      which is reentrant, and each waiting thread makes a lock of its own.
+      may interrupt any call, and call again or raise. With a shared lock, the second call would
+      wait for a lock that its own thread holds, and an exception could leave the lock taken. So
+      calls reach the loop only through ``call_soon_threadsafe``, which is reentrant, and each
+      waiting thread makes a lock of its own.
     - A callback that is posted before the loop ends still runs. A later one is refused with
       ``ClosedError``. To decide this without a lock, each side first publishes its own step and
       then checks the other side's.

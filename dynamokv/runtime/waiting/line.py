@@ -26,8 +26,9 @@ Rules:
       cached rows overtakes other reads. A message that is held up in this way holds up the others
       for its own rows in turn, unless it is a later put.
     - A *barrier* is a write whose answer shows that all earlier writes are durable, so it stays
-      behind all of them. Lease grants, tombstone rounds and high-water marks refer only to their
-      own sender's writes. They stay behind that sender's writes that wait for the disk.
+      behind all of them. Some other messages refer only to their own sender's earlier writes: lease
+      grants, the rounds of tombstone collection, and the marks that detect a stale disk. They stay
+      behind that sender's writes that wait for the disk.
     - Waiting counts towards a request's timeout, and is bounded in bytes. A request that is refused
       or cancelled here has had no effect.
 """
@@ -67,7 +68,8 @@ and its outcome be unknown."""
 
 POLL_SECONDS: Final = 0.005
 SWEEP_SECONDS: Final = 0.05
-"""How often the core's waits are asked, and how often timeouts are looked for."""
+"""How often the messages that the core has deferred are asked whether they may go, and how often
+all messages are checked for timeouts."""
 
 _FOR_DISK: Final = Refusal(
     "overloaded_waiting", "too many requests have waited too long for this member's disk"
@@ -119,7 +121,9 @@ class WaitingMessage:
 
     @property
     def charged_bytes(self) -> int:
-        """A call of this process that waits in place of its caller takes no further memory."""
+        """The bytes that count against the line's bounds. A call of this process counts only while
+        it waits for the disk: otherwise it waits in place of its caller, and takes no further
+        memory."""
         return self.size_bytes if self.is_cold or self.peer != e.LOCAL else 0
 
 

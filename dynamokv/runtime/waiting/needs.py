@@ -54,8 +54,8 @@ def orders_like_write(message: Any) -> bool:
 
 
 def names_written(message: Any) -> Sequence[bytes]:
-    """The keys of a put or a delete; none for any other message. An eviction of an atomic key must
-    not wait behind a write for which it makes room."""
+    """The keys of a put or a delete; none for any other message. Atomic writes are left out,
+    because the eviction of an atomic key must not wait behind a write for which it makes room."""
     return message.names if type(message) is m.PutRequest else ()
 
 

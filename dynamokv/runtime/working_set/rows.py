@@ -13,15 +13,17 @@ record is its first ``ROW_HEAD_BYTES``, which list its versions without their va
 
 Rules:
     - A read that misses starts a fetch, and raises ``WouldBlock`` if its step ``may_retry``. In any
-      other step it would leave work half done, so it waits for the disk. That is counted, and the
-      simulator fails it.
-    - An entry always equals the store. Each batch updates the entries, and voids the fetches of its
-      rows, which may have read them too early. So does a job that bypasses the batches.
-    - The error of a fetch is raised by the repeated read. A miss is no error, nor a missing row.
+      other step it would leave work half done, so it waits for the disk. Such a wait is counted,
+      and fails a test in the simulator.
+    - A cached row always equals the stored one. Each batch of writes updates the cache, and voids
+      the running fetches of its rows, which may have read the old values. So does a job that
+      changes rows outside any batch.
+    - The error of a fetch is raised by the repeated read. A miss never looks like an error, or like
+      a row that does not exist.
     - The member's own few rows, such as its identity, are loaded at the start and stay.
-    - The start also notes if there are no hints. The hints' keys lie between those of the own rows,
-      so a scan of them could miss even in an empty store. That store would then not count as empty,
-      and its member would not give way to another ring.
+    - The start also notes if there are no hints. A scan for hints could otherwise miss even in an
+      empty store, because the keys of hints lie between those of the member's own rows. The member
+      could then not show that its store is empty, and so would not give way to a rival ring.
 """
 
 from __future__ import annotations
