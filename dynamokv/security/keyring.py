@@ -11,7 +11,7 @@ Rules:
       know each other.
     - During a rotation there are two secrets. A member listens with the first, admits both, and
       tries both when it connects.
-    - Keys change while the process runs, except for the one that it serves.
+    - Keys change while the process runs, except for the one with which it listens (``own``).
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class Keyring:
         self.adopt(pairs, authorized)
 
     def adopt(self, pairs: Sequence[KeyPair], authorized: Mapping[bytes, KeyRole] | None) -> None:
-        """Take over other keys. The served one stays."""
+        """Replace the keys, except for ``own``, with which this process listens."""
         if authorized is None:
             authorized = dict.fromkeys([pair.public for pair in pairs], KeyRole.MEMBER)
             self.keys_to_try = tuple(ConnectionKeys(pair.public, pair) for pair in pairs)

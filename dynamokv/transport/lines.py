@@ -8,7 +8,7 @@ Rules:
     - A line is used by one thread at a time, which borrows it. Taking and returning are single
       operations of a ``deque``, and need no lock, so a signal handler may interrupt them.
     - A line closes when its last reference is dropped. An interrupt at any moment leaks nothing.
-    - A line connects once. After a reconnect, its user would wait for an answer that is lost.
+    - A line never reconnects, or its user would wait for an answer that is lost.
     - When a link breaks, or changes its address or keys, the lines beside it are not lent again.
     - Lines are opened by a timer, after a thread has found none. So an asyncio client and a short
       script have none, and a member that refuses them is not asked at each call.

@@ -5,7 +5,7 @@ and its heartbeats wait until a part has left. On a slow link, a frame of megaby
 
 Rules:
     - A frame above ``PART_BYTES`` travels as parts of exactly this size, and a last one that is no
-      larger. No other multipart message comes from this library, so it is dropped as a whole.
+      larger. This library sends no other multipart message, so any other is dropped as a whole.
     - libzmq delivers all parts or none. Its size limit holds for each part, so the total size is
       checked here.
 """
@@ -21,7 +21,7 @@ from dynamokv import limits
 from dynamokv.transport import nonblocking
 
 PART_BYTES: Final = 64 * limits.KiB
-"""Crosses the slowest link (``limits.LINK_BYTES_PER_SECOND``) in a tenth of a second."""
+"""Crosses the slowest supported link, one of 6 Mbit/s, in a tenth of a second."""
 
 KEPT_BYTES: Final = 8 * limits.MiB
 """Half of the memory that the heap keeps for large frames. A value of 1 MiB is in memory some eight

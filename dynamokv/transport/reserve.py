@@ -6,7 +6,8 @@ only the application's next file fails.
 
 Rules:
     - Descriptors are released only when a peer shows that it is running: it connects, or it sends.
-    - The reserve refills after a pause, because libzmq connects only when its own pause is over.
+    - The reserve refills only after a pause. libzmq waits between its attempts to connect, so an
+      immediate refill would take the descriptors back before libzmq has used them.
     - The reserve takes at most half of the free descriptors, and leaves the other half to the
       application.
 """

@@ -1,7 +1,8 @@
 """The options of ZeroMQ sockets: limits, timeouts and keys.
 
-Only ZMTP 3 is accepted. Older versions need no greeting, so libzmq would take any bytes for a peer
-and its messages. Setting a ZAP domain makes libzmq refuse them.
+Only version 3 of ZeroMQ's wire protocol (ZMTP) is accepted. Older versions need no greeting, so
+libzmq would take any bytes for a peer and its messages. Setting a domain for ZeroMQ's
+authentication protocol (ZAP) makes libzmq refuse those versions.
 """
 
 from __future__ import annotations
@@ -45,7 +46,8 @@ def encrypt(socket: zmq.Socket[bytes], keys: ConnectionKeys) -> None:
     socket.setsockopt(zmq.CURVE_SERVERKEY, keys.server)
     socket.setsockopt(zmq.CURVE_PUBLICKEY, keys.own.public)
     socket.setsockopt(zmq.CURVE_SECRETKEY, keys.own.private)
-    # Below that of the peer: if its event loop is busy, this side reports a timeout, not a refusal.
+    # Shorter than the peer's timeout: if the peer's event loop is busy, this side reports a
+    # timeout, not a refusal.
     socket.setsockopt(zmq.HANDSHAKE_IVL, HANDSHAKE_MS * 3 // 4)
 
 

@@ -4,15 +4,15 @@ The kernel says which user owns the other end of a connection. So a peer needs n
 
 libzmq holds each handshake until the authentication handler of its context, here ``UserGate``, has
 answered a *question* (a ZAP request, rfc.zeromq.org/spec/27). That question does not say which
-connection it is about, so the gate cannot answer no. But the socket's monitor has reported the
-descriptor of each accepted connection before.
+connection it is about, so the gate cannot answer no. But the socket's monitor has already reported
+the descriptor of each accepted connection, so the gate can shut down the unwanted ones itself.
 
 Rules:
     - At a question, each connection that is not known to be of an admitted user is shut down.
     - The answer is always yes, but it waits until libzmq has dropped all those connections. So it
       reaches only admitted users, and their frames need no check.
-    - libzmq may close a descriptor at any time, and another file may get its number. So a copy is
-      examined, and only a connection to this port is shut down.
+    - libzmq may close a descriptor at any time, and another file may get its number. So a duplicate
+      of the descriptor is examined, and only a connection to this port is shut down.
     - The transport's outgoing sockets must not ask, and so have no ZAP domain. Such a socket
       reconnects within its libzmq session, where a late answer would meet the next handshake.
 """

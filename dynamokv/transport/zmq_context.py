@@ -7,11 +7,11 @@ except for memory, it returns an error or retries. So this module first acquires
 calls need, by means that can fail.
 
 Rules:
-    - The descriptors are held until the very call that needs them. No other Python thread can run
-      in between and take them, because the GIL is kept: ``PyDLL`` does not release it, nor does
-      pyzmq in these calls, and no byte code runs between them. Only threads that are inside a
-      system call, and threads of C libraries, can still take one. ``SPARE`` is for them, and for
-      Python without a GIL.
+    - Placeholder descriptors are held, and closed right before the call that needs free ones. No
+      other Python thread can run in between and take them, because the GIL is kept: ``PyDLL`` does
+      not release it, nor does pyzmq in these calls, and no byte code runs between them. Only
+      threads that are inside a system call, and threads of C libraries, can still take one.
+      ``SPARE`` is for them, and for Python without a GIL.
     - For threads and memory, the check only shows that they were available a moment before.
 """
 

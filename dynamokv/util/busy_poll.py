@@ -13,7 +13,8 @@ from typing import Final
 from dynamokv.util.real_time import perf_counter
 
 POLL_SECONDS: Final = 0.0001
-"""The longest poll. Two, for index and block, cost less than the request that they save."""
+"""The longest poll. A read may need two, for an SSTable's index and for its block. Both together
+cost less than the request that they save."""
 
 BACKOFF_MISSES_MAX: Final = 255
 """The misses between two polls of a disk that is too slow for them."""

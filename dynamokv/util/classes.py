@@ -1,4 +1,4 @@
-"""Fast creation of named tuples, to keep ``import dynamokv`` quick.
+"""Fast definition of named tuple classes, to keep ``import dynamokv`` quick.
 
 ``typing.NamedTuple`` compiles a constructor for each class, and the text of each annotation. Here
 all classes share this code. ``python -m benchmarks stdlib`` measures the gain.

@@ -6,8 +6,9 @@ inherited resets it ``in_child``.
 
 Rules:
     - No other module compares process ids or registers a fork hook.
-    - C code can fork without running Python's hooks. Such a child catches up in ``origin``, which
-      precedes whatever it opens. ``servers.uwsgi`` calls that as soon as a worker starts.
+    - C code can fork without running Python's hooks. Such a child runs the ``in_child`` actions at
+      its first call of ``origin``, which comes before it opens anything. ``servers.uwsgi`` calls
+      that as soon as a worker starts.
     - The actions run once in each child, in the order of their registration, also if one fails.
 """
 

@@ -22,7 +22,8 @@ A field is an ``int`` (unsigned, 64 bits), a ``bool``, a ``str`` (of at most ``T
 method ``validate``, which raises ``ValueError``.
 
 Rules:
-    - A tag is never reused, because an old member would misread it.
+    - The number in ``@message`` is the message's *tag*. A tag is never reused, because an old
+      member would misread it.
     - Types are exact: ``bool`` is an ``int`` in Python, but not here. A field has limits wherever a
       wrong number or length could do harm.
     - A field that was appended later has a default, for messages from senders without it.
@@ -68,7 +69,8 @@ class Trait(Flag):
     """Its sender waits for the answer, so it is refused if the receiver closes or is unreachable.
     Requests without this trait are repeated by a timer of their sender."""
     HANDED_OVER = auto()
-    """A member refuses it once its request drain has begun, while it still serves as a replica."""
+    """A member that has begun to close refuses it, so that the client takes it to another member
+    (``protocol/coordinator/request_drain.py``). The member still serves as a replica then."""
     FOR_ANY_MEMBER = auto()
     """Any member can coordinate it, not only an owner of its keys."""
     FOR_FIRST_OWNER = auto()

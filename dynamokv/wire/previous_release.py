@@ -5,11 +5,12 @@
 form, so the next release deletes this file and the lines that call it.
 
 Rules:
-    - A peer gets the old forms until it has named a higher level than that of 0.9.0 on its present
-      connection. It may have been restarted with either release, or be so old that it is refused,
-      and it must be able to read why.
+    - A peer gets the old forms until it has named a higher feature level than that of 0.9.0 on its
+      present connection. Earlier connections prove nothing: it may have been restarted with either
+      release, or be so old that it is refused, and it must be able to read why.
     - An old form is recognised by a retired tag or action, or by its number of fields, whoever has
-      sent it. So no text or budget of a present message has a meaning.
+      sent it. So in a message of the present form, no text and no budget has a hidden meaning, as
+      some have in 0.9.0.
     - NEVER CHANGE the numbers or the texts of this file: 0.9.0 has the same.
 """
 
@@ -46,8 +47,9 @@ one that it has not answered for the longest time."""
 _REPAIR_BUDGET_MS: Final = 56_332
 
 _REPAIR_BUDGETS: Final = {0: 1, _REPAIR_BUDGET_MS: _REPAIR_BUDGET_MS - 1}
-"""The budgets that mean repair, each with the one, a millisecond off, that a call gets instead. A
-member in doubt serves repair, and would otherwise answer a call that it must refuse."""
+"""0.9.0 takes a request with one of these budgets for repair. So a call that happens to have such a
+budget is sent with the one that it maps to, a millisecond off. A member that may have lost writes
+still serves repair, and would otherwise answer a call that it must refuse."""
 
 
 def _purpose_as_budget(message: Fetch | Replicate) -> tuple[Any, ...]:
@@ -295,7 +297,8 @@ def _write_old(message: Message) -> Sequence[bytes]:
 
 
 def _write_old_replicate(sender: bytes, write: Replicate) -> Sequence[bytes]:
-    """Only a relay can tell 0.9.0 that a write is regional. It has nobody to pass it on to."""
+    """Only a ``Relay`` can tell 0.9.0 that a write is regional. So such a write is sent as a relay
+    that names no further owners."""
     is_regional = write.purpose is m.Purpose.REGIONAL
     return _write_old(relay_of(write, sender, onward=[]) if is_regional else write)
 

@@ -3,6 +3,11 @@
 Read ``calls.py`` and ``replication.py`` first: they have all messages of a put and a get. The most
 used messages are also named here, so that code can write ``m.PutRequest``.
 
+A *name* is a key with its bucket, and a *row key* is a name with its partition in front
+(``records/keys.py``). A *record* has a key's siblings and their context. A partition's *version* is
+the epoch of the topology at which its owners last changed (``ring/record.py``).
+``docs/reference/glossary.md`` explains the other terms.
+
 Rules:
     - ONLY APPEND to the fields of a message, and to its enums. No position or number is reused,
       because members of different versions exchange these messages.

@@ -1,4 +1,5 @@
-"""Streams: the messages by which a next owner gets its first copy of a partition, and their blocks.
+"""Streams: the messages by which the next owner of a moving partition gets its first copy in bulk,
+and the encoding of the blocks that they carry.
 
 A *block* holds the rows of a key range, in key order. Helper processes encode and decode it, and
 members pass it on as bytes::
@@ -90,8 +91,8 @@ class ChangesFetched(NamedTuple):
 
 @message(148)
 class SourceCopied(NamedTuple):
-    """A new owner has durably stored all that the receiver had of these partitions, at some time in
-    these versions of them. It has no answer."""
+    """From a new owner: it has durably stored all that the receiver had of each of these
+    partitions, as of some moment at which the partition had the given version. It has no answer."""
 
     partitions: list[int]
     versions: Parallel[list[int]]

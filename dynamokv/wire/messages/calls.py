@@ -132,8 +132,9 @@ class PutDone(NamedTuple):
 
 @message(10, Trait.KEY_CALL | Trait.HEDGED | Trait.BY_NAMES)
 class GetRequest(NamedTuple):
-    """Read these names, which all have the same owners. ``sealed`` requests contexts too; a plain
-    ``get`` does not need them."""
+    """Read these names, which all have the same owners. ``sealed`` also asks for the *seals*, the
+    checksums that make the contexts of the records valid for a later put. A plain ``get`` does not
+    need them."""
 
     id: int
     version: int

@@ -26,8 +26,8 @@ SUBSCRIBED: Final = b"\x00"
 GAP: Final = b"\x01"
 
 ELSEWHERE: Final = 1 << 63
-"""The owner that fans this message out does not remember the previous one, so another owner may
-have taken that."""
+"""The owner that sends this message to the subscribers does not remember the publisher's previous
+one, which may therefore have gone through another owner."""
 
 NUMBERS_PER_SECOND: Final = 1_000_000
 """A message's number is the time of its publisher's monotonic clock, in microseconds. So two
@@ -40,7 +40,7 @@ _MESSAGE: Final = 2
 _HEAD: Final = struct.Struct(">BQQQ")
 
 
-# It is answered at once, and must stay with the first owner, so it takes no credit.
+# It is answered at once, and must stay with the first owner, so it takes no flow-control credit.
 @message(74, Trait.DATA_CALL | Trait.WRITE | Trait.HANDED_OVER | Trait.BY_NAMES)
 class Publish(NamedTuple):
     """Pass a value to the subscribers of the one channel in ``names``. Answered by ``Published``.

@@ -19,7 +19,8 @@ from dynamokv.wire.declaration import Bounds, Trait, message
 from dynamokv.wire.fields import Duration, MemberId
 
 CLEARED_MS: Final = 1
-"""The expiry that a cleared value is shown with until it is swept: long ago by any clock."""
+"""Until it is swept, a cleared value is shown with this expiry time, which is long past by any
+clock."""
 
 
 def _is_cache_prefix(prefix: bytes) -> bool:
@@ -80,8 +81,8 @@ class WantClear(NamedTuple):
 
 @message(115, Trait.NEEDS_STORED_TOPOLOGY)
 class AskVersion(NamedTuple):
-    """Answered by ``StoredVersion`` once the receiver has this epoch on its disk, and the read
-    leases have ended that it granted before a clear mark."""
+    """Answered by ``StoredVersion`` once the receiver has this epoch on its disk, and all read
+    leases that it granted before a clear mark have ended."""
 
     id: int
     epoch: int

@@ -2,7 +2,7 @@
 (``protocol/membership/joining/verdicts.py``).
 
 Rule: an ``Introduction`` that is not an answer travels alone, in a frame without a ring tag (the
-start of the ring's id, in a frame's header). So another ring reads it.
+start of the ring's id, in a frame's header). So a process of another ring accepts that frame too.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ ASKS_INTRODUCTION: Final = 1 << 63
 
 
 class Reach(IntEnum):
-    """How far a member is from serving. Append only."""
+    """How far a member is from serving, by how much of its ring it reaches. Append only."""
 
     MINORITY = 0
     MAJORITY = 1

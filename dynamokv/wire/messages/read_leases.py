@@ -36,9 +36,9 @@ class LeaseRequest(NamedTuple):
 
 @message(118)
 class PartialLeaseRequest(NamedTuple):
-    """A ``LeaseRequest`` of a holder that goes ``without`` the leases of these owners, because they
-    seem to be away. If one of them coordinates a write, the grantor waits for the holder in its
-    place."""
+    """A ``LeaseRequest`` of a holder that needs no lease from the owners in ``without``, because
+    they seem to be away. If one of them coordinates a write, the grantor waits for the holder in
+    its place."""
 
     run: int
     number: int

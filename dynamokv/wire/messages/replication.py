@@ -20,9 +20,11 @@ class Purpose(IntEnum):
     """Why records are sent to an owner, or fetched from it. Append only."""
 
     CALL = 1
-    """The sender relies on the answer: for a quorum, to drop a hint, or to delete in a resync."""
+    """The sender relies on the answer: for a quorum, to drop a hint, or to delete rows whose
+    tombstones it has missed."""
     REPAIR = 2
-    """Anti-entropy or read repair. A member that is full or in doubt serves it too."""
+    """Anti-entropy or read repair. A member serves it even if it is full, or is in doubt (may have
+    lost writes)."""
     REGIONAL = 3
     """As ``CALL``, for a write that reads at ``QUORUM`` need not see. So its acknowledgement waits
     for no leased or borrowed copy, which may be in another region."""
@@ -62,10 +64,11 @@ class Replicated(NamedTuple):
 
 @message(42, Trait.REPLICA_ANSWER)
 class Siblings(NamedTuple):
-    """The records are durable, but some have siblings that they do not cover. For these,
-    ``contexts`` has the context of all that the replica holds of the key; ``b""`` for the
-    others. For an increment that may have the wrong expiry, it has the counter's whole record.
-    For the purpose ``EXPIRY``, it has the record that the replica had before."""
+    """The records are durable, but for some keys the replica also has concurrent versions, which
+    the records do not replace. For these keys, ``contexts`` has the context of all that the replica
+    holds of the key; ``b""`` for the others. For an increment that may have the wrong expiry, it
+    has the counter's whole record. For the purpose ``EXPIRY``, it has the record that the replica
+    had before."""
 
     id: int
     contexts: list[bytes]

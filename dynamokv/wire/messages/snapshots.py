@@ -1,7 +1,8 @@
 """The messages by which a backup reads the atomic keys of a ring as they were at one instant.
 
-The backup asks each member by name. The core only routes a request to that member, where
-``runtime/commits/snapshots.py`` answers it. A member that is down is answered for with ``Failed``.
+The backup sends a request for each member, with that member's id. The core only routes the request
+to that member, where ``runtime/commits/snapshots.py`` answers it. If the member is down, the backup
+gets a ``Failed``.
 
 ::
 
@@ -130,5 +131,6 @@ class SnapshotReply(NamedTuple):
 
     @property
     def epoch(self) -> int:
-        """The member's topology has at least this one. A caller that is behind asks for it."""
+        """The member's topology has at least this epoch. A caller with an older topology then asks
+        for the newer one."""
         return self.ring_version
