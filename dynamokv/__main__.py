@@ -7,7 +7,8 @@ from dynamokv.cli import main
 
 def run() -> int:
     """Run a command as the only job of this process. The script ``dynamokv`` calls this too."""
-    # The modules stay until the exit, where collecting them would take a tenth of a command's time.
+    # Hide the imported modules from the garbage collector. They live until the exit anyway, and to
+    # collect them there would take a tenth of a command's time.
     gc.freeze()
     return main()
 

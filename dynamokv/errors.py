@@ -13,7 +13,7 @@ from functools import cache
 from typing import Any
 
 RECOVER_ADVICE = "if the missing members will not return, run `python -m dynamokv recover"
-"""How ``recover_advice`` begins. A text that has this is not given the advice again."""
+"""How ``recover_advice`` begins. A message that contains this is not given the advice again."""
 
 ANY_ADDRESS = "ADDRESS"
 """Stands for the ring in an advised command, if no running member is known."""
@@ -23,8 +23,9 @@ QUOTED_BITS_MAX = 256
 
 
 def recover_advice(contact: str = ANY_ADDRESS) -> str:
-    """The last resort after a lost majority, to follow the advice to start the missing members.
-    ``contact`` is the address of a running member. The text has no quotes, which JSON escapes."""
+    """Advice for the last resort after a lost majority. In a message, it comes after the advice to
+    start the missing members. ``contact`` is the address of a running member. The text has no
+    quotes, which JSON escapes."""
     return (
         f"{RECOVER_ADVICE} {contact} --accept-loss`, which loses the writes that only they hold, "
         "and splits the ring if they are only cut off"
@@ -183,12 +184,13 @@ class Indeterminate(QuorumError, TimeoutError):
     """Too few owners confirmed a write in time, so its outcome is unknown. The write is not
     rolled back, and may still take effect.
 
-    A worker also raises it if its host's member crashed during a put, or the owner that coordinated
-    the put stopped, and the worker cannot find out whether the put was applied. That happens if an
-    owner stays down, or if another process wrote the key meanwhile. For a put without a context,
-    "meanwhile" includes the ten seconds before it if the host's member is not an owner of the key,
-    because another host's clock then dates the put. If the worker does repeat a put, a delayed
-    first attempt can still appear as a sibling of the second."""
+    A worker (a process that uses the shared member of its host) has a further case. If that member
+    crashes during a put, or the owner that coordinates the put stops, the worker tries to find out
+    whether the put was applied, and raises this error if it cannot. That happens if an owner stays
+    down, or if another process wrote the key meanwhile. For a put without a context, "meanwhile"
+    includes the ten seconds before it if the host's member is not an owner of the key, because
+    another host's clock then dates the put. If the worker does repeat a put, a delayed first
+    attempt can still appear as a sibling of the second."""
 
     summary = "the write may or may not take effect"
 
@@ -227,12 +229,13 @@ class LockLost(DynamoKVError):
 
 
 class IndexNotReady(DynamoKVError):
-    """A query has met an index that is still building at its timeout, has been dropped, or was
-    never created. Such an index would give only a part of the matches.
+    """A query needs an index that is still being built when the query times out, has been dropped,
+    or was never created. Such an index would give only a part of the matches.
 
     A write raises it if a unique index is declared but not created, or waits to be built again
     after a restore or a loss of data. Nothing was written. ``create_index`` raises it if some items
-    cannot be indexed, and it and ``drop_index`` if their timeout passes."""
+    cannot be indexed, and both ``create_index`` and ``drop_index`` raise it if their timeout
+    passes."""
 
 
 class FeedGap(DynamoKVError):
@@ -240,7 +243,8 @@ class FeedGap(DynamoKVError):
     again. What was built from the feed has to be emptied, and built again. The text says how.
 
     Attributes:
-        feed_id: the id of the feed that has the name now, if that can be followed; otherwise None.
+        feed_id: the id of the feed that has the name now, if that feed can be followed; otherwise
+            None.
     """
 
     feed_id: int | None = None
@@ -248,7 +252,7 @@ class FeedGap(DynamoKVError):
 
 class UnfinishedIndex(IndexNotReady, UsageError):
     """An ``IndexNotReady`` that waiting does not cure: the index was never created, has to be built
-    again, or cannot take some items. Correct those, and call ``create_index``."""
+    again, or cannot take some items. Correct any such items, and call ``create_index``."""
 
 
 class UniqueViolation(DynamoKVError):
@@ -323,9 +327,10 @@ class SiblingsError(DynamoKVError):
 class BatchError(DynamoKVError):
     """Some or all keys of a batch have failed. The others have succeeded, and stay written.
 
-    It is also an instance of the nearest class of dynamokv that the errors of all failed keys
-    share, with the attributes of the first one. So ``except Unavailable`` catches a batch in which
-    nothing else went wrong. What such a class says about the outcome holds for the failed keys.
+    The error is also an instance of the most specific dynamokv class that the errors of all failed
+    keys share, and has the attributes of the first key's error. So ``except Unavailable`` catches a
+    batch in which nothing else went wrong. What such a class says about the outcome holds for the
+    failed keys.
 
     Attributes:
         result: the ``BatchResult``. Its ``errors`` has the exception of each failed key.
@@ -370,7 +375,7 @@ class DiskFull(StorageError):
 
     no_room = True
     at_bound = False
-    """The store keeps its bound, and the disk itself still takes writes."""
+    """Whether the store's size limit has refused the write. The disk itself still takes writes."""
 
 
 class DataDirLocked(StorageError):
@@ -398,9 +403,9 @@ class AddressInUse(JoinError):
 
     It is also raised if a member of the same ``cluster`` serves this address from another
     directory, as when a staging site has production's URL. The process then writes the file
-    ``REFUSED`` into its directory, and cannot start until you delete that file. A copy of the URL
-    is not caught on another host or port, in a container with the same path, or while the host's
-    member is down."""
+    ``REFUSED`` into its directory, and cannot start until you delete that file. Such a second use
+    of the URL is not detected on another host or port, in a container with the same path, or while
+    the host's member is down."""
 
 
 class JoinRefused(JoinError):

@@ -2,6 +2,8 @@
 
 Every queue, loop and buffer has a bound, here or in the one module that uses it. Bounds that an
 operator may want to change are fields of ``config.NodeConfig``, with their defaults from here.
+
+``docs/reference/glossary.md`` explains the terms that the comments use.
 """
 
 from __future__ import annotations
@@ -44,27 +46,30 @@ SIBLINGS_MAX: Final = 64
 never refused."""
 
 RECORD_BYTES_MAX: Final = 8 * MiB
-"""All siblings of a key together, at a put: the rule of ``SIBLINGS_MAX``, in bytes. Three
-partitioned owners may each reach it, and their merged record still fits into
+"""All siblings of a key together, at a put: the rule of ``SIBLINGS_MAX``, in bytes. Three owners
+that are cut off from each other may each reach it, and their merged record still fits into
 ``FRAME_BYTES_MAX``."""
 
 MERGED_SIBLINGS_MAX: Final = 30_000
 MERGED_RECORD_BYTES_MAX: Final = 3 * RECORD_BYTES_MAX
-"""What three partitioned owners may have written together, with the highest ``sibling_cap``. A
-restore or an import may write as much, so that every saved key comes back whole."""
+"""What three owners may have written together while they were cut off from each other, with the
+highest ``sibling_cap``. A restore or an import may write as much, so that every saved key comes
+back whole."""
 
 CLOCK_DRIFT_MAX_MS: Final = 10_000
 """A timestamp further ahead than this is refused. Otherwise one wrong clock would drag all other
 hybrid clocks into the future."""
 
 CLOCK_CEILING_STEP_MS: Final = 250
-"""How far the stored clock ceiling is raised above the present time, by the first write past it.
-After a crash, a node's clock begins at its ceiling. So this is also by how much one of its writes
-may seem newer than a later write of another node."""
+"""A node stores an upper bound of its hybrid clock, the *ceiling*, and its clock resumes there
+after a crash. The first write past the ceiling raises it to this far ahead of the present time. So
+after a crash, a write of this node may seem newer, by this much, than a later write of another
+node."""
 
 CLOCK_CEILING_SYNC_MS: Final = 8_000
 """A raised ceiling is as durable as the write that it is stored with. Whatever the setting
-``durability`` says, one is synced in each period of this length in which the clock is used."""
+``durability`` says, a raised ceiling is synced once in each period of this length in which the
+clock is used."""
 
 BALLOT_LEAD_MS: Final = 8_000
 """A node that may have lost Paxos promises refuses ballots up to this far ahead of its clock. All
@@ -84,10 +89,12 @@ MEMBERS_MAX: Final = 1024
 """Members of a ring. Each has a link to every other."""
 
 CLEAR_MARKS_MAX: Final = 64
-"""Caches that are cleared and not yet swept. Each is in the ring record, which all members get."""
+"""Caches that are cleared, but whose old values are not yet deleted. Each has a *clear mark*, which
+hides those values, in the ring record that all members get."""
 
 INDEXED_BUCKETS_MAX: Final = 256
-"""Buckets with indexes or feeds. Each has a fence in the ring record, which all members get."""
+"""Buckets with indexes or feeds. Each has a *fence* in the ring record, which all members get. The
+fence shuts out writers that do not know the bucket's indexes and feeds."""
 
 CLEAR_LENGTHS_MAX: Final = 4
 """A clear mark may cover only the keys of certain lengths, and names at most this many lengths. The
@@ -148,8 +155,8 @@ IN_FLIGHT_BYTES_MAX: Final = 64 * MiB
 received and as records, so a fully loaded node needs up to twice this memory."""
 
 LOCAL_COPIES_MAX: Final = 10_000
-"""Local copies of one handle. After a failure all their watches begin again, within a second or
-two at this number."""
+"""Keys that one handle caches for buckets with ``max_stale``. A watch keeps each copy current.
+After a failure all these watches begin again, within a second or two at this number."""
 
 LOCAL_COPIES_BYTES_MAX: Final = 32 * MiB
 """Their records together. A member keeps the watched records of eight such handles."""
@@ -189,8 +196,9 @@ TRAILING_MAX: Final = 1024
 this the oldest is dropped, and the next read of its key repairs."""
 
 CREDIT_MESSAGES: Final = IN_FLIGHT_MAX
-"""Unanswered requests of one node at one peer. As many as it may have in flight, so that only a
-peer that is silent while others answer reaches the limit."""
+"""Flow control: the *credit* that a node has at one peer, which is the number of requests that it
+may leave unanswered there. As many as it may have in flight, so that only a peer that is silent
+while others answer reaches the limit."""
 
 CREDIT_BYTES: Final = 32 * MiB
 """Unanswered bytes of one node at one peer: the memory that a connected but silent peer costs a
@@ -203,7 +211,8 @@ CREDIT_PROBE_SECONDS_MAX: Final = 30.0
 than late. The backoff then doubles each time, up to the maximum."""
 
 HEDGE_FLOOR_SECONDS: Final = 0.001
-"""No read is hedged earlier: below this, an answer is late because of this process."""
+"""A read is *hedged* by also asking another owner when an answer is late. That never happens
+earlier than this: a shorter delay is caused by this process itself."""
 
 HEDGE_SHARE: Final = 0.1
 HEDGE_BURST: Final = 20
@@ -230,7 +239,8 @@ BACKGROUND_BURST_SECONDS: Final = 0.125
 """Token bucket capacity, in seconds of the rate: the longest that a burst delays requests."""
 
 COLD_PAUSE_SECONDS: Final = 0.002
-"""The retry interval for cold rows, in a task with a waiting caller."""
+"""How soon a listing, whose caller waits, tries again after it has met a *cold* row: one that first
+has to be fetched from the disk."""
 
 BACKGROUND_PAUSE_SECONDS: Final = 0.01
 """Minimum time between two checks whether background work may continue."""
@@ -262,8 +272,8 @@ PARKED_MAX: Final = 1024
 the sender retries."""
 
 RESTARTS_MAX: Final = 8
-"""How often one request may restart after a ``Refresh``, so that two members with different
-topologies cannot send it back and forth for ever."""
+"""How often one request may restart after a ``Refresh`` (a refusal for an outdated topology), so
+that two members with different topologies cannot send it back and forth for ever."""
 
 RETURNED_PEER_SECONDS: Final = 600.0
 """For this long after a peer's return, reads also ask it, beyond their quorum, so that read repair
@@ -275,7 +285,8 @@ read is also sent to the next owner. Far above the time of a coordinator, which 
 after 30 ms."""
 
 SLOW_MISSES_SECONDS: Final = 1.0
-"""A peer that was slow for longer may have run out of credit, and missed messages."""
+"""If a peer was slow for longer, its senders may have run out of credit, so that it has missed
+messages."""
 
 ANSWER_LOST_SECONDS: Final = 10.0
 """This long after its deadline an answer counts as lost, and its owner is tried again. No host is
@@ -305,7 +316,8 @@ CLOSE_SECONDS_MAX: Final = 2.0
 # --- storage --------------------------------------------------------------------------------------
 
 ROW_HEAD_BYTES: Final = 192
-"""What an engine keeps apart of a large row: the vector clock and versions of nearly any record."""
+"""The first bytes of a large row, which an engine may keep apart so that they can be read without
+the rest. They hold the vector clock and the versions of nearly any record."""
 
 RANGE_ROWS_MAX: Final = 1024
 """Rows of an ordered bucket that an owner examines for one answer, deleted ones included."""
@@ -333,7 +345,7 @@ TREE_STEP_SECONDS: Final = 0.01
 cost of a sixth of a core."""
 
 TREE_BEGIN_ROWS: Final = 16
-"""The cost of starting with a partition, in rows of a step."""
+"""To begin the scan of a partition costs as much as this many rows of a step."""
 
 TREE_RETRY_SECONDS: Final = 1.0
 """Initial backoff after a partition could not be read. The backoff doubles each time."""
@@ -376,7 +388,9 @@ TOMBSTONE_GRACE_SECONDS: Final = 60.0
 """Minimum age at which a tombstone is collected. No request is in flight for this long."""
 
 COLLECT_SECONDS: Final = 10.0
-"""Time between two rounds of tombstone collection, and two reports of a member's horizons."""
+"""Time between two rounds of tombstone collection, and between two reports of a member's horizons.
+In a *round*, the owners of a partition agree on a later *horizon*: the time below which they have
+all writes, and may drop tombstones."""
 
 ROUND_STEP_SECONDS: Final = 5.0
 """After this long without an answer a round is cancelled. The next one follows soon."""
@@ -386,15 +400,16 @@ ROUND_PARTITIONS_MAX: Final = 512
 
 READ_BARRIER_SECONDS: Final = ROUND_STEP_SECONDS / 2
 """How long an answer to a round waits for earlier reads. It is then sent without their partitions,
-in time for the round's driver."""
+in time for the member that leads the round."""
 
 FENCE_SECONDS: Final = 12.0
-"""How long the fence of a round lasts, by which an owner refuses old writes that it does not know.
-The round cannot finish after this time, which exceeds the timeouts of two steps."""
+"""During a round, an owner refuses old writes that it does not know. This is how long that *fence*
+lasts. The round cannot finish after this time, which exceeds the timeouts of two steps."""
 
 CATCH_UP_ROWS: Final = 128
 CATCH_UP_SECONDS: Final = 2.0
-"""Rows in a page that a resyncing member sends to a peer, and its pause after the page."""
+"""A member that has missed a tombstone collection checks its rows against a peer (a *resync*).
+These are the rows in one page of that check, and the pause after the page."""
 
 COLLECT_STEP_ROWS: Final = 256
 COLLECT_STEP_SECONDS: Final = 0.01
@@ -404,9 +419,9 @@ steps."""
 # --- hints ----------------------------------------------------------------------------------------
 
 HINT_BYTES_PER_TARGET: Final = 64 * MiB
-"""Default of ``hint_bytes_per_target``: hints by reference for some 400,000 keys that an owner
-missed, or as many bytes of data on a fallback replica. Anti-entropy finds the writes beyond
-that."""
+"""Default of ``hint_bytes_per_target``: enough for some 400,000 keys that an owner missed, if this
+member owns them too, so that its hints only refer to its own rows. On a fallback replica, hints
+hold the data itself. Anti-entropy finds the writes beyond that."""
 
 HINT_BYTES: Final = 256 * MiB
 """Default of ``hint_bytes``, for all members together: their outages never fill this disk."""

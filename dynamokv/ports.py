@@ -8,6 +8,10 @@ table of values that may be read under leases (``CopyTable``); listeners to the 
 Every clock, random source, disk and socket is behind one of these. So production, the simulator and
 the unit tests differ only in the objects that they pass in. If the fake of a port becomes long, the
 port is too large.
+
+The *core* is the protocol's state machine, which does no I/O. A *step* is its handling of one
+event, and returns *effects*, such as a ``Write``, for the runtime to carry out. The runtime gives
+writes to the storage engine in *batches*. A *cold* row is one that is only on the disk.
 """
 
 from __future__ import annotations
@@ -25,7 +29,8 @@ a tombstone, which to a storage engine is a value like any other.)"""
 
 
 class Staged(list[Row]):
-    """Rows that ``Reader.stage`` has put into the next batch. The core writes no others."""
+    """Rows that ``Reader.stage`` has put into the next batch of writes. The core stages every row
+    that it writes."""
 
     __slots__ = ()
 
@@ -66,10 +71,10 @@ class WouldBlock(Exception):
 
 class WorkingSet(Protocol):
     """The rows that the core can read without waiting for a disk: those that this step has read,
-    and those that the first step of a pending request has. A step reads any other row, and any
-    range, only while it ``may_retry``.
+    and those that the first step of a pending request has read. A step may read any other row, and
+    any range, only while ``may_retry`` is true.
 
-    If ``WouldBlock`` leaves the step of a message, the runtime delivers that message again. A
+    If the step for a message raises ``WouldBlock``, the runtime delivers that message again. A
     background task catches it, and tries again in a later tick.
 
     Attributes:
@@ -142,7 +147,8 @@ class Reader(Protocol):
 
     @property
     def image_bytes(self) -> int:
-        """The size of the rows that are kept for backups. They go when data needs their room."""
+        """The size of the old rows that are kept for running backups. They are deleted when data
+        needs their room."""
 
     def backlog_bytes(self) -> int:
         """About the memory of the writes that wait for the next batch."""
@@ -190,7 +196,8 @@ class Reader(Protocol):
 
     def snapshot(self, start: bytes, end: bytes, *, heads: bool) -> Iterator[tuple[bytes, bytes]]:
         """``scan_heads`` if ``heads``, or else ``scan_visible``, exactly as of the call. Only this
-        iterator can go on after it has raised ``WouldBlock``. Any other then seems to have ended.
+        iterator can go on after it has raised ``WouldBlock``. Any other iterator then seems to have
+        ended.
         """
 
     def walk_heads(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
@@ -219,7 +226,8 @@ class CopyReader(Protocol):
 
 class CopyTable(CopyReader, Protocol):
     """The copies of a member, which only its core changes. When a call returns, every reader sees
-    its effect. The table begins closed, and that of the member's earlier run is closed by then."""
+    its effect. A new table is closed (see ``open_until``), and the table of the member's earlier
+    run has been closed before."""
 
     @property
     def hits(self) -> int:
@@ -319,15 +327,15 @@ class StorageEngine(Protocol):
     then fails on this member, and other owners can answer it. Never return ``None`` or end a scan
     early in place of an error: that would say that the rows do not exist.
 
-    **Optional methods** are those of ``Walks``, ``DropsRanges``, ``Checkpoints``, ``Quarantines``
-    and ``ReportsLoss``.
+    **Optional methods** are those of ``Walks``, ``ReadsHeads``, ``DropsRanges``, ``Checkpoints``,
+    ``Quarantines`` and ``ReportsLoss``.
 
     Attributes:
         forgot: whether the opening found that writes may be missing, for example because it cut off
             a damaged log. The member then counts in no quorum until it has caught up with the other
-            owners. It does not wait if the engine also has an attribute ``damaged`` that is False,
-            which says that only unsynced writes are lost, or that the lost keys are quarantined.
-            An engine that raises an error for all damage sets ``forgot = False``.
+            owners. The member counts at once if the engine also has an attribute ``damaged`` that
+            is False. That says that only unsynced writes are lost, or that the lost keys are
+            quarantined. An engine that raises an error for all damage sets ``forgot = False``.
     """
 
     forgot: bool
@@ -510,7 +518,8 @@ class Bound(NamedTuple):
 
 class HasRoom(Protocol):
     """What the ring asks of a store to judge whether a partition fits. A ``Bounded`` engine answers
-    itself; for any other one with a directory, its volume does."""
+    itself. For any other engine with a directory, the answers come from the volume of that
+    directory."""
 
     @property
     def limit_bytes(self) -> float:
@@ -545,8 +554,8 @@ class Bounded(HasRoom, Protocol):
 
 
 class CacheBound(NamedTuple):
-    """The size near which a store's data is evicted, and whether other programs have made it
-    small."""
+    """The size near which a store begins to evict cache entries. ``is_crowded``: that size is small
+    because other programs have filled the volume."""
 
     bytes: float
     is_crowded: bool = False
@@ -642,7 +651,9 @@ class WritesThrough(Protocol):
 
 
 ROUTE_BYTES: Final = 5
-"""A route is a zero byte and the transport's number of a connection. No link has such a name."""
+"""A *route* names a connection that another process has opened to this one. It is a zero byte and
+the transport's number of the connection. No *link*, a connection that this process has opened, has
+such a name."""
 
 
 class Transport(Protocol):

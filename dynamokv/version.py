@@ -1,4 +1,4 @@
-"""The version of this release, and those of Python that it knows."""
+"""The version of this release, and the versions of Python that it is tested on."""
 
 import sys
 
