@@ -1,6 +1,7 @@
 """The bound of a backlog: writers give up a feed before it stops the ring.
 
-A feed that is given up is *lost*, like a replication slot beyond Postgres's
+The changes that no follower has acknowledged, the *backlog*, are stored in the ring, and would fill
+it if nobody read them. A feed that is given up is *lost*, like a replication slot beyond Postgres's
 ``max_slot_wal_keep_size``. Its followers get ``FeedGap``, and its records are deleted.
 
 Rules:

@@ -7,10 +7,11 @@ A feed may be dropped or lost at any time, and then lacks changes: a *gap*. Only
 catalog (the definitions of its indexes and feeds) shows that.
 
 Rules:
-    - The catalog is read after the records, and before they are delivered. So no change from behind
-      a gap arrives, and no empty answer hides a gap.
-    - A feed that was made again can be followed only by its id. What was built from the earlier
-      feed lacks the changes in between, and nothing else would tell its owner.
+    - The catalog is read after the records, and before they are delivered. So no change that
+      follows a gap is delivered, and no empty answer hides a gap.
+    - A feed that was dropped and created again can be followed only by passing its id. Whatever the
+      application has built from the earlier feed lacks the changes in between, and the application
+      would not learn that otherwise.
     - A batch counts as delivered only at the very end of a poll. After an error or a cancellation,
       the next acknowledgement would otherwise end a batch that nobody has seen.
     - A queue whose owners do not answer holds up no other queue for more than a timeout.

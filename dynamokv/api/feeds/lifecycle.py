@@ -13,7 +13,8 @@ Rules:
     - A creation leaves a lost feed as it is, and does not raise. Applications create their feeds at
       each start, which must neither hide a gap nor fail because of one.
     - A feed needs a ring whose upgrade is finished, since the previous release cannot keep it.
-    - A drop first waits for the items that are held. Their transactions may still add records.
+    - A drop first waits for the items that transactions have locked, because those transactions may
+      still add changes to the feed.
 """
 
 from __future__ import annotations

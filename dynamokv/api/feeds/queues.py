@@ -16,7 +16,8 @@ Rules:
       That short list gives the size of a long backlog. A counter would be one hot key for all
       writers, and would drift whenever one dies.
     - The floor, the position and the roster have a fixed size from the start. A full ring lets no
-      value grow, so following could not free it otherwise.
+      value grow. If these had to grow, a follower could not acknowledge changes, which is how it
+      frees room.
 """
 
 from __future__ import annotations

@@ -15,8 +15,8 @@ Rules:
       Only these give the order of a key's changes. The old version cannot: it is 0 after a delete.
     - The floor is read after the records are held. So a follower that has raised the floor either
       lists a record, or that record's transaction loses.
-    - A record of deletes is marked, so that a full ring takes it (``records/receipts.py``). It only
-      takes over the room of the old values.
+    - A record of deletes is marked, so that a full ring takes it (``records/receipts.py``). The
+      record needs only the room that the deleted values had.
 """
 
 from __future__ import annotations

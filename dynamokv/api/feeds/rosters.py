@@ -26,7 +26,7 @@ from dynamokv.util import gil
 from dynamokv.util.classes import NamedTuple
 
 FOLLOWERS_MAX: Final = 32
-"""Entries of a roster: twice the most queues of a feed. Further followers stand by."""
+"""A roster has room for twice as many followers as a feed can have queues. Further ones wait."""
 
 RENEWALS: Final = 4
 """How often a lease is renewed in its length."""

@@ -4,15 +4,17 @@ A feed's queue is sorted by *stamp*, the time with which the name of each record
 should be the version of the record's changes. But a commit needs the name before it locks any key,
 and only those locks give it the versions. So the writer estimates the stamp, and checks it before
 it commits: ``floor <= stamp <= versions`` must hold, where the *floor* is the stamp up to which a
-follower has finished the queue. A writer with a wrong clock loses one attempt, and learns from it.
+follower has finished the queue. If a writer's clock is wrong, the check fails, and the writer
+repeats its commit with an estimate that it has corrected by the versions.
 
 Rules:
     - A stamp may not exceed the versions. A follower lists a queue up to a version to find all
       earlier changes, and would miss those of a writer whose clock is ahead.
     - A stamp may not lie far below the versions either. The follower would have to read all records
       in between at once.
-    - For a while after a refusal, the stamp is fixed at a version that was seen. A hybrid clock
-      stands almost still while it is ahead of the wall clock, so any offset would soon be wrong.
+    - For a while after a failed check, the stamp is fixed at a version that was seen. A hybrid
+      clock stands almost still while it is ahead of the wall clock, so any offset would soon be
+      wrong.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ LAG_MS: Final = 250
 """A stamp that lies further below its versions shows a clock that is behind."""
 
 PIN_SECONDS: Final = 1.0
-"""How long stamps stay the same after a refusal. The retry begins within that time."""
+"""How long stamps stay the same after a failed check. The retry begins within that time."""
 
 
 class StampClock:

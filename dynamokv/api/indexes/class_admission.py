@@ -17,9 +17,10 @@ A *note* tells another class that it has to check a newly written item. A class 
 has read every item, and got the stored keys from each. Classes that read the indexed fields alike
 have the same *reading*, and share one proof. The record tracks that proof as a *reader*.
 
-A bucket object without a class reads values as they are stored, so it needs no proof. Nor does a
-write that keeps its keys, or stores them as the class reads them. So ``rewrite`` can mend the items
-that keep a class from being proven.
+A bucket object without a class reads values as they are stored, so it needs no proof. A write needs
+no proof either, unless it takes a unique value that its item did not have, as stored or as the
+class reads it. So a class that is not proven yet can still call ``rewrite``, which mends the items
+that fail its proof.
 
 A validator or serializer may change under its old name, which the reading does not show. So each
 process also tries a class with such code on a sample, and its queries check their matches.
@@ -83,12 +84,14 @@ class ClassAdmission:
 
     @property
     def is_final(self) -> bool:
-        """False if it has to be loaded again now and then, because its problem may be mended."""
+        """False if it has a problem. It is then loaded again now and then, in case that is
+        mended."""
         return not self.problem
 
     def load(self, session: Access, *, is_creator: bool = False) -> Call[ClassAdmission]:
-        """Compare the class with the index's record, and bring that up to date. A creator may also
-        remove a member of a union from the record."""
+        """Compare the class with the index's record, and bring that up to date. With
+        ``is_creator``, which ``create_index`` passes, the class may also remove a member of a union
+        from the record."""
         record = yield from self._key.read(self._stored)
         if reading := self._reading:
             # The kinds of key, such as "text", that the index has for each field. Where no class
@@ -257,9 +260,9 @@ class ClassAdmission:
             return record
 
     def _sampled_kinds(self, session: Access) -> Call[ByPath]:
-        """The kinds of key in a sample of the items. For an index whose types no class has
-        declared, they reveal a class with other types. Empty if this class reads some indexed item
-        as it is stored."""
+        """The kinds of key in a sample of the items. If no class has recorded its kinds yet, only
+        the items can show that this class stores other types than the index has. Empty if this
+        class reads some indexed item as it is stored."""
         entries = self._entries
         if not self._stored.is_complete:
             return {}

@@ -16,7 +16,8 @@ Rules:
     - Notes are read without a transaction, which would compete with the writers and with all other
       readers. A note is read before its item, and deleted only if its version is still the same.
       So a write in between keeps its note.
-    - The pass begins once all writers know of its reader. So each item is listed or noted.
+    - The pass begins only once all writers know of its reader. So the pass lists each earlier item,
+      and a later write leaves a note if the class might read it differently.
     - The pass saves its cursor, and any caller goes on from there. Neither the cursor nor a note
       moves past an item that is read with other keys, so the class is refused until that is mended.
 """
@@ -168,7 +169,8 @@ class ClassProof:
     def _step(
         self, session: Access, check: CheckItems, reader: IndexReader
     ) -> Call[tuple[IndexReader, list[bytes]]]:
-        """Check the next items. Returns the reader behind them, and the items that need a note."""
+        """Check the next items. Returns the reader with its cursor moved past them, and the items
+        that need a note."""
         pages = Pages(self._items.of_any_kind(), b"", reader.cursor or None)
         names: list[bytes] = []
         while len(names) < STEP_ITEMS and not pages.over:

@@ -120,8 +120,9 @@ class ClassReading:
 
     @property
     def unsorted(self) -> list[str]:
-        """The paths whose stored text has another order than their values. Such text serves as a
-        partition key, except where a query would pass a ``timedelta``."""
+        """The paths whose stored text has another order than their values. A partition key needs no
+        order. It counts here only if it is a ``timedelta``, because a query would pass that, and
+        not the text."""
         found = []
         for position, path in enumerate(self._paths):  # the first path is the partition key
             refused = _UNSORTED if position else ("timedelta",)

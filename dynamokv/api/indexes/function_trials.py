@@ -5,8 +5,9 @@ take its unique value twice. So each process tries its function on a sample, at 
 
 The keys also change if the class reads a field differently, perhaps of a single item. No schema
 tells which fields a function uses. So a pass over all items follows any change of the class
-(``class_proofs.py``). ``create_index`` finishes that pass. A request only advances it, and is not
-refused because it is unfinished, or each new field would stop the application.
+(``class_proofs.py``). ``create_index`` finishes that pass. A write or query only advances the pass,
+and goes on even if the pass is unfinished. Otherwise each new field in the class would stop the
+application until all items were read.
 
 Rule: an item that the bucket object cannot read, or for which the function raises, proves nothing.
 A later class may have written it, and a query that meets it raises.

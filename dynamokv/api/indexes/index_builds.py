@@ -1,8 +1,9 @@
 """The backfill of a stored index: it adds the entries of the items that existed before the index.
 
-The application goes on writing during a build. So the bucket's *fence* is raised first: from then
-on, owners refuse any writer that does not update the index itself. The build then only has to see
-each write from before the fence. It goes through the bucket in steps::
+An *entry* is the key by which the index points at an item (``index_entries.py``). The application
+goes on writing during a build. So the bucket's *fence* is raised first: from then on, owners refuse
+any writer that does not update the index itself. The build then only has to see each write from
+before the fence. It goes through the bucket in steps::
 
     SettledItems      list items from all owners, and settle those on which they disagree
     _save_progress    save a checkpoint, from which another caller can go on
@@ -20,7 +21,7 @@ Rules:
       the other item is deleted. The pass goes on all the same, since only an entry keeps a new item
       from taking a value.
     - An index is ready only if it has every item. So the checkpoint also stops at an *odd* item,
-      whose value cannot be indexed, and the next call looks at it again.
+      whose value cannot be indexed, and the next ``create_index`` looks at that item again.
 """
 
 from __future__ import annotations

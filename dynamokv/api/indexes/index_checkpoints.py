@@ -4,10 +4,11 @@ Many hosts may call ``create_index`` at their start. One of them builds, and sav
 each step. The others wait, and one goes on from there if the checkpoint stops changing.
 
 Rules:
-    - It is no lock. Two builders do no harm, so a wrong clock only costs work.
+    - The checkpoint is not a lock. Two builders do no harm, so a wrong clock only costs work.
     - A builder gives way only to one that has got further. So even the slowest build ends.
-    - It counts only in its own ring, and only while the catalog's key has the same version. One
-      that a restore has brought back says nothing about the restored entries.
+    - A checkpoint is valid only in the ring that saved it, and only while the bucket's catalog (the
+      key that lists its indexes) has the same version. A checkpoint that a restore has brought back
+      says nothing about the restored entries.
 """
 
 from __future__ import annotations
@@ -82,8 +83,8 @@ class SharedCheckpoint:
         return BuildCheckpoint(*found.value[2:]) if is_valid else BuildCheckpoint()
 
     def has_builder(self, found: BuildCheckpoint) -> bool:
-        """Whether the checkpoint that was last read is recent: its ``saved_ms`` is, by the wall
-        clock, and this caller has not watched it stay the same for too long."""
+        """Whether a builder seems to be alive: the checkpoint that was last read was saved within
+        ``PATIENCE_MS``, and this caller has not watched it stay the same for that long."""
         clock = self._scope.clock
         watched_ms = (clock.monotonic() - self._unchanged_since) * 1000
         return max(watched_ms, clock.wall_ms() - found.saved_ms) < PATIENCE_MS

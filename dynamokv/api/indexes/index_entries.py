@@ -16,12 +16,14 @@ transaction sees, and makes it read that key.
 
 Rules:
     - A write changes an item and its entries in one transaction (``index_upkeep``).
-    - An *odd* item, whose value cannot be indexed, has no entries. No write makes one, but one that
-      is there can be replaced or deleted, and blocks no other. But an item that a bucket object
-      cannot decode keeps its unique value, because that object may have another ``type``.
+    - An *odd* item, whose value cannot be indexed, has no entries. A write of such a value is
+      refused. An odd item that is stored already can be replaced or deleted, and blocks no write of
+      another item. One exception: an item that a bucket object cannot decode keeps its unique
+      value, because that object may just have another ``type``.
     - An entry is only a pointer. It counts if the present value of its item has this very entry. So
       one that is *stale*, as a build may leave it, neither shows nor blocks anything.
-    - An entry expires a little after its item, because other members keep its time.
+    - An entry expires a little after its item. It has other owners, whose clocks may differ, and it
+      must not vanish while the item exists.
 """
 
 from __future__ import annotations
@@ -178,8 +180,8 @@ class IndexEntries:
         self, space: Workspace, item: bytes, after: KeyCopy, *, is_complete: bool
     ) -> dict[bytes, KeyCopy]:
         """The new states of the entries that change with an item. ``is_complete`` says that all
-        items have their entries. Otherwise those that should stay are read too, and written if they
-        are missing. Raises ``UniqueViolation`` or ``UsageError``."""
+        items have their entries. Otherwise the entries that should stay are read too, and written
+        if they are missing. Raises ``UniqueViolation`` or ``UsageError``."""
         before = space[item]
         is_unique = self.is_unique
         changes = {}

@@ -20,8 +20,10 @@ is done makes no request. ``docs/formats/indexes.md`` has the format.
 Rules:
     - A change that concerns other processes raises the catalog's version in the same transaction,
       and then the fence. So each process learns of it at its next write or query.
-    - Whoever reads the record finishes raising that fence. Its author may have died.
-    - A pass counts only for the index that was ``created`` then. A loss may have taken notes.
+    - Whoever reads the record also raises that fence, because the process that changed the record
+      may have died before it did so.
+    - A pass counts only for the index for which it was made, which ``created`` identifies. It does
+      not count for one that is built again after a loss of data, since notes may be lost too.
     - Clocks decide only when notes are turned off, and when a reader is given up. A wrong clock
       costs another pass, but never a note.
 """
@@ -203,8 +205,8 @@ class ReadersKey:
             yield from calls.delete(self._scope, self._key)
 
     def _announce(self, index: StoredIndex, record: IndexReaders) -> Call[None]:
-        """Raise the fence to the record's version. An index without its fence is left to
-        ``create_index``, which has to see that it was not kept."""
+        """Raise the fence to the record's version. If the index has no fence, none is raised: the
+        missing fence is how ``create_index`` learns that writers have not updated the index."""
         if index.created <= fence_of(self._items) < record.version:
             yield from raise_fence(self._items, record.version)
             yield from lift_if_unused(self._items, (yield from load(self._items)))  # if dropped

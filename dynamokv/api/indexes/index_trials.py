@@ -45,7 +45,7 @@ from dynamokv.util.classes import NamedTuple
 T = TypeVar("T")
 
 TRIAL_SECONDS: Final = 10.0
-"""How long the result of a trial counts that is not final. A trial may list all partitions."""
+"""How long a result that is not final is reused. Repeating a trial may list all partitions."""
 
 PROOF_SHARE: Final = 0.5
 FUNCTION_SHARE: Final = 0.1
@@ -159,7 +159,7 @@ class IndexTrials:
         return len(self._made) > count
 
     def run(self, wanted: Start) -> Call[None]:
-        """Do what a write has wanted."""
+        """Run the call that a write has left in ``wanted``."""
         return _for_a_write(self._paced(wanted))
 
     def _subject(self, entries: IndexEntries, stored: StoredIndex, version: int) -> Hashable:
@@ -246,7 +246,8 @@ class IndexTrials:
             yield from turn.wait(scope, scope.clock.monotonic() + scope.budget_ms / 1000)
 
     def _paced(self, start: Callable[[Access], Call[T]]) -> Call[T]:
-        """Under a rate limit, a trial that began again at each refusal might never end."""
+        """Run a trial, and wait whenever a rate limit refuses one of its requests. A trial that
+        began again at each refusal might never end."""
         now = self._scope.clock.monotonic
         deadline = now() + self._scope.budget_ms / 1000
 

@@ -8,18 +8,18 @@ version. The bucket's *fence* in the topology makes owners refuse an outdated ve
 
 Rules:
     - Writers keep building and ready indexes, and not dropping ones.
-    - Only the fence decides whether a write is right, so the cache may be wrong in any way. If the
-      ring refuses even the present version, the bucket has no fence: the creator of the index has
-      died, or the last index is gone. Writes then name no version.
+    - The fence refuses any write that names an outdated catalog, so a wrong cache does no harm. If
+      the ring refuses even the present version, the bucket has no fence: the creator of the index
+      has died, or the last index is gone. Writes then name no version.
     - The cache is emptied with each new topology, so also with a new ring.
     - A declaration in ``indexes=`` only supplies a function. If the catalog lacks its name, and it
       is unique or has entries, the application relies on an index that does not exist. Writes are
       then refused, unless the declaration is staged.
     - A class or function is tried on each index before it writes (``index_trials.py``). A write
       cannot wait within its step, so it is refused as ``Untried``, and ``reload`` makes the trial.
-    - A write that an index refuses is never sent, so no fence tests its catalog. Therefore its
-      error is raised only after the catalog is found unchanged. Otherwise a dropped unique index
-      would refuse values for ever.
+    - A write that an index refuses is never sent, so the fence cannot tell it that its cached
+      catalog is outdated. Its error is therefore raised only after the catalog was read again, and
+      found unchanged. Otherwise a dropped unique index would refuse values for ever.
     - The end of a build raises no version. So a catalog with an unfinished index is read again now
       and then, or writes would never begin to trust that index.
 """

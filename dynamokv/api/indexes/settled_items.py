@@ -3,14 +3,16 @@
 Once a bucket's *fence* is raised, owners refuse any writer that does not update the new index or
 feed itself. The backfill of an index, and the copy into a feed, have to see each write from before
 that. A quorum listing is not enough: a Paxos proposal may have reached only one owner, and be
-chosen later. So this listing asks all owners, and has each key decided on which they differ.
+chosen later. So this listing asks all owners, and wherever they differ on a key, it has Paxos
+decide that key.
 
 Rules:
     - An owner answers the listing only under a topology with the fence, and so accepts no earlier
       proposal afterwards. An absent owner delays the build. A value that all owners have needs no
       read.
-    - Any other key is read, which waits for a transaction, and has the value chosen under a new
-      ballot. A read of a missing key writes nothing, so such a key is held and released.
+    - Any other key is read. The read waits for a transaction that has locked the key. If the owners
+      differ, it also has the value chosen under a new ballot, which rules out older proposals. A
+      read of a missing key writes nothing, so such a key is locked and released instead.
 """
 
 from __future__ import annotations

@@ -5,22 +5,26 @@ transaction for each write of a batch would multiply that cost. So waiting write
 as in a database's group commit. A transaction first *holds* (locks) each of its keys, and then
 commits.
 
-The first write of each key's queue joins the queue of its bucket. The first one there is the
-*leader*. It takes the writes that wait in the bucket's queue, and those behind each in its key's
-queue. It applies them in turn to one workspace, and makes one attempt to commit that. Meanwhile the
-next writes gather. A leader that finds no other write commits alone, at once.
+The writes of each key wait in a queue. The first write of each key's queue also joins the queue of
+its bucket. The first write in the bucket's queue is the *leader*. It takes the other writes of that
+queue, and with each of them the later writes of the same key. It applies them in turn to one
+workspace, and makes one attempt to commit that. Meanwhile the next writes gather. A leader that
+finds no other write commits alone, at once.
 
 Rules:
-    - A write gets only an answer or ``Indeterminate`` from a shared commit. For any other error it
-      commits alone, and so gets an error of its own, or none.
+    - A shared commit gives a write either its answer or ``Indeterminate``. After any other error
+      the write tries again alone, so that it never fails because of another write.
     - A shared commit waits for no key and no rate limit. A write that needs a held key is left
-      out, and waits outside the bucket's queue. So does a lone write, from its first pause on.
+      out, and waits outside the bucket's queue. A write that commits alone also leaves that queue
+      as soon as it has to pause.
     - A slow leader soon loses its turn, and the next commit begins beside it. But a write behind a
       backlog is more patient. On a busy machine, more commits at once would all time out.
     - If a write is left out, so are the later ones of its key. Otherwise they would overtake it.
-    - Each value has its own version, or ``compare_and_set`` would overlook a write. The versions of
-      replaced values have to lie between the one that was read and that of the hold. A missing key
-      hides the version of its delete, so it takes only one new value.
+    - If a commit has several writes of one key, each value still gets its own version, or
+      ``compare_and_set`` would overlook a write. The last value gets the version that the hold
+      returns, and the earlier ones get the numbers just below it. These must be above the version
+      that was read. The read of a missing key does not show the version of its delete, so a commit
+      gives such a key only one new value.
     - If the leader is cancelled, another caller sends its requests again, and goes on.
     - The attempt is undone if a caller has left before all keys are held. Otherwise that write
       could be applied after its caller's next one.
