@@ -56,9 +56,9 @@ def batch_get(
     expiries: dict[Key, int] | None = None,
     known: Mapping[Key, bytes] | None = None,
 ) -> Call[BatchResult[Any]]:
-    """Read many keys: from the read table, and the others from the ring. ``expiries`` gets the
-    wall-clock time at which each value expires, or 0. ``known`` has the encoded outcomes of some
-    keys that a lease holder has just read."""
+    """Read many keys: from this process's copies under read leases if it has them, and otherwise
+    from the ring. ``expiries`` gets the wall-clock time at which each value expires, or 0.
+    ``known`` has the encoded outcomes of some keys that a lease holder has just read."""
     expiries = {} if expiries is None else expiries
     deadline = _deadline(scope, timeout)
     result: BatchResult[Any] = BatchResult()
@@ -241,8 +241,9 @@ def _write(
 def _after_rate_limit(
     scope: Scope, name: bytes, options: Options, refusal: Answer, deadline: float
 ) -> Call[Answer]:
-    """Concurrent transactions share a rate limit, so refused ones are repeated one at a time. Any
-    other write keeps its refusal."""
+    """Repeat a write that a rate limit has refused, if it is a transaction or part of one.
+    Concurrent transactions share the allowance, so they are repeated one at a time. For any other
+    write, return the refusal."""
 
     def write() -> Call[AtomicDone]:
         seconds = _seconds_until(scope, deadline)

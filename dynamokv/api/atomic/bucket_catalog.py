@@ -30,11 +30,13 @@ Rules:
       reads such a catalog first sends its indexes back to building.
     - The name of a dropped index is remembered until its place is needed. So a program that still
       declares the index can go on writing.
-    - Whatever sends indexes back to building makes feeds lost, and only a drop ends that state.
+    - Whenever a loss sends all indexes back to building (``renewed``), the feeds are marked as
+      lost, because changes may be missing from them. Only a drop ends that state.
     - A dropped feed is remembered like a dropped index, under ``FEED_MARK`` and its name. So a
       catalog without feeds keeps format 1, in which the previous release can write its bucket.
     - Each step may be repeated, so any process can finish the work of one that died.
-    - What is read is checked. A writer that misread a definition would hide items from queries.
+    - A catalog is validated whenever it is read. A writer that misread a definition would hide
+      items from queries.
 """
 
 from __future__ import annotations
@@ -59,7 +61,7 @@ FORMAT: Final = 2
 """The format of a catalog with a feed. Any other catalog has format 1."""
 
 INDEXES_MAX: Final = 20
-"""Stored indexes of one bucket, as in DynamoDB. An insert holds an entry of each."""
+"""Stored indexes of one bucket, as in DynamoDB. An insert locks an entry in each of them."""
 
 NAME_BYTES_MAX: Final = 128
 """The length of an index's name, which is part of the key of each entry."""

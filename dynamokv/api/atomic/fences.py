@@ -26,8 +26,9 @@ PAUSE_SECONDS: Final = 0.02
 def raise_fence(scope: Scope, catalog_version: int) -> Call[None]:
     """Have the scope's bucket refuse writers that know only earlier versions of its catalog.
 
-    It returns once the ring record has that fence, or a higher one. Owners serve the later requests
-    of this process only under that record, so they take no write of an earlier ballot afterwards.
+    It returns once the ring record has that fence, or a higher one. An owner serves this process's
+    later requests only once it has that record too. From then on, the owner accepts no Paxos
+    proposal of an earlier ballot.
 
     Raises:
         UsageError: too many buckets have stored indexes or feeds.
@@ -64,8 +65,8 @@ def load_repaired(scope: Scope) -> Call[BucketCatalog]:
 
 
 def _renewed_if_damaged(scope: Scope, catalog: BucketCatalog) -> BucketCatalog:
-    """With all indexes back to building and all feeds lost, if the catalog was lost, or if ready
-    ones lack their fence."""
+    """The catalog, with all indexes back to building and all feeds lost if it is damaged: it was
+    lost, or a ready index or feed lacks its fence."""
     fence = catalogs.fence_of(scope)
     # A fence is raised to a version of the catalog. So the catalog was lost if it is below the
     # fence, and an index or a feed lacks its fence if it was created in a version above it.
@@ -86,7 +87,7 @@ def _change_fence(scope: Scope, version: int, *, lifts: bool) -> Call[None]:
         )
         if type(reply) is FenceReply and reply.is_done:
             return
-        # Only a lack of room for the fence lasts. Other faults pass, so the request is repeated.
+        # A retry cannot help if there is no room for the fence. Any other fault is temporary.
         if type(reply) is Failed and reply.code == FailedCode.USAGE:
             raise error_of(reply)
         yield PAUSE_SECONDS

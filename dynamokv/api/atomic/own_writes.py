@@ -79,7 +79,7 @@ class OwnWrites:
 
     def _changes_value(self, request: AtomicRequest) -> bool:
         if request.action == WRITE:
-            # Neither an ``add`` of an existing key does, nor a delete of a missing one.
+            # An ``add`` of an existing key changes nothing, and nor does a delete of a missing one.
             return request.expected != 0 if self._exists else bool(request.content)
         if request.action == HOLD:
             intent = intent_in(request.content)

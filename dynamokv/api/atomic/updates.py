@@ -6,7 +6,8 @@ before it has written. Closing a call ends its turn.
 
 Rules:
     - One deadline covers the wait for a turn, all attempts, and the backoff between them. The
-      default timeout begins again while the callers ahead are served, so there may be any number.
+      default timeout begins again whenever a caller ahead is served, so a long queue alone makes no
+      call time out.
     - A request that an overloaded member refuses is repeated, because these very callers may have
       caused the load.
     - No write is begun just before the deadline. It would end as ``Indeterminate``, and so would

@@ -2,10 +2,10 @@
 
 The calls travel as one ``AtomicBatch``, which the runtime splits by owners and retries
 (``runtime/calls/atomic_batches.py``). A call that has failed there goes on in ``ask``, with the
-same token. That waits for a transaction which holds the key, finds the bucket's indexes, or raises.
-
-Writes that keep indexes have no batch to send, so each of them passes ``ask`` from its start.
-Within a transaction, the batch goes to ``scope.intercept`` and not to the ring.
+same token. ``ask`` then waits for a transaction that has locked the key, loads the bucket's
+indexes, or raises. A write to a bucket with indexes is a transaction, which no ``AtomicBatch`` can
+carry, so each such write goes through ``ask`` from its start. Within a transaction, the batch goes
+to ``scope.intercept`` and not to the ring.
 """
 
 from __future__ import annotations

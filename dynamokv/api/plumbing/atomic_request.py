@@ -27,7 +27,8 @@ Most arguments of ``ask`` are fields of the request, except:
     ``waits``       if a transaction holds the key, wait for it, and do not fail
     ``resumed``     for a key of a batch: its failure in the batch, and its ``PendingWrite``
 
-Every atomic write passes ``ask``, so it makes few calls: it builds its message by position.
+Every atomic write goes through ``ask``, so ``ask`` saves function calls: it builds its message by
+position, without the constructor of the message's class.
 """
 
 from __future__ import annotations

@@ -400,8 +400,8 @@ def read_here(
     consistency: Level | None,
     timeout: Duration | None,
 ) -> bytes | None:
-    """The record in this process's own replica or in the read table, ``b""`` for none, if that
-    is enough for this ``get``. ``None`` otherwise. It comes without a context."""
+    """The record in this process's own replica or in its copies under read leases, ``b""`` for
+    none, if that is enough for this ``get``. ``None`` otherwise. It comes without a context."""
     if timeout is not None:
         scope.budget_of(timeout)  # raises for an invalid timeout, even if no request follows
     level = consistency
@@ -549,7 +549,8 @@ def _decoded(scope: Scope, name: bytes, stored: list[bytes]) -> list[Any]:
 
 
 def is_shown(scope: Scope, record: bytes) -> bool:
-    """Whether ``get`` would return a value for this record. Its values may be stripped."""
+    """Whether ``get`` would return a value for this record. The record may be one whose values were
+    left out."""
     if not record or records.lasting_value(record) is not None:
         return bool(record)
     return is_shown_at(scope, record, scope.clock.wall_ms())

@@ -12,10 +12,11 @@ Rules:
     - The primary's coordinator aborts a transaction that is undecided for too long. So a caller
       that dies or freezes blocks its keys for a bounded time.
     - The coordinator judges by its wall clock, which a test may have stopped. So a process that has
-      itself seen an intent for that long asks for the abort outright. An abort is always safe: it
-      has no effect after the commit, and prevents a later one.
-    - A read waits for one transaction at most. If it then meets another intent, it returns the old
-      value in that, which the key had between the two transactions.
+      itself watched an intent for the transaction's ``patience_ms`` demands the abort, whatever
+      that clock says. An abort is always safe: it has no effect after the commit, and prevents a
+      later one.
+    - A read waits for one transaction at most. If it then finds the intent of a second one, it
+      returns the old value from that intent, which the key had between the two transactions.
     - A rate limit refuses only the first request of a transaction, and later ones wait. Otherwise
       each retry would spend its allowance on its first reads.
 """
@@ -42,7 +43,7 @@ PAUSE_SECONDS_MAX: Final = 0.05
 """The range of the pause between two looks at a held key, which doubles."""
 
 HELP_SECONDS: Final = 0.1
-"""A caller that meets an intent of this age asks its primary."""
+"""Once an intent is this old, a waiting caller looks up its outcome at the primary."""
 
 REQUEST_SECONDS_MIN: Final = 0.5
 """The least timeout of a request, even just before the call's deadline. With less, the request

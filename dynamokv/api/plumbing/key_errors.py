@@ -1,7 +1,8 @@
-"""Errors that name their key, for the caller of a listing, who has passed none.
+"""Adds the key to an error. The caller of a listing could not tell otherwise which key failed.
 
-An error about a value names the key in its message. Any other keeps its arguments, and gets a note
-for its traceback: it is the application's own, or concerns the ring rather than one key.
+An error about a value names the key in its message. Any other error keeps its message, and gets the
+key as a note in its traceback, because that error is the application's own, or concerns the ring
+rather than one key.
 """
 
 from __future__ import annotations

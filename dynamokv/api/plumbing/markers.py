@@ -13,7 +13,8 @@ Rules:
     - An object whose attributes are only names and flags (its *labels*) is a marker too. But it is
       a value if the bucket would read it back as an equal object, as a typed bucket does with its
       dataclass.
-    - If the function of an update changes such an object after all, the change moves to a copy.
+    - If the function of an update changes such a marker after all, the update goes on with a
+      changed copy, and the marker itself is restored.
     - An update refuses a default that would be stored as another class (``lost_classes.py``). A
       marker is exempt, unless it is text, a number or a container, and so may well be a value.
 """

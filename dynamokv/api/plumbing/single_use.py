@@ -5,7 +5,8 @@ rows)``, the second call would find the iterator ``rows`` used up, and commit ha
 
 Rules:
     - An iterator or a readable file among the function's arguments, defaults or closure is refused.
-      That happens before the first call, so that tests notice it, which seldom have conflicts.
+      That happens before the first call, and not only at a retry, because an application's tests
+      seldom have conflicts, and would not notice the mistake.
     - The same goes for the functions among its arguments, and for one that it decorates.
     - Nothing else is searched: no container, attribute, global variable or helper.
 """

@@ -12,8 +12,9 @@ Rules:
     - A caller may reuse what the previous caller read or wrote, but only if that request was sent
       after its own call began. Otherwise the value could be stale.
     - A caller that keeps the others waiting for ``TURN_SECONDS`` loses its turn, and continues
-      concurrently. Its function may be waiting for another caller, or its loop may have stopped.
-      The exception is a turn that ``is_kept``, because a later write must not overtake its caller.
+      concurrently. Otherwise the queue could hang, because that caller's function may be waiting
+      for a caller behind it, or its event loop may have stopped. The exception is a turn that
+      ``is_kept``, because a later write must not overtake its caller.
     - Only the next in line wakes after ``TURN_SECONDS``, or thousands of callers would fill the
       event loop. A caller further back sleeps until it is next, or until its deadline. It also
       wakes when all callers ahead should have lost their turns, in case their loops have stopped.

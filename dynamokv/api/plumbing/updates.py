@@ -15,15 +15,15 @@ Rules:
       callers may have caused the load.
     - A ``timeout`` covers the wait for that turn. The default timeout begins with the turn, so that
       there may be any number of callers.
-    - An expiry that is kept is the exact time of the old one. A remaining duration would grow or
-      shrink with clock differences and the run time of the function. If the key is extended
-      meanwhile, its coordinator takes the later expiry.
+    - An update that keeps the expiry writes the old value's absolute time of expiry. A remaining
+      duration would grow or shrink with clock differences and the run time of the function. If the
+      key is extended meanwhile, its coordinator takes the later expiry.
     - If the old value expires while the function runs, nothing is written. With ``latest``, the
       write would hide values that were put meanwhile.
     - The write keeps the stored fields that the bucket's class lacks. So does any ``put`` with a
       context, which is the second half of an update (``typed/revisions.py``).
-    - Nothing is written for a result that is probably a mistake: ``None`` where there is no value,
-      and ``None`` after the function has changed the value in place.
+    - Nothing is written for a result that is probably a mistake: ``None`` for a missing key whose
+      default is ``None`` too, and ``None`` after the function has changed the value in place.
 """
 
 from __future__ import annotations

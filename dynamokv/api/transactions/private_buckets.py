@@ -6,7 +6,8 @@ There are four classes: blocking or awaited, and plain or ordered. Their write m
 at the end of this file, to note which writes are still under way.
 
 Rule: a function that returns must have seen the outcome of each of its writes, and of each key of
-its batches. Otherwise the rest would commit without them.
+its batches. Otherwise the transaction would commit without the writes that are unfinished or have
+failed.
 """
 
 from __future__ import annotations
@@ -171,8 +172,8 @@ class PrivateSession(Access):
 
 
 def _revising(scope: Scope, request: AtomicRequest, space: Workspace) -> AtomicRequest:
-    """A put of a key that the function has used, with the stored fields that its class lacks. A
-    write with a version has them already."""
+    """Add to a put the stored fields that the bucket's class lacks, if the transaction has read or
+    written the key. A write with a version has these fields already."""
     name = request.names[0]
     is_put = request.action == Action.WRITE and request.expected == ANY_VERSION
     is_read = name in space.reads or name in space.writes

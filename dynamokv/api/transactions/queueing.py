@@ -6,11 +6,11 @@ The queues themselves are those of ``plumbing/turns.py``. Only the first caller 
 the turn commits it together with its own.
 
 Rules:
-    - A transaction queues at the first key at which it loses. Otherwise a hundred callers would
-      spend their timeouts on attempts of which only one can win.
+    - A transaction queues at the first key at which it loses a conflict. Otherwise a hundred
+      callers would spend their timeouts on attempts of which only one can win.
     - As in ``update``, the default timeout begins again while the callers ahead are served.
-    - ``update`` has separate queues, because it keeps its turn while it writes an indexed item,
-      which is a transaction.
+    - ``update`` has separate queues. It keeps its turn while it writes, and the write of an indexed
+      item is a transaction. In a common queue, that write would wait behind its own update.
 """
 
 from __future__ import annotations

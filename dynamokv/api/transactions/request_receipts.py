@@ -1,15 +1,17 @@
 """Idempotency keys: a write with a ``request`` id is applied once, and leaves a *receipt*.
 
-A key remembers only its last few writes, so on a busy key a retry would be applied again. The
-receipt is therefore an expiring key of its own, which is written in one transaction with the write.
-It has the answer that a repeat gets, and a digest of the call (``docs/formats/atomic.md``).
+The ring recognises a retry by the *token* of its write, but a key remembers only the tokens of its
+last few writes. So on a busy key, a retry would be applied again. The receipt is therefore an
+expiring key of its own, which is written in one transaction with the write. It has the answer that
+a repeat gets, and a digest of the call (``docs/formats/atomic.md``).
 
 Rules:
-    - A call with another digest is refused. As a "repeat", it would silently do nothing.
+    - A call with the same id but another digest is refused. If it were taken for a repeat, it would
+      silently do nothing.
     - A write whose condition does not hold leaves a receipt too, or its repeat might be applied. A
       write that raises leaves none.
-    - The written key also remembers the *token*, a hash of the id, which the commit carries. A
-      client of the previous release writes no receipts, and stores and looks for only the token.
+    - The written key still remembers the token, which is a hash of the id. That is for clients of
+      the previous release, which know no receipts, and store and look for only the token.
     - The receipt of a delete is marked, so that a full ring takes it (``records/receipts.py``).
     - The token is looked up before the receipt. In the other order, a write could commit between
       the two reads. Its token would be found without its receipt, and its digest go unchecked.

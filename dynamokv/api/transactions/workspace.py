@@ -79,9 +79,10 @@ class Workspace:
         named: the keys that its function has asked for. Indexes use further ones.
         replaced: in a shared commit, the states that later writes of their key have replaced.
         versions: after the commit, the real version of each new value.
-        catalog_versions: by the name of a bucket, the version of the stored indexes that its writes
-            keep. Their holds name it, and fail with ``Cause.INDEXED`` unless the fence allows it.
-        feeds: by item, those to which the commit adds its change.
+        catalog_versions: for each bucket's name, the version of the catalog (its list of indexes
+            and feeds) that the writes have used. Owners refuse a hold that names an outdated
+            version, with ``Cause.INDEXED``: see ``note_catalog``.
+        feeds: for each item, the feeds to which the commit adds that item's change.
         makes_copies: the commit adds each of those items as it is, and changes none.
         primary, commit_token: in a write with a ``request`` id, the key whose commit has to decide
             the transaction, and the token of that commit. Otherwise both are empty.

@@ -16,8 +16,9 @@ Rules:
       dict does: an object cannot leave a field out.
     - A fixed tuple, such as a position, keeps the newest numbers, because a mix would be a position
       that nobody wrote. Collections inside it are merged.
-    - If a constraint or a validator rejects the result, the read raises. Any value that it could
-      return would lack an acknowledged write, which the next update would erase.
+    - If a constraint or a validator rejects the result, the read raises. Any valid value that the
+      read could return instead would lack an acknowledged write, and the next update would erase
+      that write for good.
 """
 
 from __future__ import annotations

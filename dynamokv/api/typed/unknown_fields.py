@@ -9,15 +9,16 @@ first rule that applies decides:
 2. It is in the same field, or under the same key of a dict.
 3. It is equal to an item that was read, in the same list or else in one beside it.
 4. It has the *identifier* of such an item: the field ``id``, or else the first field that tells
-   all stored items apart. A number is a quantity, unless its name ends in ``_id``.
+   all stored items apart. A number is taken for a quantity, and not for an identifier, unless its
+   field is called ``id`` or ends in ``_id``.
 5. Its class has no identifier, and it has the same position in a list of the same length.
 
 Rules:
     - Objects of different classes are never paired.
     - If an item with unknown fields is gone, and a new item may or may not be its changed copy, the
       write is refused. A guess could lose the fields, or give them to the wrong item.
-    - A field that changes how the value is read is not unknown: a validator reads it. It is left
-      out, or it would override the new value.
+    - If keeping a stored field would change how the new value is read, a validator of the class
+      must be reading that field. So it is not kept, or it would override the new value.
 """
 
 from __future__ import annotations

@@ -12,7 +12,8 @@ Rules:
     - A value is stored only if it is read back the same. pydantic does not check an existing
       object, and would silently drop the fields of a subclass or pick another class of a union.
     - Messages name fields and types, never values (``problems``). Errors are raised outside of the
-      ``except`` clause, so that they have no context either.
+      ``except`` clause, so that their ``__context__`` is not pydantic's error, which quotes the
+      value.
 """
 
 from __future__ import annotations

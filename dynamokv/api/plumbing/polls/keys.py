@@ -1,8 +1,9 @@
 """Fan-out within a process: all listeners of one key or channel share a subscription.
 
 A new listener must get a state that is no older than its arrival, and the running subscription may
-lag. So a new subscription is made for the listener, and replaces the old one when it has its first
-record. Listeners that arrive meanwhile wait, and share the subscription after that::
+lag. So a new subscription is made for the listener. Once the new one has received its first record,
+it replaces the old one. Listeners that arrive meanwhile wait, and share the subscription after
+that::
 
     _queued    ->  _starting                      ->  _served
     waiting        ``_next`` has no record yet        ``_present`` reports to them

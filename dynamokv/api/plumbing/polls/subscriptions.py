@@ -14,7 +14,8 @@ Rules:
     - After any failure a new session begins, with all subscriptions. Subscribers are told, and get
       their present state again.
     - If nothing confirms a subscription, its subscriber is told for how long (``on_silence``). That
-      time is counted in checks, so a process that was paused does not blame the ring.
+      time is counted in runs of a periodic check, and not by the clock, so a process that was
+      paused does not blame the ring.
     - A refusal for a rate limit or for lack of room fails only the subscriptions that are new. The
       others wait, and are sent again.
     - Quiet subscriptions cost nothing: one timer serves all of them.

@@ -12,16 +12,18 @@ once, closed once, and refused in a forked child.
 A *view* is the other API of a handle: ``kv.blocking`` brings threads to the connection of an
 asyncio handle, and ``kv.asyncio`` brings tasks of any loop to that of a blocking one.
 
-The runtime's work belongs to no caller, and its sockets and timers outlive a web request. So every
-way into the runtime, from its opening to the start of a request, runs in an empty ``Context``.
+The runtime's sockets and timers outlive a web request, so they must not keep the context variables
+of the caller that happened to create them. So every way into the runtime, from its opening to the
+start of a request, runs in an empty ``Context``.
 
 Many reads need no request. The runtime's *read table* holds copies of records that read leases keep
 current, and any thread may look into it. The methods for such hits repeat the first test of
 ``running`` inline, because a further function call would be a large part of their time.
 
-Such reads never wait, so a task that keeps reading would starve the member on its event loop. After
-a *streak* of ``HITS_IN_A_ROW`` reads, it therefore makes a request, and ``must_yield`` tells the
-other tasks to let the loop run first. The counts begin again with the next round of the loop.
+Reads of the table never wait, so a task that keeps reading would starve the member on its event
+loop. After a *streak* of ``HITS_IN_A_ROW`` reads, it therefore makes a request, and ``must_yield``
+tells the other tasks to let the loop run first. The counts begin again with the next round of the
+loop.
 """
 
 from __future__ import annotations

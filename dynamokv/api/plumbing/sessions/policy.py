@@ -12,8 +12,8 @@ open, or goes on joining in the background. It ``is_over`` if it failed or was c
 
 Rules:
     - A connection that has failed to open is forgotten, so the next call makes a new one.
-    - The lock is reentrant because of signal handlers. It is held only until the thread of a new
-      connection runs, and a forked child gets a new one.
+    - The lock is reentrant, because a signal handler may make a call while its thread has the lock.
+      It is held only until the thread of a new connection runs. A forked child gets a new lock.
 """
 
 from __future__ import annotations

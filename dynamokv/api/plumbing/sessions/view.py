@@ -2,12 +2,14 @@
 
 ``kv.blocking`` lets threads use an asyncio handle, and ``kv.asyncio`` lets tasks of any event loop
 use a blocking one. These properties call ``for_threads`` and ``for_tasks`` with the *session* of
-``kv``, the object that carries its calls. A view owns nothing, and passes each call on to that.
+``kv``, the object that carries its calls. A view owns nothing, and passes each call on to that
+session.
 
 Rules:
-    - A thread is admitted before each call: on the handle's own loop it would wait for itself, and
-      a loop that has stopped would never answer.
-    - Nothing blocks the loop of a task. It awaits ``connect`` first, which opens on another thread.
+    - Before each blocking call, ``admit_thread`` checks that the calling thread may wait. On the
+      handle's own loop it would wait for itself, and a loop that has stopped would never answer.
+    - Nothing may block the loop of a task. So the task first awaits ``connect``, which opens the
+      handle on another thread.
     - Nothing belongs to a task's loop after its call. So a loop may live for one call only.
 """
 

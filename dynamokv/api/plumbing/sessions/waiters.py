@@ -10,9 +10,10 @@ on an event loop. Both take the same steps:
    and raise an error that says whether a write may have been applied.
 4. Count the requests as one call, in the latencies and in the log of slow calls.
 
-If a round of the loop has lasted past ``serve_at``, a task also handles the frames and deadlines
-that are due, before and after its wait (``runtime/process/long_rounds.py``). It is
-refused before step 2 if too many tasks wait already (``waiting_tasks.py``).
+A busy event loop may take long to come back to its sockets. So once a round of the loop has lasted
+past the time ``serve_at``, a task itself handles the frames and deadlines that are due, before and
+after its wait (``runtime/process/long_rounds.py``). A task is refused before step 2 if too many
+tasks wait already (``waiting_tasks.py``).
 """
 
 from __future__ import annotations

@@ -1,19 +1,20 @@
 """Load shedding: a limit on the tasks of one event loop that wait within a call.
 
 The queues of the runtime count only unanswered calls. In an overloaded loop, most calls have their
-answer, and their tasks wait in the loop's own ready queue. So the waits count themselves here: a
-task adds 1 to ``count`` while it waits for a reply, for its turn at a key, or for the next round.
-Before that, if ``count`` has reached ``WATCHED_FROM``, it asks ``admits``. Counting thus adds no
-function call to a usual request.
+answer, and their tasks wait in the loop's own ready queue. The runtime cannot see that overload, so
+the tasks are counted here: a task adds 1 to ``count`` while it waits for a reply, for its turn at a
+key, or for the next round. Before that, if ``count`` has reached ``WATCHED_FROM``, it asks
+``admits``. Counting thus adds no function call to a usual request.
 
 Rules:
     - Beyond ``CALLS_WAITING_MAX``, a new call is refused before anything is sent.
     - If more tasks exist when a backlog begins, their number is the limit instead. So a larger
       ``asyncio.gather`` succeeds. Its tasks are in memory already, and a refusal would save little.
-    - A backlog begins only after a *calm* round of the loop, in which no call has found many tasks
-      waiting. In a spike, each round may end the last one's calls before it starts its own.
-    - Nothing is refused earlier, although that would keep calls quick in a spike. A producer that
-      starts a task for each row looks exactly like a spike, and has to succeed whole.
+    - The limit is set anew only after a *calm* round of the loop, in which no call has found many
+      tasks waiting. A low count alone does not show that a spike is over, because each round may
+      end the calls of the last round before it starts its own.
+    - Nothing is refused below the limit, although that would keep calls quick in a spike. A
+      producer that starts a task for each row looks exactly like a spike, and has to succeed whole.
 """
 
 from __future__ import annotations
