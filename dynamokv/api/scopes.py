@@ -1,8 +1,9 @@
 """The ``Scope`` of a member or a client, from which those of all its buckets are derived.
 
-Any atomic write may turn out to need a transaction, whose steps are atomic requests again. The
-scope carries the function that makes such a write (``indexed_write``) down to ``atomic_request``,
-so that no modules import each other.
+A scope holds the settings of a bucket (``plumbing/calls.py``). Any atomic write may turn out to
+need a transaction, whose steps are atomic requests again. So ``atomic_request`` and the code of
+transactions would have to import each other. To avoid that cycle, the scope carries the function
+that makes such a write, ``indexed_write``.
 """
 
 from __future__ import annotations

@@ -8,10 +8,11 @@ default timeout, so that a batch may have any size. A ``timeout`` applies to the
 keys that were not sent in time fail without any effect. Later writes of this process wait until
 the batch has written their keys (``runtime/calls/reservation.py``).
 
-The size of a read is known only from its answer. So a read of large values goes on in smaller
-parts, and repeats what a member has refused under the load of the first ones. Likewise, only the
-coordinator knows the size of the siblings that writes with contexts keep. If it refuses a group for
-that, its keys are written singly, a few at a time.
+The size of a read is known only from its answer. So once a read has met large values, it goes on in
+smaller parts, and repeats any request that a member has refused under the load of the first
+answers. A write with contexts has a similar problem: it keeps the siblings that it has not seen,
+and only the coordinator knows their size. If the coordinator refuses a group of keys as too large,
+they are written singly, a few at a time.
 """
 
 from __future__ import annotations
@@ -87,8 +88,9 @@ def batch_get(
     value_of: ValueOf = calls.value_of,
     known: Mapping[Key, bytes] | None = None,
 ) -> Call[BatchResult[Any]]:
-    """Read the values of many keys: from the read table, and the others from the ring. ``known``
-    has the current records of some, without siblings, which are only decoded."""
+    """Read the values of many keys: from this process's copies under read leases if it has them,
+    and otherwise from the ring. ``known`` has records that the caller has read already. They have
+    no siblings, and are only decoded."""
 
     def value(key: Key, reply: m.GetDone, at: int) -> Any:
         seal = reply.seals[at] if reply.seals else calls.NO_SEAL

@@ -22,11 +22,12 @@ A value such as ``object()`` has no form, so ``of_class(tax(object())).missing =
 ``of_decorators`` does the same for the values that the decorators of a function hold.
 
 Rules:
-    - A class or function that a module defines under its own name has no bindings. What it holds is
-      as global as the module's variables.
-    - The fields of a class are no bindings if its body uses no variable of its factory.
+    - A class or function that a module defines under its own name has no bindings. The values in it
+      are treated like the module's global variables, which no key holds either.
+    - The fields of a dataclass or model do not count as bindings if the body of the class uses no
+      variable of its factory, because the factory then cannot have chosen them.
     - Bindings are read once, so that a counter among them does not change the key.
-    - Reading them evaluates no lazy object.
+    - Reading the bindings evaluates no lazy object.
 """
 
 from __future__ import annotations

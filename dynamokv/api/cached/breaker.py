@@ -1,7 +1,8 @@
-"""A circuit breaker: while calls of the ring would wait for a timeout, cached functions skip it.
+"""A circuit breaker: cached functions skip the cache while each request would only time out.
 
 Rules:
-    - Only a slow failure opens the breaker. A quick one costs nothing, and may concern few keys.
+    - Only a slow failure opens the breaker. A quick failure delays no caller, and may concern only
+      a few keys.
     - The ring is probed in the background, so no caller waits to learn whether it is back.
     - Only outages are tolerated. A wrong call, setting or secret raises, as does a closed handle.
 """

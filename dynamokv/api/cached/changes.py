@@ -6,7 +6,7 @@ version share one watch.
 
 Rules:
     - Each renewal of the claim changes the version, and so ends the watch. A caller that stops
-      waiting therefore need not close it.
+      waiting therefore need not close the watch.
 """
 
 from __future__ import annotations

@@ -8,8 +8,9 @@ never stored as an integer, so the two cannot be confused.
 Rules:
     - A result only ever replaces its own claim. An invalidation deletes the claim, so a computation
       that began before it stores nothing.
-    - A claim is renewed and given up on the scheduler. So a function that blocks keeps its claim,
-      and a caller that is cancelled need not wait.
+    - A claim is renewed and given up in the background, on the handle's scheduler. So a function
+      that blocks its caller's thread keeps its claim, and a caller that is cancelled need not wait
+      for the delete.
     - If the ring is too full for a result, its claim is deleted at once, or others would wait.
 """
 

@@ -21,7 +21,8 @@ Rules:
     - If a key cannot hold all that tells two functions or two arguments apart, the call is refused,
       and the error names ``name=`` or ``key=``.
     - ``name=`` and ``key=`` are trusted, and not checked.
-    - A detail seldom matters. If a key cannot hold one, the call runs without the cache.
+    - A detail seldom changes the result. So if a key cannot hold one, the call is not refused, but
+      runs without the cache.
 """
 
 from __future__ import annotations

@@ -7,10 +7,11 @@ The call's atomic key holds one of three things:
     nothing     the call writes a claim of its own, computes, and replaces the claim by the result
 
 Rules:
-    - A miss returns the result as it is read back. Otherwise a program could work until its first
-      hit, or only during an outage.
-    - The function runs outside of all error handling. So it runs at most once in a call, and its
-      own errors of dynamokv reach the caller.
+    - A miss returns the result as a hit would: encoded and decoded again. Otherwise a program that
+      depends on the difference would work until its first hit, or only during an outage.
+    - The function runs outside of all error handling. So it runs at most once in a call, and a
+      ``DynamoKVError`` that it raises itself reaches the caller, and is not taken for an outage of
+      the cache.
     - A caller never waits for a claim of its own.
     - A caller that stops waiting runs the function without a claim, and so stores nothing.
     - A call runs ``close`` twice. An exception from a signal handler may cut one run short, and the
@@ -21,7 +22,8 @@ Rules:
     - A result over 1 MiB is stored in parts (``api/large/``). One that is too large even for that
       is returned, and not cached.
     - Only a result may be evicted, which is as if it had expired. A claim is an integer, and an
-      invalidation is a delete. So nothing that keeps a stale result away can be evicted.
+      invalidation is a delete. The ring evicts neither, so an eviction cannot let a stale result be
+      stored.
 """
 
 from __future__ import annotations
@@ -52,8 +54,8 @@ from dynamokv.util.backoff import Backoff
 from dynamokv.wire.messages.atomic import VALUE, Action
 
 NESTED_WAIT: Final = 6
-"""A cached function that calls another waits this many lifetimes of a claim for another caller, and
-then computes. The two might be waiting for each other."""
+"""If one cached function calls another, the inner call waits for another caller's claim for at most
+this many times ``lock_ttl``, and then computes. The two callers might be waiting for each other."""
 
 CLAIMS_AWAITED_MAX: Final = 2
 """A caller waits for this many computations, and then computes. So one failure causes no stampede,

@@ -60,7 +60,7 @@ class Parameters:
             return ""
         by_position = dict(zip(self._positional, args, strict=False))
         by_keyword = {name: kwargs[name] for name in kwargs.keys() & self._keywords}
-        # Such a keyword names the very parameter that one more position would fill.
+        # A keyword is needless if it names the parameter that one more position would fill.
         next_positional = next(iter(self._positional[len(by_position) :]), None)
         has_needless_keyword = next_positional in by_keyword
         is_shortest = not has_needless_keyword and not any(

@@ -5,11 +5,14 @@ ring has confirmed the subscriptions to their channels.
 
 Rules:
     - A full inbox drops its oldest message, so the scheduler never waits for the application.
-    - After a possible loss, the next message is *marked* as following one, and so is the next
-      message of that channel. The application sees this as ``Message.missed``.
+    - If a message may have been lost, the next message of any channel is *marked*, and so is the
+      next message of the channel that had the loss. The application sees this as
+      ``Message.missed``.
     - A caller that waits is only woken, and takes its message itself. So a call that is cancelled
       or interrupted loses nothing.
-    - "No message" is an answer only while the ring confirms all channels. Silence is an error.
+    - A wait that times out returns "no message", unless the ring has ended a subscription, or has
+      not confirmed it for the store's timeout. The caller then gets an error, so that it does not
+      take an outage for a quiet channel.
 """
 
 from __future__ import annotations

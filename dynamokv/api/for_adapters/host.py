@@ -16,10 +16,12 @@ Rules:
     - A *server* runs the member whenever no other process does. It starts it in the background, so
       it boots while the other hosts are down. Its calls wait for the member for ``timeout``.
     - A *guest*, such as a command, attaches to the member. If that does not run, or stops, the
-      guest is a client of the seeds. So it never joins a ring, which would miss it afterwards.
+      guest is a client of the seeds. So it never joins a ring, which would be left with a dead
+      member when the command ends.
     - A guest runs the member itself where the ring has no other host, as on a laptop.
     - A client has no ``address``, ``node_id`` or status of its own. So a guest that is asked about
-      its member becomes a server. Django's guests may not, and are handed out as a ``Client``.
+      its member becomes a server. Django's guests may not become servers in this way, so the
+      adapter hands out a ``Client`` for a guest that uses the seeds.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ slow calls. Each slow call comes with its *blame*: what it has waited for, and a
 Rules:
     - A question makes a member ask its workers and clients, whose counts are in its next answer. So
       a complete count takes two questions.
-    - If a call waited for a "peer", that peer is asked in turn: it may have waited for its disk. A
+    - If a call waited for a "peer", that peer is asked what it has waited for, such as its disk. A
       client knows only that it waited for the "ring", so the owners of its key are asked.
     - The partition keys with the most items are searched for once, in the time between the
       questions.

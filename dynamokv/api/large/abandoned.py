@@ -4,12 +4,12 @@ A value over 1 MiB is written as *parts*, and then as a *head* under its own key
 Parts without a head are garbage.
 
 Rules:
-    - What failed the write may fail the deletes too. They are repeated until the parts expire, or
-      are left to a sweep.
+    - The fault that made the write fail may make the deletes fail too. They are repeated until the
+      parts have expired, or until a later *sweep* for unused parts can find them (``calls.py``).
     - A request of the write may still be under way. So the parts are deleted once more after its
       timeout.
-    - A head that was sent may have been written. Then the parts go only after that timeout, and
-      only if the key holds something else.
+    - A head that was sent may have been written, despite the error. The parts are then deleted only
+      after that timeout, and only if the key holds something else.
 """
 
 from __future__ import annotations

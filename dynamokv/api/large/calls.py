@@ -13,8 +13,9 @@ A *sweep* lists labels, and deletes the parts of the entries that were replaced.
 
     parts -> lease -> pending label -> extend the parts -> head -> label -> end the lease -> sweep
 
-An entry that expires soon needs no lease, pending label or extension. A pending label has a
-negative number of parts. In the answer to a read, ``applied`` says that the key has a value.
+An entry that expires soon needs no lease, pending label or extension. A *pending* label is written
+before the head, and is marked by a negative number of parts. In the answer to a read, ``applied``
+says that the key has a value.
 
 Rules:
     - Parts never change. So a reader gets the whole value of one write, or misses a part. It then
@@ -25,15 +26,17 @@ Rules:
     - Parts expire soon until all are written, so most killed writers leave nothing. Before a writer
       extends them, it takes a lease and writes a pending label, by which a sweep finds them.
     - A write that ends before its label is rolled back (``abandoned.py``).
-    - If the head of a cache entry never expires, its parts still do, unless they are read. A write
-      of a small value does not notice that it replaces a head, so nobody might delete those parts.
+    - If the head of a cache entry never expires, its parts still do, unless reads renew them. A
+      write of a small value does not notice that it replaces a head, so parts without an expiry
+      might never be deleted.
     - A label is written after its head, and names the key. So the parts of a label whose key holds
       something else are garbage, whatever the clocks say, and a sweep deletes them. A pending label
       counts only once its lease has expired, because until then its head may still come.
     - A key is swept after each large write, and after a small write or a delete by a process that
       has seen it large. Small entries cost no request.
-    - Parts and labels may be evicted if their head may. A read does not touch the label, so that
-      may be evicted first. The only harm is that replaced parts then wait for their own eviction.
+    - Parts and labels may be evicted if their head may. A read does not touch the label, so the
+      label may be evicted first. The only harm is that replaced parts then wait for their own
+      eviction.
     - A sweep that fails does not fail its call, whose write has taken effect.
 """
 

@@ -1,11 +1,12 @@
 """Clearing a cache: a small one key by key, a large one by a *clear mark*.
 
-A mark is a note in the topology that hides all keys with a prefix at once. The members delete those
-later (``protocol/extensions/clearing/``). Entries over 1 MiB also have parts in another bucket,
-which ``LargeEntries.sweep`` deletes once their keys are gone.
+Deleting key by key takes longer the more keys a cache has. A mark is a note in the topology that
+hides all keys with a prefix at once. The members delete the hidden keys later
+(``protocol/extensions/clearing/``). Entries over 1 MiB also have parts in another bucket, which
+``LargeEntries.sweep`` deletes once their keys are gone.
 
 Rules:
-    - If the ring can make no mark, all keys are deleted.
+    - If the ring can make no mark, even a large cache is cleared key by key.
     - A call that has asked for a mark ends with one, or fails. If it deleted the keys instead, the
       mark might still come, and clear what was written after the call.
     - A call does not rely on the mark of another call, which may not be in force yet. So it also
@@ -33,8 +34,8 @@ from dynamokv.wire.messages.clears import ClearReply, ClearRequest
 
 SMALL_KEYS: Final = 1000
 SMALL_ROWS: Final = 10_000
-"""The most keys of a small cache, and its most rows including tombstones. Either takes
-about as long as a mark."""
+"""The most keys of a small cache, and its most rows including tombstones. Deleting that many keys,
+or listing that many rows, takes about as long as making a mark."""
 
 TIMEOUTS: Final = 3
 """The time limit of a clear, in request timeouts: the ring may need another leader first."""

@@ -1,11 +1,15 @@
 """Chunking: a large value as a head and parts. ``docs/formats/large-entries.md`` has the layout.
 
+A key takes at most 1 MiB. So a larger value is cut into *parts*, which are stored under other keys.
+The value's own key gets a *head*, which names the parts.
+
 Rules:
     - Only a value that the store refuses is compressed or split. All others keep their bytes, and
       so their cost.
     - The head is under the entry's own key. So any delete or overwrite of that key ends the entry.
-    - A head begins with a *stand-in*, a short value that earlier releases decode in place of the
-      real one if they read no parts. This release raises an error there.
+    - A head begins with a *stand-in*, a short value. A reader of an earlier release that knows no
+      parts decodes the stand-in in place of the real value. In this release, a call that reads no
+      parts raises ``SerializationError`` instead.
     - The head has the size and the checksum of the value. Decompression stops at that size.
 """
 

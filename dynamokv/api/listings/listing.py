@@ -10,8 +10,8 @@ Rules:
       clock. For readers whose clocks are behind it, those keys still have their values.
     - A listing shows one kind of key: ordinary ones, the items of ordered buckets, or counters.
     - An atomic key that is listed with siblings is *undecided*: they are Paxos proposals, and the
-      newest one may never be chosen. So the key is read. So is a key that a transaction holds, or
-      an aborted insert would show.
+      newest one may never be chosen. So the key is read, to learn whether it exists. A key that a
+      transaction has locked is read too, or the listing would show an insert that is then aborted.
 """
 
 from __future__ import annotations
@@ -43,10 +43,10 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Action
 
 COUNTED: Final = 4096
-"""Keys from which the number of all keys is estimated. Its standard error is then 1.6 %."""
+"""The sample from which the number of keys is estimated. The standard error is then 1.6 %."""
 
 FULL_PAGE_ROWS: Final = 8 * limits.SCAN_PAGE_ITEMS
-"""What a full page from one copy counts as, however few rows it shows."""
+"""What a full page adds to ``Pages.rows``, even if it shows few rows because most are deleted."""
 
 _GONE: Final = object()
 

@@ -30,7 +30,8 @@ SPANS_MAX: Final = 16
 
 
 def tallied(state: ProcessState, scope: Scope) -> Call[tuple[int, list[Span]]]:
-    """The number of keys and ordered items outside some spans of partitions, and these spans."""
+    """Returns a count of keys and ordered items, and the spans of partitions that the count leaves
+    out, which the caller has to list."""
     ring = state.ring
     up = state.peers.up
     # This member is asked first, and the members that are down last.

@@ -7,9 +7,11 @@ means. This class does that, and checks arguments. The subclasses only add the w
 Rules:
     - Any thread or task may release a lock, as with ``threading.Lock``.
     - ``on_lost`` has the context variables of the call that acquired the lock.
-    - ``on_lost`` acts for the owner of the lost lease. After it has released, the owner's own
-      release frees nothing. Otherwise that would free the lock of the object's next user.
-    - The release of a lost lock raises, except in ``on_lost``. The work under it was unprotected.
+    - ``on_lost`` acts for the thread or task that acquired the lost lease, its *owner*. If
+      ``on_lost`` has released the lock, the owner's own ``release()`` frees nothing. By then
+      another thread may have acquired the same lock object, and would lose its lock.
+    - The release of a lost lock raises ``LockLost``, except in ``on_lost``. The caller has to learn
+      that its work was not protected to the end.
 """
 
 from __future__ import annotations

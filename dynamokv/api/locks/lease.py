@@ -3,9 +3,10 @@
 A lease is an atomic key that expires. It is taken by a write that expects no value, and is renewed
 and deleted by writes that expect the holder's version. So no holder can free the lease of another.
 
-A ``Lease`` waits in two lines. Its ``queue`` has the callers of one lock object, and the first of
-them stays there until it releases. ``Waiters`` has all leases of this process that still wait for
-the same key. It says whose turn it is and when to try, by polling and by watching the key.
+A ``Lease`` waits in two queues. Its own ``queue`` has the callers of one lock object, and the first
+of them stays there until it releases. ``Waiters`` has all leases of this process that still wait
+for the same key. ``Waiters`` also says whose turn it is and when to try, by polling and by watching
+the key.
 
 One task on the scheduler runs the whole life of a ``Lease``::
 
@@ -60,8 +61,9 @@ from dynamokv.wire.messages.atomic import Action
 T = TypeVar("T")
 
 RENEW_AFTER: Final = 0.05
-"""Share of ``ttl`` between two renewals. An outage of four fifths of ``ttl`` that begins just
-before a renewal still leaves an eighth of ``ttl`` to reconnect, which takes up to a second."""
+"""Share of ``ttl`` between two renewals. It is small so that a lease survives an outage of four
+fifths of ``ttl``. Even if that outage begins just before a renewal, an eighth of ``ttl`` is left to
+reconnect, which takes up to a second."""
 
 MARGIN: Final = 0.03
 """Share of ``ttl`` by which the holder stops early: for ``on_lost``, and for clock rate drift."""

@@ -10,7 +10,8 @@ Rules:
     - Waiters keep polling for a moment after each release. A process that acquires again at once is
       ahead of any report, and can only be overtaken by chance.
     - The process nearest to the lock would win every race for it. So after one release in
-      eight, all processes pause for a random time. They agree on which by a hash of its version.
+      eight, all processes pause for a random time. They all choose the same releases, by a hash of
+      the version that the release has written.
 """
 
 from __future__ import annotations

@@ -13,7 +13,8 @@ Rules:
     - Callers look copies up and add them, without a lock. Only the scheduler removes them.
     - A copy is added before its first read begins, so that it notices concurrent writes. Its watch
       begins after that read, so that it does not take the read's share of a rate limit.
-    - While the ring refuses watches, or a scan replaces copies quickly, no copies are added.
+    - No copies are added while the ring refuses watches, or while copies are being evicted quickly.
+      Otherwise one scan over many keys would push out the copies that are in use.
 """
 
 from __future__ import annotations

@@ -4,8 +4,9 @@ their own, so that other buckets pay nothing for local copies.
 Rules:
     - A bucket object holds no copies. They belong to its handle, which is asked at each call: so a
       closed handle and a forked child raise as for any other call.
-    - Every other read of such a bucket tells the copies what it has returned. A copy that lacks
-      that state is not used before another quorum read, so that later reads do not go back in time.
+    - Any read of such a bucket that bypasses the copies, such as ``read``, tells them what it has
+      returned. A copy that lacks that state is not used before another quorum read, so that later
+      reads do not go back in time.
 """
 
 from __future__ import annotations

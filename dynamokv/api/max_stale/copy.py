@@ -9,8 +9,8 @@ older value than it has read. So each write leaves a *doubt*, and a copy with do
 
 Rules:
     - Only the key's watch sets the state. A read or a write of this process only adds a doubt.
-    - The doubt of a write is replaced by that of a quorum read which began after it. The doubt of a
-      read ends when the state includes what the read has returned.
+    - The doubt of a write is replaced by the doubt of a quorum read that began after the write. The
+      doubt of a read ends when the state includes what the read has returned.
     - Any thread and any signal handler may add or end a doubt, without a lock: each step is one
       operation on a dict, and a new doubt is added before those that it replaces are removed.
     - A caller never gets a mutable object that the copy keeps.

@@ -1,13 +1,15 @@
 """The rewrite of one key, beside the application's own writes.
 
-An atomic key is written by compare-and-set. An ordinary key has no such write: a concurrent one
-becomes a sibling. So the rewritten version keeps the time of the one that it replaces, and the
-resolver ``latest`` shows the concurrent write, at any moment.
+An atomic key is written by compare-and-set. An ordinary key has no conditional write, so a
+concurrent write of the application becomes a sibling of the rewritten value, and must win over it.
+The rewritten version therefore keeps the time of the version that it replaces. The concurrent write
+is then the newer one, which the resolver ``latest`` shows at any moment.
 
 Rules:
     - A key whose stored form is right already is only read. So a repeated rewrite is cheap, and
       wakes no watcher.
-    - A key keeps its exact expiry, and whether it may be evicted, whatever the bucket object says.
+    - A key keeps its exact expiry, and stays evictable or not, whatever ``ttl`` and ``evict`` the
+      bucket object has.
     - A key that is deleted or expires meanwhile stays so.
 """
 

@@ -9,7 +9,7 @@ Rules:
       order, so any process can go on from there.
     - A value that cannot be rewritten stops no other. Its error is raised at the end, and the
       cursor does not pass it, so a call that returns has left no old form behind.
-    - It obeys rate limits. Any other failure of the ring is tried once more, and then raised.
+    - The pass obeys rate limits. Any other failure of the ring is tried once more, and then raised.
 """
 
 from __future__ import annotations

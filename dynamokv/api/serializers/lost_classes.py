@@ -1,8 +1,9 @@
 """The classes within a value that a serializer does not bring back.
 
-The function of an ``update`` gets its ``default`` once, and stored values from then on. If the
-default is a ``Counter``, all later calls get a dict, whose ``update`` replaces counts instead of
-adding them. No call fails, and the tally is wrong. So such a default is refused.
+The function of an ``update`` gets the ``default`` while the key is missing, and the stored value
+from then on. If the default is a ``Counter``, all later calls get a dict, and ``dict.update``
+replaces counts instead of adding them. No call fails, and the tally is wrong. So such a default is
+refused.
 """
 
 from __future__ import annotations

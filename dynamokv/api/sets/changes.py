@@ -12,12 +12,14 @@ A set keeps its items under the random ids of their adds, and also lists the ids
 adds. By those ids, a caller can find out whether a put without an answer was applied.
 
 Rules:
-    - A change is written even if the read shows its result already. That result may come from a
-      write that only one replica has, and an add has to win over a concurrent discard.
+    - A change is written even if the read shows its result already, as for the add of an item that
+      is there. That result may come from a write that only one replica has, and an add has to win
+      over a concurrent discard.
     - An empty set is written as a value that has expired, not as a tombstone. A tombstone cannot
       say which adds its writer had seen, so a concurrent add would bring all items back.
-    - One deadline covers the whole change, and is at most ``CHANGE_MS_MAX`` away. So its write does
-      not carry items whose removal is so old that it was collected.
+    - One deadline covers the whole change, and is at most ``CHANGE_MS_MAX`` away. A slower change
+      could write back items that were removed meanwhile, after the ring has forgotten their
+      removal.
     - If a shared write fails or its caller is cancelled, the next caller reads the set, and looks
       for the id of the write's add. It sends the same request again only if the id is missing, and
       would still be among the recent ones had it been applied. Any caller that gives up then raises
@@ -31,7 +33,8 @@ At ``SLOPPY_QUORUM`` and ``ANY``:
     - A read that no owner has answered may show only a part of the set. A delete is then refused,
       and so is the discard of an item that it does not show: the owners would bring the item back.
     - A write without an answer is sent again, because the id of its add makes the copies one add.
-      If the set has dropped that id by the time they meet, the add wins over a discard of one copy.
+      If the set has dropped that id by the time the copies are merged, an item that was discarded
+      after the first copy comes back with the second.
 """
 
 from __future__ import annotations

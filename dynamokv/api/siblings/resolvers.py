@@ -1,7 +1,7 @@
 """Conflict resolvers: they merge siblings, the values of concurrent writes, into one value.
 
 A resolver gets the live values, newest first by hybrid time, and returns one value. It only affects
-what a read returns. The siblings stay stored until a put with a context that has seen them. The
+what a read returns. The siblings stay stored until a write that has seen them replaces them. The
 result should not depend on the order or repetition of the values, so that two readers agree without
 communication.
 """
@@ -45,7 +45,7 @@ def union(values: list[Any]) -> Any:
 
 def merge(values: list[Any]) -> Any:
     """As ``union``, but the greatest of numbers: for high-water marks. It cannot count, because
-    two concurrent increments of 5 merge to 6: use ``incr`` of an atomic key."""
+    two writers that each raise 5 to 6 give 6, and not 7: use ``incr`` of an atomic key."""
     return _merged(values, greatest=True)
 
 

@@ -6,11 +6,12 @@ be news to a caller: it may repeat what the caller has seen, or be older. So eac
 
 Rules:
     - The caller keeps what it has seen. So a call that is cancelled or interrupted loses nothing.
-    - A state from before the seen one is skipped, because a read may see a write before a majority
-      has it. But if the ring has lost the seen state, as after a start from older copies of its
-      data, the earlier state is a change. A read decides which it is.
-    - Expiry is no write, so a timer notices it. Nor is it a change when the ring frees the expired
-      value later, although that raises the context.
+    - A state from before the seen one is skipped. The watch can lag in this way, because the
+      caller's read may have seen a write before a majority had it. But if the ring has lost the
+      seen state, as after a start from older copies of its data, the earlier state is a change. A
+      read decides which it is.
+    - Expiry is no write, so a timer notices it. When the ring later frees the expired value, the
+      key's context advances, but no second change is reported.
     - "No change" is an answer only while the ring confirms the state. Silence is an error. A
       process that was paused has no recent confirmation, so it waits for one, or for that error.
     - Values are decoded by the caller: its serializer never runs on the scheduler.
