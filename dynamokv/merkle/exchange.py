@@ -68,7 +68,8 @@ LISTED_MAX: Final = 4096
 side keeps their names in memory meanwhile, at most 4.5 MB."""
 
 FEW_DIFFERENCES: Final = RANGES // 2
-"""With more differing leaves or ranges, narrowing would cost many round trips, and save little."""
+"""With more differing leaves or ranges, narrowing a page down to ranges would cost many round
+trips, and save little."""
 
 HEAD_BYTES: Final = 2048
 """Bytes reserved in an answer for its numbers and its cursor, which may be a key of any length."""
@@ -280,9 +281,9 @@ class Exchange:
         return self._next_step()
 
     def _on_compared_keys(self, question: CompareKeys, answer: Compared) -> Next:
-        """Fetch the peer's differing ``keys``, and push the own ones that it reports as
-        ``missing``, by their indexes in the question. An answer that would be too long ends early,
-        and the rest of its range is compared next."""
+        """Fetch the keys in ``answer.keys``, and push those in ``answer.missing``, which has
+        indexes into the question's lists. An answer that would be too long ends early, and the rest
+        of its range is compared next."""
         end = answer.end
         page = self._between(question.start, question.end)
         ends_inside = end > question.start and is_before(end, question.end)

@@ -163,8 +163,8 @@ class DamagedCopy(NamedTuple):
     listings leave out in these ranges may therefore still exist. The initiating side goes on as if
     all branches differed.
 
-    It is sent if both copies are damaged or in doubt. A side that has lost writes, and does not
-    know their keys, sends it for every ``CompareRoot``.
+    It is sent if both copies are damaged, or may have lost writes. A side that has lost writes, and
+    does not know their keys, sends it for every ``CompareRoot``.
     """
 
     id: int

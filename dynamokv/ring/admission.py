@@ -1,8 +1,11 @@
-"""Admission of moves: which of the planned ones begin now. The others wait for a later record.
+"""Admission of moves: which planned moves begin now, and which wait for a later ring record.
+
+A *move* gives one partition other owners, which first have to copy it.
 
 If all planned moves began at once, members could run out of space, and most partitions would lose
 their local reads at the same time. So the leader passes every plan through ``admit``, whatever has
-caused it: a join, a leave, a removal, a hand-over, regrouping, or a change of ``n``.
+caused it: a join, a leave, a removal, the hand-over of a stopping member, regrouping
+(``copysets.py``), or a change of ``n``.
 
 ``planned`` maps partitions to their next owners (``following``). ``presence`` says which members
 are ``up``, have a ``full`` disk, or are ``exiting`` (about to stop permanently). The ``ledger``
@@ -11,14 +14,15 @@ tracks their room.
 Rules:
     - A move begins only if each new owner has room for it (``room.py``). So a change goes in steps
       that fit. The partitions with the fewest copies get the room first.
-    - A needed copy may find no room, although other members have some: they own its partition
-      already. The members' shares then follow their room in place of their weights, so that full
-      members hand other partitions to the members that have room. Otherwise a leave that fits would
-      wait for ever.
-    - A copy is *extra* if its partition keeps ``safe_n`` owners without it. Few partitions get
-      extra copies at a time, because a partition that moves has no local reads.
-    - A move *hangs* if a new owner is down or full, or too few present owners work to copy from. It
-      does not count against the limit on extra copies, or it would block all other moves.
+    - A missing copy may find no room, because the only members with room own its partition already.
+      The ring is then planned as if each member's weight were its capacity, so that full members
+      hand other partitions to the members that have room. Otherwise a leave would wait for ever,
+      although all data fits.
+    - A copy is *extra* if its partition keeps ``safe_n`` owners (``n``, up to three) without it.
+      Few partitions get extra copies at a time, because a partition that moves has no local reads.
+    - A move *hangs* if a new owner is down or full, or if too few of the present owners work for
+      the partition to be copied. Such a move does not count against the limit on extra copies, or
+      it would block all other moves.
     - Each member that is to get extra copies is always getting one, even beyond that limit. A
       newcomer to which nothing moves would conclude that its join has ended.
     - A move is never slowed if it replaces an owner that is lost, or about to stop.
@@ -43,8 +47,8 @@ EXTRA_SHARE: Final = 1 / 8
 
 
 def plan_in_room(record: RingRecord, ledger: RoomLedger, presence: Presence) -> Stepwise[Moves]:
-    """The moves of ``replan``. If a needed one finds no room, they are those of a ring whose
-    members weigh what they can hold."""
+    """The moves of ``replan``. If a missing copy finds no room, plan again with each member's
+    capacity as its weight."""
     planned = yield from replan(record, presence)
     # Other weights are tried only if a next owner lacks room for a partition of average size.
     if not any(ledger.lacks(p, planned[p]) and ledger.is_usual(p) for p in needed(record, planned)):
@@ -57,7 +61,8 @@ def plan_in_room(record: RingRecord, ledger: RoomLedger, presence: Presence) -> 
 
 
 def needed(record: RingRecord, planned: Moves) -> list[int]:
-    """The partitions to which these moves add an owner that stays. The others only rebalance."""
+    """The partitions that have more staying owners after these moves. The other moves only
+    rebalance."""
     staying = ids_in_state(record.members, MemberState.UP)
     return [
         partition

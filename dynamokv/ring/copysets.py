@@ -1,10 +1,11 @@
 """Copysets: gathers the partitions in few sets of owners, and keeps zones and loads as they are.
 
-Keys share a request only if they have the same set of owners. With few sets, it is also rare that
-members which fail together own the same key. But joins and leaves, which move as few copies as
-possible, add ever more sets.
+The keys of a batch can share one request only if they have the same set of owners. With few sets,
+it is also rare that members which fail together own the same key. But joins and leaves, which move
+as few copies as possible, add ever more sets.
 
-The planner calls ``gather`` for each *round* of regrouping, ``gather_at_once`` for a new ring, and
+*Regrouping* reduces the number of sets again, in *rounds* that each move a limited share of the
+data. The planner calls ``gather`` for each round, ``gather_at_once`` for a new ring, and
 ``gather_resized`` when n has changed.
 
 All three change an ``OwnerTable``, in which members are indices. It is *repaired* if each partition
@@ -12,9 +13,10 @@ has its ``replicas`` owners in the right zones, and *balanced* if the loads are 
 ``shares`` are the members' fair numbers of copies, in fixed point: ``COPY`` stands for one.
 
 The sets are chosen greedily, the largest present one first. Each gets as many partitions as its
-members have room for, provided that the other partitions can still be placed. That fills a member,
-or makes a member or zone necessary in all further sets. So there are no more sets than members, and
-equal members form disjoint *teams* of n, of which the last one takes in those that are left over.
+members have room for, provided that the other partitions can still be placed. After each such set,
+either some member has all its copies, or some member or zone has to be in all further sets. So
+there are no more sets than members. Members of equal weight form disjoint *teams* of n, and the
+last team takes in the members that are left over.
 
 For example, five members A to E own ten partitions with n = 2. So each is *due* four copies::
 
@@ -23,11 +25,11 @@ For example, five members A to E own ten partitions with n = 2. So each is *due*
     after       AB  AB  AB  AB  CD  CE  CD  CE  DE  DE     4 sets
 
 1. ``_sizes`` begins with the largest sets, AB and DE. AB gets four partitions, which fills A and B.
-DE gets only two of the other six, because C is due a copy in four. C shares those with D and E, two
-each. So the teams are AB and CDE.
+   DE gets only two of the other six, because C is due a copy in four. C shares those with D and E,
+   two each. So the teams are AB and CDE.
 2. ``_assigned`` leaves six partitions as they are. Each of the other four keeps one owner.
-3. ``_pays`` finds half as many sets worth these moves. They are 4 of the 20 copies, which is few
-enough for one round.
+3. ``_pays`` finds that halving the number of sets is worth these moves. They move 4 of the 20
+   copies, which is few enough for one round.
 
 Rules:
     - The few sets that a join or removal adds are left alone, unless gathering them yields disjoint
@@ -56,19 +58,22 @@ ROUNDS_FOR_ALL_COPIES: Final = 5
 because they delete what they give away only afterwards."""
 
 GAIN_MIN: Final = Fraction(3, 2)
-"""The *gain* is the number of present sets over that of gathered ones. Less is worth no move."""
+"""The *gain* is the number of sets now, divided by their number after gathering. A smaller gain
+than this is not worth any move."""
 
 GAIN_POSTPONED: Final = 6
 SHARES_POSTPONED: Final = 6
-"""Regrouping is postponed only below this gain, and this many members' shares to move. One join or
-removal leaves a gain of about four, and up to three shares."""
+"""Regrouping is postponed only if the gain is below the first number, and the data to move, counted
+in members' shares, is below the second. One join or removal leaves a gain of about four, and up to
+three shares."""
 
 
 def gather_at_once(table: OwnerTable) -> None:
     """Gather a repaired table whose partitions have no data yet, so that moves cost nothing.
 
-    The sets take turns. So a listing asks all members from its start, and regions of the same size
-    have as few sets together as each has alone.
+    Consecutive partitions get different sets, in rotation. So a listing, which goes through the
+    partitions in order, asks all members from its start. And regions of the same size rotate in
+    step, so they have as few sets together as each has alone.
     """
     present = table.copysets()
     sizes = _sizes(table, present)
@@ -142,8 +147,9 @@ def _pairs_together(sets: Iterable[Copyset]) -> int:
 def _sizes(table: OwnerTable, present: Sequence[Copyset]) -> Counter[Copyset]:
     """Set -> the number of its partitions.
 
-    If the shares in one team were rounded differently, the odd copies would need sets of their own.
-    So a draft finds the teams. Then whole teams are rounded up, and the odd copies go to the last.
+    Shares have to be rounded to whole copies. If those of one team were rounded differently, the
+    surplus copies of some members would need sets of their own. So a first draft finds the teams.
+    Then whole teams are rounded up, and the remaining copies go to the last team.
     """
     known = _largest_first(Counter([it for it in present if len(it) == table.replicas]))
     loads = Counter(chain(*table.copysets()))

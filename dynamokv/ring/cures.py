@@ -6,7 +6,8 @@ Rules:
     - More members help only if the region has ``n`` already. Otherwise a newcomer gets a further
       copy of everything, and frees nothing.
     - Copies are spread over regions and zones first. So a newcomer elsewhere may take nothing.
-    - A lower ``n`` is named only if it drops extra copies. Fewer than three would cost safety.
+    - A lower ``n`` is advised only if it drops copies beyond the third. Fewer than three would cost
+      safety.
 """
 
 from __future__ import annotations
@@ -19,7 +20,8 @@ from dynamokv.types import NodeId
 
 
 def with_cure(text: str, record: RingRecord | None, node_id: NodeId) -> str:
-    """A text that ends with what can be done at this member, and then what the ring can do."""
+    """Append the change of the ring that would help this member. ``text`` ends with what can be
+    done at the member itself."""
     if record is None or (member := record.member(node_id)) is None:
         return text
     home = home_of(record, node_id)  # its region
@@ -36,8 +38,8 @@ def with_cure(text: str, record: RingRecord | None, node_id: NodeId) -> str:
 
 
 def ring_cure(n: int, copies: int, members: int, zone: str, region: str) -> str:
-    """The cure for a member of this zone, whose region has these members, and places up to this
-    many copies."""
+    """The cure for a member of this zone and region. The region has ``members`` members, and keeps
+    up to ``copies`` copies of each key."""
     where = " in the same zone" if zone else " in the same region" if region else ""
     if (copies := min(copies, members)) > SAFE_COPIES:
         lower = f"lower n below {copies} with change_n"

@@ -1,7 +1,7 @@
-"""Extra copies, those beyond the third: how many of its ``n`` a region places.
+"""Decides how many of its ``n`` copies a region really keeps. Those beyond the third are *extra*.
 
-A quorum is a majority of all owners. So a further copy can make a ring less safe, and is then left
-out. The planner gets ``placed_n`` in place of ``n``.
+A quorum is a majority of all owners. So a further copy raises the quorum, and can make a ring less
+safe. Such a copy is left out: the planner gets ``placed_n`` in place of ``n``.
 
 For example, take zones of 2, 1 and 1 members. With three copies, one in each zone, any zone may
 fail. With n=4, the large zone would have two copies, and the other two would be no majority. So
@@ -13,8 +13,8 @@ Rules:
     - No extra copy gives one zone half of the owners, if three copies would outlive every zone.
       With two zones, no extra copy gives the lighter one half of the owners, if three copies would
       outlive that zone.
-    - No region has more extra copies than the first. The first wins a tie between two regions, and
-      could not if the other had more owners.
+    - No region has more extra copies than the first. If two regions are cut off from each other,
+      the first one keeps the quorum (``regions.py``). It could not if the other had more owners.
     - Existing copies that break these rules are dropped only if the ring then survives as many
       crashes as before. Any other trade is for the operator to choose.
 """
@@ -112,7 +112,8 @@ def _safe_count(takers: list[RingMember], most: int) -> int:
 
 
 def _light_zone(members: list[RingMember]) -> str:
-    """Of two zones with several members, one that gets only one of three copies; else empty."""
+    """If there are exactly two zones, each with several members, the one whose weight gives it only
+    one of three copies. Empty if there is no such zone."""
     sizes = Counter(member.zone for member in members)
     if len(sizes) != 2 or "" in sizes or 1 in sizes.values():
         return ""

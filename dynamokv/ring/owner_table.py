@@ -1,5 +1,5 @@
 """Local search over the table of owners: it adds missing copies, and then evens out the loads by
-exchanges between two members. ``ring/planner.py`` has the rules, and makes moves of the result.
+exchanges between two members. ``ring/planner.py`` has the rules, and turns the result into moves.
 
 Computing a balanced table from scratch would move most of the data. So the search begins with the
 present owners, and changes one copy at a time.
@@ -10,9 +10,11 @@ least excess is the lowest, the one with the most is the highest.
 Rules:
     - The number of copies of a partition in a zone is the zone's fair share for one partition,
       rounded down or up. So zones stay even, whatever is exchanged.
-    - Of choices that move equally many copies, those win that keep a member's partitions within its
-      team (``ring/copysets.py``).
-    - The result depends on the arguments only: no set is iterated.
+    - Among choices that move equally many copies, the search prefers those that keep a member's
+      partitions within its *team*: the set of owners that has over half of that member's share.
+      That keeps the number of different sets low (``ring/copysets.py``).
+    - The result depends on the arguments only. No ``set`` is iterated, because its order may differ
+      between processes.
 
 Measured on one core: up to 0.7 s for 1,000 members and 4,096 partitions, and 10 to 25 ms for 100
 members and 512 partitions.
@@ -164,9 +166,9 @@ class OwnerTable:
     def _in_order_of_giving(self, leaders: Sequence[int | None]) -> list[deque[int]]:
         """Member -> its partitions, in the order in which it gives them away.
 
-        Those of its team go after all others. Only a partition that moves gets another first owner.
-        So within both groups, a partition goes early if its first owner is first in too many
-        partitions, and last if this member is its first owner and should stay so.
+        The partitions that its team owns go after all others. Only a partition that moves gets
+        another first owner. So within both groups, a partition goes early if its first owner is
+        first in too many partitions, and last if this member is its first owner and should stay so.
         """
         excess = [-(share // self.replicas) for share in self.shares]
         for leader in leaders:
@@ -197,8 +199,8 @@ class OwnerTable:
         }
 
     def _take(self, taker: int, above: int) -> bool:
-        """Let a member take a partition from the highest one that can give it one, among those with
-        an excess of more than ``above``."""
+        """Let ``taker`` take a partition from the highest member that can give it one, among those
+        with an excess of more than ``above``."""
         higher = self._order[bisect_left(self._order, (above + 1, 0, 0)) :]
         for _, _, giver in reversed(higher):
             partition = self._pop_giveable(giver, taker)
@@ -208,10 +210,11 @@ class OwnerTable:
         return False
 
     def _relay(self, taker: int, above: int) -> bool:
-        """Let a member take a partition from a third one, which then takes one from a higher one.
+        """Let ``taker`` take a partition from a middleman, which then takes one from a higher
+        member.
 
-        Two copies move instead of one. So this is only for a member, or a highest one, that is off
-        its share by more than one copy and a tenth of the share.
+        Two copies move instead of one. So this is done only if ``taker`` or the highest member is
+        off its share by more than one copy, and by more than a tenth of the share.
         """
         highest, _, other = self._order[-1]
         if highest <= above or not (self._is_unfair(taker) or self._is_unfair(other)):
@@ -231,8 +234,7 @@ class OwnerTable:
         return abs(self._excess[member]) > max(COPY, self.shares[member] // 10)
 
     def _pop_giveable(self, giver: int, taker: int) -> int | None:
-        """Take the first partition that a member can give to another one off its list; None if
-        there is none."""
+        """Pop the first partition that ``giver`` can give to ``taker``; None if there is none."""
         source = self.zones[giver]
         target = self.zones[taker]
         is_same_zone = source == target
@@ -263,8 +265,8 @@ class OwnerTable:
     def _grow(
         self, partition: int, limits: Sequence[int], size: int, teams: Mapping[int, Copyset]
     ) -> None:
-        """Add members of zones below their limits, until there are ``size`` owners: those of the
-        owners' teams that lack a copy, or else the lowest."""
+        """Add members of zones below their limits, until there are ``size`` owners. Teammates of
+        the present owners come first if they lack a copy, and then the lowest members."""
         mine = self.held[partition]
         while len(mine) < size:
             counts = Counter([self.zones[member] for member in mine])

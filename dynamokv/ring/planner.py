@@ -29,9 +29,9 @@ Further rules:
     - A lost or unknown owner holds no copy. A leaving owner holds one until it is replaced.
     - A replacement inherits the partitions of its predecessor. If it also has the zone and weight,
       nothing else moves.
-    - The first owner of a partition coordinates the writes that others forward. Each member is the
-      first one in an equal part of its partitions. Only moves change the first one, so the parts
-      are less equal after changes of weights and zones.
+    - The first owner of a partition coordinates the writes that others forward. To spread that
+      work, every member is the first owner of the same fraction of its partitions. Only a move
+      changes the first owner, so these fractions drift apart after changes of weights and zones.
 
 Source: Dynamo (DeCandia et al., SOSP 2007), section 6.2, strategy 3: partitions of equal size, of
 which a newcomer "steals" some from the other members.
@@ -73,8 +73,8 @@ class PlannedMember(NamedTuple):
         replaces: the member whose partitions it inherits, unless they still have an owner that is
             ``UP``. The predecessor need not be among the members any more.
         visitor: a member in memory, in a ring that was founded with data directories. It owns
-            partitions only while fewer than n other members are ``UP``. These then own every
-            partition, so that no data depends on visitors alone.
+            partitions only while fewer than n other members are ``UP``. Those other members then
+            own every partition, so that no data depends on visitors alone.
         down: it cannot take writes at the moment. Only rule 6 asks.
     """
 
@@ -170,7 +170,7 @@ plan: Final = at_once(plan_in_steps)
 
 
 def _may_own(members: Iterable[PlannedMember], n: int) -> list[PlannedMember]:
-    """The members that may own partitions, by id."""
+    """The members that may own partitions, sorted by id."""
     up = sorted([m for m in members if m.state is PlannedState.UP], key=lambda m: m.node_id)
     residents = [member for member in up if not member.visitor]
     return residents if len(residents) >= n else up
@@ -230,8 +230,8 @@ def _without_surplus(staying: Sequence[PlannedMember], target: Sequence[NodeId])
     kept: list[PlannedMember] = []
     for _ in target:
         zones = [member.zone for member in kept if member.zone]
-        # Keep residents before visitors, then those that are not down, then those of the target,
-        # and then those whose zones have the fewest copies so far.
+        # Keep members that are no visitors first, then those that are not down, then those of the
+        # target, and then those whose zones have the fewest copies so far.
         ranks = {
             it: (it.visitor, it.down, it.node_id not in target, zones.count(it.zone))
             for it in staying

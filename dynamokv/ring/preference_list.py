@@ -1,9 +1,9 @@
 """The preference list of a key (section 4.3 of the Dynamo paper): its owners, and then all other
 members, in the order in which they stand in for owners that cannot be reached.
 
-That order is a rendezvous hash of the set of owners. So keys that can share a request have one
-list, the stand-ins of different sets spread over the ring, and a member that comes or goes leaves
-the order of the others as it is.
+That order comes from rendezvous hashing, seeded with the set of owners, which has three advantages.
+Keys with the same owners have the same list, and so can share a request. The stand-ins of different
+sets spread over the ring. And a member that comes or goes leaves the order of the others as it is.
 """
 
 from __future__ import annotations

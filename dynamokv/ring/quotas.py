@@ -7,7 +7,8 @@ Rules:
       zone costs as few copies as possible.
     - Within that, shares are proportional to weight. No member owns a partition twice.
     - A member owns at most ``LOAD_FACTOR`` times its fair share, or the share rounded up if that is
-      more. The rounding leaves room for the remainder. A zone may own what its members may.
+      more. The rounding leaves room for the remainder. A zone's bound is the sum of its members'
+      bounds.
     - Shares are exact fractions. If two machines rounded a share differently, they would place data
       differently.
 

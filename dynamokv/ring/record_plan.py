@@ -28,8 +28,7 @@ Moves: TypeAlias = dict[int, Owners]
 
 
 def residents_of(region: Region | RingRecord) -> list[NodeId]:
-    """The members that are not lost, and no visitors: those in memory, in a ring that was founded
-    with data directories."""
+    """The members that are neither lost nor visitors."""
     return [
         member.node_id
         for member in region.members
@@ -45,8 +44,9 @@ def voters_of(record: RingRecord) -> list[NodeId]:
 
 
 def due_regions(record: RingRecord, up: Set[NodeId]) -> list[str]:
-    """The regions that can begin to own data, because ``n`` of their members are there. One that
-    fits only a lowered ``n`` waits until the surplus copies are dropped."""
+    """The regions that can begin to own data, because ``n`` of their members are there. The copies
+    of a key are limited in total. A region that fits under that limit only because ``n`` was
+    lowered waits until the surplus copies are dropped."""
     able = up & set(residents_of(record))
     counts = Counter(
         member.region
@@ -69,8 +69,9 @@ def in_each_region(
 ) -> Stepwise[Moves]:
     """The moves of the whole ring, given the plan that each region makes for its own copies.
 
-    A region without a member that stays gives up its copies. One that has all its copies of a
-    partition lets the move of another region end first, which would otherwise begin again.
+    A region without a member that stays gives up its copies. If a partition is moving in another
+    region, a region that has all its copies of that partition waits for the move to end. Changing
+    the next owners would make the move begin again.
     """
     if not record.regions:
         return (yield from plan(region_in(record, "")))
@@ -112,8 +113,8 @@ def plan_region(
     regroup: bool = False,
 ) -> Stepwise[Moves]:
     """The planner's moves within a region. A member that owns nothing yet gets partitions only
-    while it can be reached, and no visitor does beside three members with disks, even if those are
-    down or full. ``states``: in place of those in the record."""
+    while it can be reached. A visitor that owns nothing gets none if three residents stay, even if
+    those are down or full. ``states`` overrides the members' states in the record."""
     owning = {owner for owners in region.owners for owner in owners}
     # ``takers_of`` are the residents that stay. ``welcome`` are those that may get a first
     # partition.

@@ -5,24 +5,27 @@ than a stopping member has left. This module adapts them. It has no state either
 *where* partitions go. Each change is an ordinary move by joint consensus, so a wrong belief about a
 member loses no write that a quorum has acknowledged.
 
-``Replanning.moves`` starts from the planner's usual moves. It replaces those that would wait for an
-unavailable member by *detours*, and then lets partitions *shrink* to fewer owners where a member is
-about to go. ``safe_n`` is the number of copies that a partition needs: ``n``, up to three. A member
-*steps aside* if it stops for a restart, and leaves its partitions to the others meanwhile.
-In the code, ``owners`` are a partition's present owners, and ``following`` its planned next ones.
+``Replanning.moves`` starts from the planner's usual moves. Where one would wait for an unavailable
+member, it plans a *detour*: a move to other members. Where a member is about to go, it lets
+partitions *shrink* to fewer owners. ``safe_n`` is the number of copies that a partition needs:
+``n``, up to three. A member *steps aside* if it stops for a restart, and leaves its partitions to
+the others meanwhile. A member that is down is *awaited* if it is expected back in a moment, and
+otherwise *absent*. In the code, ``owners`` are a partition's present owners, and ``following`` its
+planned next ones.
 
 Rules:
     - No move is planned onto a member that is down or stops.
     - A partition that loses an owner, or lacks copies, goes to the members that are there. Its move
       is replaced if it waits for an absent member. It gets fewer than ``safe_n`` owners that way
       only if no member is awaited.
-    - It goes around a member that is *crowded*, with no room for another partition, in the same
-      way. But it gives up no copy for that, unless the copy is extra (beyond ``safe_n``).
+    - A partition also takes a detour around a member that is *crowded*, with no room for another
+      partition. But it gives up no copy for that, unless the copy is extra (beyond ``safe_n``).
     - A partition never shrinks to owners that need an absent one for a quorum. Such a move would
       wait until that member is removed, and then fail all requests.
     - Members that leave are replaced all at once, and nothing is rebalanced meanwhile.
-    - When their time is short, a partition *shrinks* to the owners that stay, which copies nothing.
-      Without such an owner it moves to a single member. Other copies wait until that is done.
+    - When a leaving member is about to be killed, a partition *shrinks* to the owners that stay,
+      which copies nothing. Without such an owner it moves to a single member. Other copies wait
+      until that is done.
     - Two owners need each other for a quorum, and each has every write. So a partition of two
       shrinks if one steps aside, or if one is absent from a larger ring.
     - In a ring of two, the member that steps aside becomes a next owner in the same record. So no
@@ -121,7 +124,7 @@ class Replanning:
         """The planner's moves, as far as their new owners are available."""
         record = self.record
         working = self.presence.up - self.presence.full
-        # The planner is to take the exiting members for lost, so that their copies do not count.
+        # Tell the planner that the exiting members are lost, so that their copies do not count.
         planned = yield from plan_region(
             record, working, dict.fromkeys(self.exiting, PlannedState.LOST)
         )
@@ -170,10 +173,10 @@ class Replanning:
         return len(following) > len(owners) and not is_riskier
 
     def _most_pressing(self, planned: dict[int, Owners]) -> dict[int, Owners]:
-        """Leave out the moves that would take bandwidth from a hand-over, in which an exiting
-        member is up, and still owns partitions. If its time is short, only the partitions of such
-        members move. Otherwise the partitions move that lose an owner or have fewer than
-        ``safe_n``."""
+        """Leave out the moves that would take bandwidth from a hand-over. A hand-over is under way
+        while an exiting member is up, and still owns partitions. If that member's time is short,
+        only the partitions of exiting members move. Otherwise, only those move that lose an owner,
+        or have fewer than ``safe_n`` owners."""
         owners = self.record.owners
         handing_over = (self.exiting & self.presence.up) & set[NodeId]().union(*owners)
         if handing_over & self.hurried:

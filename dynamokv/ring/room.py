@@ -1,8 +1,9 @@
 """Admission control for moves: a member takes only the partitions that it has room for.
 
 Each member tells the others its ``MemberRoom`` (``agreeing/rooms.py``). This module is the pure
-arithmetic over these reports. ``lacking`` judges the result of a change, for plans and refusals. A
-``RoomLedger`` judges the next moves, for the leader. A member's limit is divided like this::
+arithmetic over these reports. ``lacking`` says whether the end result of a change fits, so that a
+dry run can report that, or the change can be refused. A ``RoomLedger`` tells the leader whether the
+next moves fit. A member's limit is divided like this::
 
     0                                        95 %       97.5 %      limit
     | its data, and the moves that may begin | margin   | reserve   |
@@ -11,12 +12,13 @@ Rules:
     - A move begins only if it fits below the margin, beside all moves that are under way. A
       partition that moves away frees its room only once it is deleted.
     - No store knows the size of each partition. All count as the average, and the margin absorbs
-      the error. A member that runs out of it stops copying, so the reserve is left for puts.
-    - A partition whose copy was stopped counts as larger from then on. Otherwise it would be
-      copied and deleted for ever.
+      the error. A member that has used up its margin stops copying, so the reserve is left for
+      puts.
+    - A partition whose copying had to be stopped counts as larger than the average from then on.
+      Otherwise it would be copied and deleted for ever.
     - Cache entries take no room, because eviction removes them.
-    - A member that has told nothing has room: its store is in memory and has no limit, or it has
-      only just joined.
+    - A member that has sent no report counts as having room: its store is in memory and has no
+      limit, or it has only just joined.
 """
 
 from __future__ import annotations
@@ -34,8 +36,9 @@ from dynamokv.util.classes import NamedTuple
 
 RESERVE_SHARE: Final = 1 / 40
 RESERVE_BYTES_MAX: Final = 4096 * MiB
-"""The part of a member's limit that no copy takes. The margin is as large. More would keep a ring
-from changes that fit; less would be used up by the rows that are on their way when a copy stops."""
+"""The part of a member's limit that no copy takes. The margin is as large. A larger reserve would
+refuse changes that fit, and a smaller one would be used up by the rows that are on their way when a
+copy stops."""
 
 
 class MemberRoom(NamedTuple):
@@ -68,7 +71,7 @@ def reserve_of(limit: float) -> float:
 
 
 def partition_bytes(rooms: Mapping[NodeId, MemberRoom]) -> float:
-    """The average size of a partition's copy; 0 if no member has told one."""
+    """The average size of a partition's copy; 0 if no member has reported any partitions."""
     holding = [room for room in rooms.values() if room.held]
     return sum(it.used for it in holding) / (sum(len(it.held) for it in holding) or 1)
 

@@ -1,7 +1,8 @@
 """Availability: what a group of members can serve, for each consistency level and region.
 
 Readiness, alerts, recovery and the choice between rival rings all ask ``GroupService``. It counts
-by the rule of requests (``regions.groups_at``), so none of them can disagree with a call.
+owners by the same function as requests do (``regions.groups_at``), so none of these reports can
+disagree with what a call would find.
 
 A partition's *stages* are the sets of owners in each of which a request needs its level. So
 ``stages[0]`` are its present owners, and a joint move adds its next owners.

@@ -26,8 +26,8 @@ class Placed(Protocol):
 
 
 def safe_counts(members: Iterable[Placed], counts: Iterable[int]) -> list[int]:
-    """Those of the counts that outlive any zone. If not even three copies do, more cannot make
-    it worse, so all counts are returned."""
+    """Those of these numbers of copies whose majority outlives the loss of any zone. If not even
+    three copies do, more cannot make it worse, so all counts are returned."""
     sizes = Counter(member.zone or member.node_id for member in members).values()
 
     def outlives(count: int) -> bool:
@@ -45,5 +45,5 @@ def fatal_zone(members: Iterable[Placed], group: Collection[NodeId]) -> str:
 
 
 def odd(count: int) -> int:
-    """The smallest number of copies whose majority outlives as many failures as that of these."""
+    """Round down to an odd number of copies, whose majority outlives just as many failures."""
     return (count - 1) | 1  # 3 for both 3 and 4

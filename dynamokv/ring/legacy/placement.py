@@ -1,8 +1,9 @@
 """Placement of earlier releases: consistent hashing with virtual nodes and bounded loads maps each
 partition to its owners. A pure function of the topology.
 
-Today ``planner`` chooses owners, and the ring record names them. A topology in a data directory has
-none, so this module says where its data is. Its result never changes: golden values fix it.
+Today ``planner`` chooses owners, and the ring record names them. A topology that an earlier release
+has stored names no owners, so this module says where its data is. Its result never changes: golden
+values fix it.
 
 The ring of positions is divided into equal, fixed partitions, and each member has virtual nodes on
 it. From the start of a partition, a clockwise walk selects the first members that it meets, with
