@@ -6,9 +6,9 @@ rate limit for background work.
 - ``admission`` bounds the requests in flight.
 - ``large_records`` bounds the stored records that they hold.
 - ``memory`` refuses new data while the memory or the disk is full.
-- ``credit`` bounds what is outstanding at each peer.
+- ``credit`` bounds the unanswered messages at each peer.
 - ``queue_delay`` finds requests that expired in a queue.
-- ``round_trips`` has the distance of each peer, which all waits for it follow.
+- ``round_trips`` measures how far away each peer is, so that timeouts can allow for that.
 - ``answer_times`` finds the peers that answer later than others.
 - ``hedging`` decides when a late read asks one more owner.
 - ``background_rate`` throttles background work.

@@ -16,8 +16,8 @@ The table of pending requests asks ``refusal`` before it starts one. It then cal
 
 Rules:
     - A *trailing* read has sent its reply, and waits for a late owner only for read repair. That is
-      background work. It does not take the place of a request, has its own bound, and is dropped
-      first when memory is short.
+      background work, so it does not count against the limit on requests. Trailing reads have their
+      own bound, and are dropped first when memory is short.
     - A read reserves the bytes that recent reads needed, because its answers cannot be refused
       later.
     - If nothing else is in flight, a request is admitted whatever its size. Otherwise it could

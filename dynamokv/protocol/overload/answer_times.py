@@ -1,11 +1,11 @@
 """Answer times: which peers have lately answered later than is usual, and by how much.
 
-A member shares its process with an application. While that computes, the member answers in
-milliseconds instead of microseconds: far too soon for the failure detector, but most of the time of
-a read that waits for it.
+A member shares its process with an application. While the application computes, the member answers
+in milliseconds instead of microseconds. That delay is far too short for the failure detector to
+notice, but it is most of the latency of a read that waits for this member.
 
 Coordinators and clients report the time of each answer to ``answered``. The choice of the owners to
-ask then puts the ``laggards`` last, like Cassandra's dynamic snitch.
+ask then puts the slow peers (``laggards``) last, like Cassandra's dynamic snitch.
 
 Rules:
     - Only answers of the same kind are compared. Reads and writes of replicas, and gets and puts of
@@ -14,7 +14,7 @@ Rules:
     - Time on the network does not count as lag. A far peer's round trip, its *distance*, is taken
       off each time, and so is what a coordinator may have waited for far owners.
     - Distances are measured by probes (``round_trips.py``). A quick answer is passed on to that
-      module, because it shows that a slow probe has met a queue, and not a longer way.
+      module, because it shows that a slow probe was delayed by a queue, and not by a longer route.
     - An answer that takes clearly longer than usual is late. A peer's *lag* is the moving average
       of what its late answers took beyond the usual time. Each timely answer halves it, until it is
       dropped.

@@ -21,12 +21,14 @@ Rules:
       second or two.
     - Only a configured limit bounds the rate of an idle node. The hand-over of a leaving member may
       exceed a low limit, because what it has not copied by its deadline is lost.
-    - Above the base rate, only a rate that was used counts (RFC 7661). Otherwise a busy node would
-      begin its next repair at a rate that was never tried, and halving it would change nothing.
+    - Above the base rate, the next rate is computed from what was really used, and not from what
+      was allowed (RFC 7661). Otherwise a busy node would begin its next repair at a rate that was
+      never tried, and halving it would change nothing.
     - While background work may be the cause of a high latency, that latency does not count as the
       usual one. Otherwise a long transfer would raise its own limit.
-    - Requests that took as long as a distant member needs to answer say nothing about the load.
-      Otherwise a region that is added, or is back after a cut, would lower the rate to its floor.
+    - Requests that took as long as a distant member needs to answer are ignored, because they say
+      nothing about the load. Otherwise a region that is added, or is back after a cut, would lower
+      the rate to its floor.
     - The bucket's size, and the work of one step (``part_of``), shrink with the rate. Otherwise
       requests would be held up less often, but as long as before.
     - The rate never falls below a floor. Otherwise a ring that is always busy would never repair

@@ -1,8 +1,9 @@
 """Flow control per peer: credit bounds the unanswered messages at each peer, by count and by bytes.
 
-ZeroMQ's high-water marks count frames. The kernel, libzmq and the peer's queue also buffer messages
-for a peer that is connected but does not answer. So each message takes credit, which only its
-answer, its failure or the end of the connection returns.
+Messages for a peer that is connected but does not answer must not pile up without bound. ZeroMQ's
+high-water marks cannot prevent that: they count frames and not bytes, and the kernel, libzmq and
+the peer's own queue all buffer messages. So each peer has a fixed *credit*. Each message takes
+some, which only its answer, its failure or the end of the connection returns.
 
 The sender of a request calls ``take``, and ``give_back`` for its answer. Since this table knows
 what each peer owes, routing also asks it which peers are overdue (``is_behind``, ``is_silent``).

@@ -11,8 +11,8 @@ Rules:
     - A read that asks a *lagging* peer, whose recent answers were late, is hedged early: as soon as
       the answer is an *outlier*, at about twice the usual time. That peer's own outliers may have
       raised the percentile.
-    - Hedges are at most a tenth of the reads. Without a token, the read waits for the owners that
-      it asked, and tries again after twice the delay.
+    - A token bucket limits hedges to a tenth of the reads. Without a token, the read waits for the
+      owners that it asked, and tries again after twice the delay.
     - An owner with an answer that is overdue by this measure is asked last, which avoids the hedge.
 """
 

@@ -6,12 +6,12 @@ round of Paxos holds the old value. Its sender cannot know that size, so the coo
 This class only keeps the accounts. Normally a request starts at once: the coordinator calls
 ``hold`` for the records that it has read, and ``leave`` at its end. While the coordinator
 ``is_busy``, a request for large records waits (``coordinator/waiting.py``) until it can ``reserve``
-room. That is its *turn*, with which it passes when it is routed again.
+room. The reservation is its *turn*: the request is then routed again, and this time does not wait.
 
 The class also counts ``merges``: writes of peers that are too large to merge in one step, and are
 half done. They take no room. But a *barrier*, a write whose answer says that all earlier ones are
-durable, must not overtake them. So they too set ``is_busy``, which sends writes to the general
-path, where barriers are held back.
+durable, must not overtake them. So merges set ``is_busy`` too. Writes then bypass ``fast_path/``,
+and take the general path, which holds barriers back.
 
 Rules:
     - A request is charged after it has read its records, so small ones cost no further read.

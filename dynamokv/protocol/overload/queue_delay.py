@@ -5,9 +5,9 @@ An overloaded member that works through its queue serves requests whose senders 
 so never catches up. A request cannot simply carry its deadline, because the clocks of two machines
 differ. But they run at nearly the same rate. Each frame with requests carries the sender's clock
 reading. Its difference to the local clock is the clock offset plus the time in transit. The
-smallest difference seen is the offset plus the shortest transit. What a frame exceeds that by is
-time spent in queues: the sender's, the network's, or this node's own. LEDBAT measures queues in the
-same way (RFC 6817).
+smallest difference seen is the offset plus the shortest transit. Whatever a frame's difference has
+above that minimum is time spent in queues: the sender's, the network's, or this node's own. LEDBAT
+measures queues in the same way (RFC 6817).
 
 The runtime calls ``stamped`` for each such frame. Before the core serves a request of that frame,
 it asks ``is_over`` and ``is_behind``.
@@ -20,8 +20,8 @@ Rules:
     - If a virtual machine was suspended, its clock stood still, and all later frames look late by
       the same amount. A queue delays frames by varying amounts. So a constant delay is added to the
       clock offset.
-    - A request that waited longer than its budget is refused without any work. It is
-      answered, not dropped: the answer returns the sender's credit, at almost no cost.
+    - A request that waited longer than its time budget is refused without any work. It is answered,
+      not dropped: the answer returns the sender's credit, at almost no cost.
     - If every frame has waited long, with more frames queued behind each, this node is overloaded
       and refuses to coordinate. If no frames are queued, the network is slow and not this node
       (CoDel, RFC 8289, 5.3). The caller makes an exception while the load is light.
@@ -41,7 +41,7 @@ differ by 200 ppm at most, which makes 6 ms over both. A queue that stands for l
 distance."""
 
 DRIFT_MS_PER_SECOND: Final = 1.0
-"""What the offset may have grown by while a sender was silent, which can be for days."""
+"""How fast the offset may have grown while a sender was silent. The silence can last for days."""
 
 STEADY_SECONDS: Final = 1.0
 STEADY_MS: Final = 10

@@ -1,15 +1,15 @@
 """Round trips: how far away each member is, without the time that answers spend in queues.
 
 As in BBR (Cardwell and others, 2016), the estimate is a minimum, because a queue or a pause can
-only make an answer later. Members time the probes of their failure detector, and clients their
-question for the feature level. Requests use the result to ask near owners first, and to extend
-their timeouts for far ones.
+only make an answer later. Members time the probes of their failure detector. Clients time the
+message in which they ask a member for its feature level. Requests use the result to ask near owners
+first, and to extend their timeouts for far ones.
 
 Rules:
     - A quicker answer lowers the estimate at once.
     - The estimate rises only if several later answers in a row took equally long. A longer route
-      delays all answers alike, and a queue does not. A quicker answer to any request also shows
-      that it was a queue, and saves the probes that would have to show it.
+      delays all answers alike, and a queue does not. If any request is answered more quickly
+      meanwhile, the cause was a queue, and no further probes are needed to find that out.
     - A member's *distance* is its round trip, or 0 within ``NEAR_SECONDS``. So in a local network
       all members are equally near, and no timeout is extended.
     - Timeouts are constants that suit a local network. ``patience`` extends one by twice the

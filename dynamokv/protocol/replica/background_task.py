@@ -6,8 +6,9 @@ base class calls it from ``tick``, and owns the timer, the backoff of each parti
 status. It also handles damaged rows, and *cold* ones, which have to be fetched from the disk first.
 
 Writes come between two steps, so a task must not act on a row that an earlier step has read. A step
-is therefore a plain function, whose variables end with it, and its pages lose their rows when it
-returns. A task may keep keys, which it reads again, and digests, which make a write conditional.
+is therefore a plain function, whose variables end with it, and the pages that it has read are
+emptied when it returns. Between steps, a task may keep keys, whose rows it reads again, and the
+digests (hashes) of records, by which it can tell that a row is unchanged.
 
 Two limits protect client requests. The *background rate* is a token bucket at which the tasks take
 turns. The *read budget* cuts each read to one *page* of rows.

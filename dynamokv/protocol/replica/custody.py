@@ -18,16 +18,18 @@ There are two kinds of proof that an owner has a write:
   partition is not sent twice.
 
 Atomic keys need no proof of their own. Their writes are on a majority of the owners before they are
-acknowledged, and no move ends without a copy from one of each majority.
+acknowledged, and no move ends before it has copied from at least one owner of every majority.
 
-A backup's snapshot reads a partition from its owners at that instant, also after a move. So a
-former owner keeps the rows while a snapshot needs them (``pinned``). The exception is a partition
-that is moving back to this member, because that move waits until the old rows are deleted.
+A backup reads each partition from the members that owned it when its snapshot was taken, even if
+the partition has moved since. So a former owner keeps the rows while a snapshot needs them
+(``pinned``). The exception is a partition that is moving back to this member, because that move
+waits until the old rows are deleted.
 
 ``hinted_handoff/delivery.py`` sends the hints, and ``range_transfer/handoff.py`` the rows. No proof
-is stored, so a restart before the deletion sends the whole partition. Tombstones therefore stay
-until that deletion: a new owner would take the deleted values back, because it has no *horizon*
-yet, the time below which it treats unknown versions as deleted.
+is stored, so a restart before the deletion sends the whole partition. The partition's tombstones
+must therefore stay until these rows are deleted. Otherwise the rows could bring deleted values back
+to a new owner. That owner could not refuse them, because it has no *horizon* yet: the time below
+which it treats unknown versions as deleted.
 
 A partition that moves away gets its ``MoveProof`` in the joint phase, or else when it has gone.
 From then on it is owed, until ``on_receipt`` reports the last page of ``unproved_rows``. It is then
@@ -58,9 +60,9 @@ that is sent whole."""
 def is_receipt(answer: RpcResult, *, of_owner: bool) -> bool:
     """Whether this answer to a page of records lets their sender delete them.
 
-    An owner refuses a record as outdated if its horizon has passed the record. That proves that it
-    was deleted, because a horizon needs the consent of every member, and owners answer no other
-    sender.
+    An owner refuses a record as outdated if the record is older than its horizon. That proves that
+    the record was deleted: a horizon rises only with the consent of every member, and owners take
+    records only from members.
     """
     if type(answer) is m.Refused:
         return of_owner and answer.reason == m.RefusedReason.OUTDATED

@@ -45,8 +45,9 @@ class DotSource:
 
     def next_ceiling(self) -> int:
         """Return a new *ceiling*: an upper bound of the hybrid clock, which is stored so that the
-        clock can resume there after a restart. Its step counts from the wall clock, so that
-        restarts in quick succession do not add up their leads."""
+        clock can resume there after a restart. The ceiling is a fixed step ahead of the wall clock.
+        If it were that far ahead of the hybrid clock, each quick restart would push that clock a
+        further step ahead."""
         ahead = time_at(self.clock.wall_ms() + limits.CLOCK_CEILING_STEP_MS)
         return max(ahead, self.hybrid.last, self.hybrid.ceiling)
 

@@ -4,10 +4,11 @@ be collected. It is kept in memory, so a write stores no further row for it.
 Without an index, the collector would scan a whole partition to find a few tombstones. An index with
 every expiring key would not fit into memory. So this one knows only the next keys exactly.
 
-A partition's *horizon* is a time, agreed by its owners, that only rises. A row is *dead*, and may
-be dropped, once the horizon has reached the time of its deletion or expiry. That time is called the
-row's horizon here, or ``at``. The partition's Merkle tree reports each write to this index. The
-tombstone collector asks it for the dead rows, and deletes them in a *sweep*.
+A partition's *horizon* is the time up to which its owners have agreed to drop tombstones
+(``horizons.py``). It only rises. A row is *dead*, and may be dropped, once the horizon has reached
+the time of its deletion or expiry. That time is called the row's horizon here, or ``at``. The
+partition's Merkle tree reports each write to this index. The tombstone collector asks it for the
+dead rows, and deletes them in a *sweep*.
 
 The index *lists* the keys with the lowest horizons, as many as it has room for. It summarises the
 others in one *span* for each bucket (a namespace of keys): their key range, and their lowest
@@ -212,8 +213,9 @@ class ExpiryIndex:
 
     def to_scan(self, horizon: int) -> KeySpan | None:
         """Go on with the span that is being scanned, or else begin one that the horizon has
-        reached. Returns the rest of it. It is set apart, because the rows that its scan cannot list
-        form a new span."""
+        reached. Returns the part that is still to be scanned. That span is kept under the name
+        ``_SCANNED``, because rows for which the list has no room form a new span of their
+        bucket."""
         spans = self._spans
         if _SCANNED not in spans:
             name = next((name for name, it in spans.items() if it.at <= horizon), None)

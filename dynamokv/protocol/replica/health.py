@@ -5,9 +5,9 @@ unreadable rows or an unfinished move rule out other uses. A ``Use`` is the tupl
 that forbid it. For example, counting in a quorum excludes ``UNPREPARED``. A partition is
 *unprepared* if this member is its new owner, and has yet to delete the rows of an earlier copy.
 
-Other parts of the core must assign no attribute, but report what has happened by the ``on_...``
-methods. Before they use the copy, they ask ``why_not``. The fast path of puts and gets tests only
-``is_fully_eligible``.
+Other modules must not assign the attributes of ``ReplicaHealth``. They report what has happened by
+the ``on_...`` methods. Before they use the copy, they ask ``why_not``. The fast path of puts and
+gets tests only ``is_fully_eligible``.
 """
 
 from __future__ import annotations
@@ -34,8 +34,10 @@ class ReplicaHealth:
         is_fully_eligible: the member is in service, and all its partitions count in quorums.
             Damage does not prevent that, because a read of a damaged key fails by itself.
         doubt: the partitions in which it may lack writes that it has acknowledged.
-        in_grace: it has just started, and waits for peers to confirm that its data is current.
-        refusal: why it serves nothing: it is in no ring any more, or a rival ring outranks it.
+        in_grace: it has just started, and waits for peers to confirm that its data is current
+            (``repair/recovery/stale_disk.py``).
+        refusal: why it serves nothing: it is in no ring any more, or is on the losing side of a
+            split brain.
         closing: a clean shutdown is in progress, and nothing new is accepted.
         writable: its disk takes writes, as far as is known.
         stalled: its disk does not answer, and it has withdrawn: the other owners go on without it.

@@ -170,10 +170,11 @@ class HintStore:
         by_target: totals, by target with at least one hint.
         size: bytes of all hints.
         is_cold: the last step of the count has stopped because the first row of a page was cold.
-        was_refused: a write of hints has failed before this count. It then returns one stray at a
-            time, because a small store may never have room to reassign them all at once.
-        doubtful: partitions with hints that could not be read in the last count. That is unrelated
-            to a replica's being in doubt.
+        was_refused: a write of hints has failed before this count. The count then returns one stray
+            (a hint whose key has moved) at a time, because a small store may never have room to
+            reassign them all at once.
+        doubtful: partitions with hints that could not be read in the last count. The name is
+            unrelated to ``doubt.py``.
         unhinted: partitions in which an owner missed a write without a hint; anti-entropy has to
             compare them.
         missed_ms: by owner, the wall time of the first write without a hint that it may still lack.
@@ -284,8 +285,8 @@ class HintStore:
         return [it for it in targets if not self._has_room(it, self._refused.get(it, least))]
 
     def forget_refusals(self, absent: Container[NodeId]) -> None:
-        """Forget what did not fit for the targets that have no hints, and are not among the
-        ``absent``, the members that are down. That ends their alert."""
+        """Forget the refused hints of each target that is up again, and has no hints left. That
+        ends its alert. ``absent`` are the members that are down."""
         self._refused = {
             it: size for it, size in self._refused.items() if it in absent or it in self.by_target
         }

@@ -2,8 +2,9 @@
 coming back afterwards. All are times of the hybrid logical clock, and 0 means none.
 
 A tombstone keeps a late copy of the deleted value from returning, so dropping it after a fixed time
-is unsafe: a hint or a member that was down may be later still. Instead, the owners agree on a time
-below which they refuse every write that they do not know. This module keeps three such times:
+is unsafe: a hint, or a member that was down, may bring the value even later. Instead, the owners
+agree on a time below which they refuse every write that they do not know. This module keeps three
+such times:
 
 - The *write watermark* of a member: it has promised to create no write below this time.
 - The *horizon* of a partition: this member knows all writes below it that any owner knows, and no
@@ -18,8 +19,8 @@ copies stay equal.
 For example, a key is written at 10 and deleted at 20. At horizon 30, its tombstone is dropped. If a
 late hint then brings the version of time 10, that is unknown and below 30, and so is refused.
 
-A member that loses data cannot reason like this, because the version may be one that it has lost.
-So it drops the horizon, and deletes the horizon's row before any other write.
+A member that has lost data cannot conclude that an unknown version was deleted, because it may have
+lost that version. So it drops the horizon, and deletes the horizon's row before any other write.
 
 ``repair/tombstone_gc/`` runs the rounds, which call ``promise``, ``fence``, ``adopt`` and
 ``collect``.
@@ -300,8 +301,8 @@ class HorizonTable:
         """Put the deletion of dropped horizon rows before these effects. The node passes the
         effects of each event through here while any such row is left.
 
-        The disk may refuse it, so every later write repeats it until it is applied. No record may
-        be stored while the store still has a dropped horizon.
+        The disk may refuse the deletion, so every later write repeats it until it is applied. No
+        record may be stored while the store still has a dropped horizon.
         """
         if not self.dropped:
             return effects

@@ -27,9 +27,9 @@ Releases up to 0.5.0 stored that if the wall clock showed a date after 2527."""
 
 FALLBACK_PREFIX = b"\xff\xfb"
 """Begins the actor ids under which a fallback member creates versions of keys that it does not own.
-A context with only such ids shows that its reader has seen only hints, so a fallback member refuses
-a delete with it: that would miss the owners' versions. If an owner draws such an id by chance, some
-deletes are refused needlessly while no owner can be reached."""
+A context with only such ids shows that its reader has seen only hints. So a fallback member refuses
+a delete with that context, which would miss the owners' versions. If an owner's random id has this
+prefix by chance, the only harm is that some deletes are refused while no owner can be reached."""
 
 
 class Identity(NamedTuple):

@@ -54,7 +54,8 @@ SKIPPED_PER_ROW: Final = 4
 def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
     """Answer with one page of a listing: the rows whose names begin with the scan's ``prefix``,
     from the key ``start`` on, in the partitions below ``until``."""
-    # A cache was cleared, and some process may still read what it has cached before that.
+    # A cache bucket was cleared, and the holder of a read lease may still serve values from before
+    # that.
     if state.ring.clears and state.has_outdated_caches():
         text = "a holder of a read lease may still show keys that were cleared"
         return refuse(peer, message.id, RefusedReason.NOT_READY, text)
@@ -72,9 +73,10 @@ def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
 
 
 def may_miss_proposals(state: NodeState, scan: Scan, version: int) -> bool:
-    """Whether a scan of an atomic bucket may lack a proposal that this member has accepted before
-    the ring had this version. A scan shows only durable rows, and the topology reaches the disk
-    behind all earlier writes. The build of an index must see each such proposal."""
+    """Whether a scan of an atomic bucket may lack a Paxos proposal that this member has accepted
+    before the ring had this version. The build of an index must see each such proposal, but a scan
+    shows only durable rows. The topology reaches the disk after all earlier writes, so nothing is
+    missing once this version is stored."""
     # The names of atomic keys sort after all others, from ``atomic_name(b"", b"")`` on.
     if state.ring.stored_epoch >= version or scan.prefix < atomic_name(b"", b""):
         return False

@@ -1,4 +1,4 @@
-"""The Merkle tree of one partition, with what else is kept up to date on each of its writes.
+"""The Merkle tree of one partition, and the other summaries that each of its writes updates.
 
 To hash a partition anew for each comparison would read the whole store. So the tree's hashes are
 sums: a write subtracts the old record's digest and adds the new one's, in any order. Only the
@@ -8,8 +8,8 @@ sums: a write subtracts the old record's digest and adds the new one's, in any o
 Since the tree sees every write, it also keeps four things that would otherwise need a scan:
 
 - The number of rows, in all and for each bucket, for counts and listings.
-- The *passing* rows, whose versions are all tombstones or expire. The expiry index says when such
-  rows can be deleted.
+- The *passing* rows, whose versions are all tombstones or expire. The expiry index
+  (``expiry_index.py``) says when such rows can be deleted.
 - The keys that are ``written`` during a *stream*, which copies the partition to a new owner in
   *blocks* of rows. They are sent after the blocks.
 - The *notes*: the keys that change during a round of tombstone collection, each with its earlier

@@ -9,9 +9,10 @@ Rules:
     - Deleted and expired rows count towards the bounds of an answer, and its cursor is the last row
       examined. Otherwise a run of tombstones, as at the head of a queue, would block the member, or
       never be passed.
-    - No row of an atomic key is left out, because Paxos may never choose one owner's delete. A
-      delete that this member has accepted goes into ``doubtful`` instead, with the digest of its
-      record. If a majority reports the same one, it is chosen, and the key needs no read.
+    - A deleted atomic key is not simply left out, because a delete that one owner has accepted may
+      never be chosen by Paxos. The key goes into ``doubtful`` instead, with the digest of its
+      record. If a majority reports the same digest, the delete was chosen, and the key needs no
+      read.
 """
 
 from __future__ import annotations

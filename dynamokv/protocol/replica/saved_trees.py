@@ -81,7 +81,7 @@ STOP_BYTES: Final = 4 * MiB
 """The same for a clean stop. A store with little space gets only one such batch."""
 
 SEARCH_UPKEEPS: Final = 5
-"""Upkeeps, of a second each, between two searches for large trees that are not saved."""
+"""Calls of ``upkeep``, one each second, between two searches for large trees that are not saved."""
 
 REFUSED_UPKEEPS: Final = 60
 """Upkeeps until the next search after a refused batch. It is long, because saving would burden a

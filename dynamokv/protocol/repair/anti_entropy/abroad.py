@@ -104,7 +104,8 @@ class ComparisonsAbroad:
 
 
 def is_proving(ring: RingMap, partition: int) -> bool:
-    """Whether a partition moves to this node, and the move waits for its comparisons."""
+    """Whether a partition moves to this node, and the move waits until this node has *proved* its
+    copy complete by comparing it with the owners' copies."""
     move = ring.topology.moves[partition] if ring.topology is not None else None
     if move is None or ring.node_id not in move.next_owners:
         return False

@@ -16,14 +16,14 @@ A comparison of Merkle trees, with the repair of what differs, is an *exchange*.
     - once in each slow round, without any cause. Owners *abroad*, in other regions, are compared
       less often, by one *delegate* of each region.
 
-An exchange stays due until this node has seen it succeed, even if the peer has no tree yet, or
-compares by itself. That matters because operators take a member for caught up when nothing is
-``waiting``.
+An exchange stays due until this node has seen it succeed, even if the peer has no tree yet, or runs
+an exchange of its own. That matters because operators conclude that a member has caught up when
+nothing is ``waiting``.
 
 A pair of peer and partition moves from ``_later`` (waits for its time) to ``_scheduled`` (waits for
-room) to ``sessions`` (in progress). ``_start`` finds the room, within the *background rate*, the
-token bucket that keeps repair from delaying requests. If many pairs are due, ``_roots`` first
-compares their roots in one message, and the equal ones need no session.
+a free slot) to ``sessions`` (in progress). ``_start`` fills the slots, within the *background
+rate*, the token bucket that keeps repair from delaying requests. If many pairs are due, ``_roots``
+first compares their roots in one message, and the equal ones need no session.
 
 A *session* runs one exchange. When it is over, ``_after_step`` decides what it has shown, and what
 follows. A success shows that this node has all that the peer holds. That is how a partition in
@@ -84,8 +84,8 @@ class SlowRounds:
         self._rounds = {peer: _Round(mine) for peer, mine in partitions.items()}
 
     def next(self, up: Collection[NodeId], now: float, least: int) -> Iterator[tuple[NodeId, int]]:
-        """The next comparisons with members that are up. Call it once a second. With each member,
-        they wait until ``least`` of them are due, or a whole round."""
+        """The next comparisons with members that are up. Call it once a second. Those with one
+        member are returned in batches: once ``least`` of them are due, or all of a round."""
         for peer, each in self._rounds.items():
             if peer in up:
                 for partition in each.next(now, least):
@@ -416,8 +416,9 @@ class AntiEntropyScheduler(Mechanism):
         before = self._written_at
         self._written_at = state.hybrid.last
         # Without writes, the roots are almost certainly equal. The round then takes as long, but
-        # goes in a few large steps of one message each. Writes have to be hashed first, so with
-        # them, a step is the smallest that goes in one message.
+        # goes in a few large steps of one message each. After writes, the trees have to hash their
+        # queued changes first. So a step then has the fewest partitions whose roots are still
+        # compared in one message.
         least = ROOTS_MAX if before == self._written_at else limits.EXCHANGES_PER_PEER + 1
         for peer, partition in self.rounds.next(state.peers.up, now, least):
             if self._abroad.is_routine(peer, partition):
@@ -645,8 +646,9 @@ class AntiEntropyScheduler(Mechanism):
 def _sources(ring: RingMap, partition: int, *, is_due: bool) -> list[NodeId]:
     """The owners with which this node compares a partition because it has changed."""
     move = ring.topology.moves[partition] if ring.topology is not None else None
-    # In a move, a future owner compares to prove its copy, so nothing is left to do at the end.
-    # A comparison ``is_due`` all the same if it was before, as after a start with an old topology,
-    # or if all partitions have changed at once. Only a recovery does that, without such proof.
+    # During a move, a future owner compares to prove its copy, so the end of a move needs no
+    # comparison. ``is_due`` marks two exceptions. A comparison may have been waiting already, as
+    # after a start with an old topology. Or all partitions have changed at once, as in a recovery,
+    # which proves no copy.
     compares = is_due if move is None else is_proving(ring, partition)
     return ring.other_owners(partition) if compares else []

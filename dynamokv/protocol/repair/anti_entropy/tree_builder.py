@@ -1,11 +1,12 @@
 """Builds missing Merkle trees in the background, and slowly rebuilds each known one to verify it.
 
-This *scrub* reads the whole store, so it finds silent corruption. This module decides when and
-how much is read: one partition at a time, from a snapshot of the store, in bounded steps.
+That verification, the *scrub*, reads the whole store, so it finds silent corruption. This module
+decides when and how much is read: one partition at a time, from a snapshot of the store, in bounded
+steps.
 
 Each partition has a time *slot* in the weekly *pass* of the scrub, by the wall clock. So a member
-that restarts goes on with its pass, and an idle one writes no cursor. The setting
-``tree_check_interval`` replaces that by one partition in each interval.
+that restarts goes on with its pass without a stored cursor, and an idle member need not write
+anything. The setting ``tree_check_interval`` replaces that by one partition in each interval.
 """
 
 from __future__ import annotations

@@ -161,8 +161,8 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint | m.Renewal) -> li
         return refuse(peer, message.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
     rows: list[Row] | None
     if is_handed_on:
-        # Fetch the rows of all owners' hints, also where the hint store knows that there are none:
-        # it stops knowing that with the first new hint.
+        # Fetch the hint rows for all owners, even where the hint store's totals show that there are
+        # none. After the first new hint, the totals no longer show that.
         hints = [
             row_keys.hint_row(owner, key)
             for key in message.keys
@@ -218,8 +218,9 @@ def _receivers(state: NodeState, target: NodeId) -> list[NodeId]:
     ring = state.ring
     members = [target]
     if state.node_id in ring.departing:
-        # Only members that may vote are fit: the others are in memory beside durable ones, or in a
-        # region without data. ``peers.full`` are those whose disks refuse writes.
+        # Only members that may vote can keep the hints. The others have no data directory although
+        # the ring has some, or are in a region without data. ``peers.full`` are those whose disks
+        # refuse writes.
         able = set(voters_of(ring.record)) - state.peers.full - {target}
         staying = [it.node_id for it in ring.record.members if it.state is MemberState.UP]
         members += sorted([it for it in staying if it in able], key=lambda it: it in ring.abroad)

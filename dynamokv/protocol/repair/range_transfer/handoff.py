@@ -2,8 +2,8 @@
 
 A member cannot simply delete a partition that has moved away. A move ends even if one owner is down
 or cut off, and is only sure to carry the writes that a quorum has. The writes at ``ONE`` or ``ANY``
-that the absent owner has acknowledged may be nowhere else. So that member *owes* these partitions
-to their new owners, and keeps their rows until it has handed them off.
+that the absent owner has acknowledged may be nowhere else. That member therefore *owes* these
+partitions to their new owners, and keeps their rows until it has handed them off.
 
 The rows go to all owners that are up, one page at a time. A *receipt* is one owner's answer that it
 has stored a page, or knows its records to be deleted. After the receipt for its last page, a
@@ -214,8 +214,8 @@ class OwnershipHandoff(BackgroundTask):
         return effects
 
     def _advance(self, partition: int, following: bytes) -> None:
-        """A page needs no more sending. ``following`` is the first key of the next; empty if the
-        partition is done."""
+        """The owners have a page, or it had nothing to send. ``following`` is the first key of the
+        next; empty if the partition is done."""
         self.failed.pop(partition, None)
         self._custody.on_receipt(partition, following)
         if not following:

@@ -6,8 +6,9 @@ has to begin empty, because old rows would bring back values that were deleted s
 Over several calls of ``delete_some``, a partition goes through these stages:
     - It waits until its owners are known to have all of these rows, or a write could be lost.
     - Its *horizon*, the time up to which its tombstones were collected, is deleted: in memory and
-      then on the disk. While a member has a horizon, it takes each older version that it lacks for
-      deleted, and refuses it.
+      then on the disk. While a member has a horizon, it assumes that each older version that it
+      lacks was deleted. It would then refuse the very rows that it has dropped, if the partition
+      came back.
     - Its whole key range is *dropped*, once. Rows that are still found then are deleted in pages.
     - A scan finds it empty. It leaves ``partitions``, and any copy that waits for it begins.
 
@@ -185,7 +186,8 @@ class Leftovers:
                 self.partitions[partition] = self.partitions.pop(partition)
                 left -= limits.TREE_BEGIN_ROWS
                 continue
-            # The horizon would take these same rows for deleted when they come back.
+            # With the horizon, this member would refuse these rows as deleted if the partition came
+            # back.
             self._horizons.drop(partition)
             if page.rows:
                 deletions = self._delete(partition, [key for key, _ in page.rows])

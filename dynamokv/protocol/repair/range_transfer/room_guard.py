@@ -15,9 +15,11 @@ Rules:
     - A partition that returns to this member is not held back either. In a region of two members,
       one may *step aside*: it leaves its partitions to the other, keeps their rows, and takes them
       back later. The member has to remember which partitions it has owned, because the topology
-      looks the same if a hurried leave has left one owner, and a new owner has to copy everything.
-    - A stopped copy that had got rows counts as twice as large from then on. So a partition that
-      cannot fit is tried only a few times. That is forgotten when its owners store less.
+      cannot tell. It looks the same if a hurried leave has left a single owner, and this member is
+      a new one that has to copy everything.
+    - If a copy had received rows when it was stopped, its partition counts as twice as large from
+      then on. So a partition that cannot fit is tried only a few times. The assumed size is
+      forgotten when the partition's owners store less.
     - If a new member has to stop a copy while its start waits for its partitions, the start fails.
 """
 

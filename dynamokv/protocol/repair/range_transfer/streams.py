@@ -16,7 +16,7 @@ only in the first phase of a move, in which the copy counts in no quorum, and no
 partition is collected. In the second, *joint* phase, ``catch_up`` fetches up to 4,096 keys that
 were written meanwhile, and anti-entropy finds any others.
 
-Streams need the default engine on both sides. Without it, or after six failures in a row,
+Streams need the default storage engine on both sides. Without it, or after six failures in a row,
 anti-entropy copies the partition instead.
 
 There is one table at a time. Each is installed only if the store has no later row in its

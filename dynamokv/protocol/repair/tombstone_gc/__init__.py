@@ -1,9 +1,12 @@
 """Tombstone garbage collection: tombstones are dropped when all owners of their partition have
 proved that they hold the same records.
 
-- ``collector`` starts rounds, and answers the steps of ``round``.
-- ``busy_round`` is the round for partitions that are written all the time; it compares ``notes``.
-- ``replica/horizons.py`` holds the horizon of each partition, and ``horizon_gossip`` spreads them.
+- ``round`` leads one such proof, called a *round*. ``collector`` starts rounds, and performs their
+  steps on each member.
+- ``busy_round`` is the round for partitions that are written all the time. It relies on ``notes``
+  of the keys that change meanwhile.
+- ``replica/horizons.py`` holds the *horizon* of each partition: the time below which its owners
+  have agreed on all writes. ``horizon_gossip`` spreads the horizons.
 - ``read_barrier`` delays the collection until earlier reads have ended.
 - ``resync`` brings a member up to date whose horizon is behind.
 - ``sweeper`` deletes the rows.

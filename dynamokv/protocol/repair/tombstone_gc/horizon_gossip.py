@@ -13,8 +13,8 @@ A member whose horizon is behind adopts the peer's if both hold the same records
 hold deleted values, which ``Resync`` removes first.
 
 The tombstone collector sends a statement over each new connection, and now and then to a random
-member. Its lists are parallel, with one entry for each partition. A statement describes its sender
-at the time of sending. So it stays true even if the sender has lost data since.
+member. Its lists are parallel, with one entry for each partition. A statement only describes its
+sender at the time of sending. So it stays true even if the sender has lost data since.
 
 ``on_horizons`` first takes over the peer's watermark. Then it compares the horizons by partition:
     - The own one is lower, and the roots are equal: set a *fence*, which refuses unknown writes
@@ -127,8 +127,9 @@ class HorizonGossip:
             # not advance this one.
             if agreed <= state.horizons.watermark:
                 return []
-            # But a horizon needs the promise of every member. So this one has lost its promise, as
-            # in a restore. Unless it renews it, the others drop its new writes as deleted.
+            # But a horizon needs the promise of every member. So this member once made that
+            # promise, and has lost it, as in a restore. Unless it promises again, the others drop
+            # its new writes as deleted.
             watermark = agreed
             state.hybrid.pass_by(watermark)
             state.counters["promises_recalled"] += 1

@@ -6,10 +6,10 @@ deletion had not reached its owner yet. Another could come from after the tombst
 Merged, they return the deleted value.
 
 One member leads a collection, and asks all members to agree before any tombstone is dropped. Each
-member's tombstone collector passes ``Agreed``, its answer to the step ``ADOPT`` (store the new
-horizon), through this barrier: it calls ``hold``, and then ``release`` on its ticks. Tombstones are
-dropped only in the partitions that every member's answer lists. Safety depends on no clock: a read
-may take any time, and a member that is paused does not answer.
+member's tombstone collector passes its answer (``Agreed``) to the step ``ADOPT``, the last before
+the deletion (``round.py``), through this barrier: it calls ``hold``, and then ``release`` on its
+ticks. Tombstones are dropped only in the partitions that every member's answer lists. Safety
+depends on no clock: a read may take any time, and a member that is paused does not answer.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class ReadBarrier:
                 waiting.append(held)
             else:
                 # After the time limit, agree without the partitions that are still being read. So a
-                # read with a timeout of minutes delays only the collection of its own.
+                # read with a timeout of minutes delays the collection only in its own partitions.
                 released.append((peer, Agreed(id, [p for p in partitions if p not in read])))
         self._held = waiting
         self.due = now + limits.COLLECT_STEP_SECONDS if waiting else math.inf

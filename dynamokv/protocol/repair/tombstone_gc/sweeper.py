@@ -51,7 +51,8 @@ class TombstoneSweeper(BackgroundTask):
         state = self.state
         index = state.trees.expiry_index(partition)
         lacks_room = state.peers.full or state.health.memory_full
-        # Such a scan waits for a multiple of ``grace``, and not at all if a member is full.
+        # A scan that would find few dead rows is postponed by a multiple of ``grace``. If a member
+        # is full, it is not postponed at all.
         grace = 0 if lacks_room else state.settings.tombstone_grace
         is_worth_it = index is None or index.is_worth_sweeping(horizon, grace)
         return self.has_dead(partition, horizon) and is_worth_it
