@@ -8,6 +8,7 @@
 - ``failure_detector`` finds out which members are up, slow or down.
 - ``health`` explains to operators and load balancers what a member lacks or waits for.
 
-Beside them, ``management`` serves the calls of operators, ``request_gate`` refuses requests of
-earlier owners, ``identity_row`` stores who the member is, and ``own_rows`` repairs its bookkeeping.
+Beside them, ``management`` serves the calls of operators, and ``request_gate`` refuses requests
+that were sent under an outdated topology. ``identity_row`` stores who the member is, and
+``own_rows`` repairs its bookkeeping.
 """

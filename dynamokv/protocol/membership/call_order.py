@@ -21,10 +21,11 @@ Rules:
       repeats it elsewhere. After a later verdict it is *overtaken*, and the leader refuses it. A
       verdict does not say which call it is for, so the error says to repeat a call that is still
       wanted.
-    - A member that has started, or has missed records, must assume that one of them was a verdict.
-      The member that serves the call may have missed fewer than the leader. So while it knows of no
-      verdict, it names its present epoch. The call fails only if neither that member nor the leader
-      can rule out a verdict.
+    - A member that has just started, or has missed records, must assume that one of the records
+      that it has not seen was a verdict. So a leader may suspect a verdict that never was. The
+      member that serves the call may know better: as long as it can rule out a verdict since the
+      call began, its request names its present epoch instead. So the call fails only if neither
+      that member nor the leader can rule out a verdict.
 """
 
 from __future__ import annotations

@@ -51,9 +51,10 @@ class IdentityRows:
         """Write the identity row, and the doubt with it; ``clean`` marks a clean shutdown."""
         state = self.state
         self.is_written = True
-        # Copies of an only member are told apart by when they were last used, which is read from
-        # the ceiling. So its clean shutdown raises the ceiling to the wall clock. Other members do
-        # not, so that a wrong wall clock is not carried into their next run.
+        # If the directory of a ring's only member is copied, the copies are told apart by when they
+        # were last used, which is read from the ceiling. So the clean shutdown of such a member
+        # raises the ceiling to the wall clock. Other members do not, so that a wrong wall clock is
+        # not carried into their next run.
         used = time_at(state.clock.wall_ms()) if len(state.ring.member_ids) == 1 else 0
         ceiling = max(state.hybrid.last, used if clean else state.dots.next_ceiling())
         identity = Identity(state.node_id, state.dots.actor, clean, ceiling)

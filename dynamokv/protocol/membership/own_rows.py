@@ -19,7 +19,7 @@ Extensions supply their own rows (``NodeState.rows_to_restore``).
 
 Rules:
     - The rows are durable before the quarantine is lifted. Until then, a restart finds them
-      unreadable, and does not take a lost promise for none.
+      unreadable, and does not mistake a lost Paxos promise for one that was never made.
     - A row without a value is deleted explicitly, because the store may keep an older version.
     - Rows of partitions that have moved away are given up, once that topology is durable.
     - Damage in a partition that this member holds is passed to anti-entropy, also if no read has

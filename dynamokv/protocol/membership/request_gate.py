@@ -4,8 +4,8 @@ Otherwise a quorum of the old owners and one of the new owners might not overlap
 handlers of requests to replicas in ``RequestGate.serve``.
 
 A request carries one number, the latest version of a partition in its sender's topology. A replica
-that knows less fetches the newer topology first, while the request waits. It refuses the request if
-one of the partitions has changed owners since.
+that knows less fetches the newer topology first, while the request waits. The replica refuses the
+request if one of the request's partitions has changed owners since that version.
 
 A request that waits is *parked*. After each event that may have changed the topology, the node
 calls ``take_due``, which has such requests received again. The gate also refuses what this member
@@ -18,13 +18,13 @@ Rules:
       topology that did not concern it.
     - A refusal (``Refresh``) names the epoch only. Its receiver fetches the topology once, and not
       with each refusal.
-    - A partition is compared with others only when the topology is on the disk. The topology is
-      written after all earlier writes, so the comparison cannot miss one that is acknowledged
-      later.
+    - Anti-entropy compares a partition with another owner's copy only when the topology is on the
+      disk. The topology is written after all earlier writes, so the comparison cannot miss one that
+      is acknowledged later.
     - A vote for the next topology waits for the disk too. It overwrites the stored vote for the
       present one, which until then may be the only durable copy of the present topology.
-      Comparisons and votes also wait until no holder of a read lease or loan reads what it has
-      cached before a move.
+      Comparisons and votes also wait while the holder of a read lease or a loan may still serve
+      values that it cached before a move.
     - Only members send records. Tombstones are collected without a member that was removed, so its
       records could bring deleted values back, or be taken for deleted themselves.
 """

@@ -8,9 +8,9 @@ the value that ``on_answer`` returns. The acceptor's state is one row of the sto
     votes row = CBOR [version = 1, epoch, promised, accepted, value]
 
 A voter that has lost this row could help to choose a second record. So it does not vote until the
-other voters have chosen a record that it proposed itself, which ends the epoch of its lost votes.
-Meanwhile it leaves the row unreadable, for the case of a restart, and takes its ballots from the
-clock, so that it uses no ballot twice.
+other voters have chosen a record that it has proposed itself. That record ends the epoch to which
+its lost votes belonged. Meanwhile it leaves the row unreadable, so that it still knows of the loss
+after a restart. And it takes its ballots from the clock, so that it uses no ballot twice.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Ballots:
     """The votes and the attempts of one node.
 
     Attributes:
-        seeds: the voters while there is no record, and the seeds elect the founder of a ring.
+        seeds: the voters before the first record exists, when the seeds elect a ring's founder.
         forgot: this node has lost its votes, and must not vote. ``Lifecycle`` sets this at the
             start if the row is damaged. It is cleared when an attempt of this node has succeeded.
         won_epoch: the epoch of the last record that was chosen as this node's own value, and not

@@ -26,19 +26,20 @@ Rules:
       quorum of the next owners. So each acknowledged write keeps its number of copies. Lost owners
       do not count.
     - A move to fewer owners ends if one of them is lost, and is planned again.
-    - A joint partition returns to copying while a new owner is unreachable, because requests wait
-      for it. It keeps its copy.
+    - A joint partition returns to copying while a new owner is unreachable, because requests would
+      wait for that owner. The new owner keeps what it has copied.
     - A move is aborted if a new owner has stopped copying for lack of room, which frees its rows.
     - Ready partitions wait for each other, to share a record. But they do not wait for a move that
       is *blocked* by a member that is down.
     - A move to a newcomer that owns nothing is aborted if the newcomer is silent for a while. But
       the move back to a member that has stepped aside stays planned.
-    - While a member stops, or partitions shrink, the leader is *hurried*, and hardly waits to
-      batch changes: the platform will kill that member, or requests wait.
+    - The leader is *hurried*, and hardly waits to batch changes, in two cases. A member is
+      stopping, and its platform will soon kill it. Or one of a partition's two owners is down, and
+      requests wait until the partition has shrunk to the other.
     - A member in memory that is silent for a while is lost: it cannot return with its data. One
       with a data directory stays a member until it is removed, on request or by ``removals``.
-    - But a member in memory may only be cut off. So it is not given up if a partition would have
-      too few owners left to copy from.
+    - But a silent member in memory may still be running behind a network cut. So it is not given up
+      if a partition would have too few owners left to copy from.
     - A member in memory whose process is known to have ended is lost in any case. A partition that
       has lost too many such owners goes on with the others, because their data cannot return.
     - A member with a full disk cannot store a record or a copy. So moves treat it as unreachable,
@@ -49,7 +50,8 @@ Rules:
     - A change is not refused while an earlier proposal may still be chosen, because that proposal
       may contain the change. The next record settles the question.
     - A voter that is down for a minute is replaced by another member. No data moves for that.
-      Voters that change anyway are chosen among the members that are up, and do not step aside.
+      Whenever the voters change, they are chosen among the members that are up, and preferably
+      among those that are not about to restart.
 """
 
 from __future__ import annotations

@@ -11,8 +11,8 @@ loads at its start. ``RingLevel`` calls ``store`` once a second, and uses ``of_a
 
 Rules:
     - The row is written only while the ring's level can still rise.
-    - It may be outdated, because the member may have been rolled back since. So it speaks
-      only for members that are down, while most voters are up, and not just after a start.
+    - It may be outdated, because the member may have been rolled back since. So it is used only for
+      members that are down, while most voters are up, and not just after a start.
     - A row that cannot be read counts as empty, which keeps the ring's level down.
 """
 

@@ -177,7 +177,7 @@ class _Obstacles:
         working = self._working
         new = set(following).difference(owners)
         old = set[NodeId]()
-        # The owners count only if those that work may lack an acknowledged write, or are no quorum.
+        # The owners count only if those of them that work may lack an acknowledged write.
         if not have_all_writes(record, owners, working):
             old.update(owners)
         # All next owners count if, in some region, those of them that work are no majority.

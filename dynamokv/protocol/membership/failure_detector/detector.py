@@ -32,15 +32,15 @@ Rules:
     - If a probe is not answered in time, routing avoids the target at once, and helpers are asked
       to probe it. The target is suspected only if no helper gets an answer either. So one broken
       connection does not declare a member down.
-    - If an update suspects a member, the receiver probes that member itself if it is connected. The
-      probe carries the suspicion, so the suspect can refute it. A suspended process answers the
-      probe when it resumes, so its return needs no gossip.
+    - A node that hears of a suspicion probes the suspect itself, if it has a link to it. The probe
+      carries the suspicion, so the suspect can refute it. A suspended process answers the probe
+      when it resumes, so its return needs no gossip.
     - A broken connection is evidence at once: helpers are asked without waiting for the next
       period.
     - If this node's event loop stalled, all pending probe deadlines are extended by the stall.
       Otherwise the node would suspect peers whose answers it has not read yet.
-    - If answers are missing, also negative ones from helpers, this node lowers its local health and
-      waits longer. The fault may be its own.
+    - If not even the helpers' negative answers arrive, the fault may be this node's own. So it
+      worsens its local health score, which lengthens its timeouts.
     - Probes measure the round trip to each member, and their timeouts follow it. So a far member is
       not a slow one.
     - The load is bounded. In a period, one member of the round and ``rechecks`` others are probed.

@@ -2,7 +2,8 @@
 
 A member with a hanging disk answers every probe, so only the member itself can notice. It first
 reports the stall. Then it *withdraws*: as with a disk that refuses writes, it leaves calls, leases
-and leadership to others. Its copy falls behind, so it is not read either, and peers keep hints.
+and leadership to others. Its copy falls behind, so that copy is not read either, and peers keep
+hints for it.
 
 Rules:
     - The member checks its unfinished disk jobs periodically. The time between two checks counts
@@ -10,12 +11,14 @@ Rules:
     - A member withdraws only while the other owners of its partitions are a majority that is up,
       has working disks, and has lost no writes. A slow disk is better than none, so a lone member
       stays, and so do members that are all slow.
-    - It withdraws a moment after its report. By then it has heard of disks that stalled with it.
-    - Calls that already wait for its disk go on without it.
+    - It withdraws only a moment after its report. By then it has heard of other members whose disks
+      have stalled at the same time.
+    - Once it has withdrawn, calls that already wait for its disk go on with the other owners.
     - A member that has to stay refuses writes while too many wait for its disk.
     - The stall ends when the disk has been quick for a while. A withdrawn member tests it by
       writing its identity every second.
-    - A write that waits for a compaction counts too. For its caller, there is no difference.
+    - A write that waits for a compaction counts as a stall too, because it makes no difference to
+      the caller why the write waits.
 """
 
 from __future__ import annotations

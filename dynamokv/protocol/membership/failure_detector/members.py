@@ -20,7 +20,7 @@ probe the same target, get no answer either.
 Rules:
     - Updates converge to the same state on all nodes. A verdict belongs to this node alone, and its
       own connection counts first. Without a connection no request can be routed, whatever others
-      report. If a member answers here, it is up, whichever peer suspects it.
+      report. If a member answers this node, it is up, even if a peer suspects it.
     - A working connection proves that the process is alive. If it does not answer probes, it is
       slow, not down. A restarted member also counts as slow until its first message, because its
       port opens before it can serve.

@@ -22,9 +22,9 @@ Rules:
     - If a member is up again, it may have missed writes. A member that was only slow may have
       missed some too, because the queue to a peer that does not answer is bounded. ``on_return`` is
       the one place that starts the repair.
-    - Gossip about a member is ordered by its *boot time*, so each run needs a later one. The hybrid
-      clock continues from the boot time of this run. So every later run from the same store gets a
-      later boot time, whatever its wall clock shows.
+    - Gossip about a member is ordered by its *boot time*, so each run needs a later one than the
+      run before. The wall clock may go back, but the stored hybrid logical clock does not. So the
+      boot time is taken from both, and the hybrid clock is then advanced to it (``next_boot``).
 """
 
 from __future__ import annotations
@@ -193,8 +193,9 @@ class Reachability(Mechanism):
         return self._route(self.detector.tell_all(self.state.clock.monotonic()))
 
     def set_passed_over(self, is_passed_over: bool) -> list[Effect]:
-        """Follow the eviction's verdict (``eviction/budget.py``). The node calls this once a
-        second, which renews the refusal before ``tick`` would end it after ``FULL_SECONDS``."""
+        """Note whether eviction has found that it cannot make room (``eviction/budget.py``). If so,
+        the member reports its disk as refusing writes. The node calls this once a second, which
+        renews the refusal before ``tick`` would end it after ``FULL_SECONDS``."""
         self.is_passed_over = is_passed_over
         if not is_passed_over:
             return []

@@ -17,26 +17,29 @@ code, ``me`` is the introduction of this process, and ``other`` the one that it 
     FOLLOW         the same, and then *give way*: set the store aside, and join the rival's ring
 
 ``Lifecycle`` calls ``tick`` about once a second. A member asks at four kinds of address: its seeds,
-the address of a member where another process answers, its own old address, and any other address
-that a peer's record gives for it. When a link comes up, it sends ``_HELLO``. The answer arrives in
-``on_introduction``, and ``_judge`` acts on the worst verdict of all that it has met. The process
-that is asked judges too, so it is enough if one side knows the other. A starting member does not
-serve while it ``is_waiting``.
+the address of any peer at which another process answers, its own old address, and any other address
+at which a peer's record has this member. When a link comes up, it sends ``_HELLO``. The answer
+arrives in ``on_introduction``, and ``_judge`` acts on the worst verdict of all that it has met. The
+process that is asked judges too, so it is enough if one side knows the other. A starting member
+does not serve while it ``is_waiting``.
 
 An introduction is a ``QUESTION``, which wants one back, an ``ANSWER``, or a ``RELAY``, by which a
 fellow passes on the introduction of a rival. It travels in ``AskAnyRing``, an effect that sends a
 frame which a process of another ring accepts too.
 
 Rules:
-    - A member that restarts asks before it serves. It waits for slow addresses (``seeds.py``).
-      Absent ones delay it for a moment, and are asked whenever a process appears there.
+    - A member that restarts asks before it serves. It waits for addresses that are slow to answer
+      (``seeds.py``). An address at which nobody listens delays it only for a moment, and is asked
+      whenever a process appears there.
     - A directory that starts at a new address may be a copy. The addresses in it are *unconfirmed*
       until its seeds lead there (``remembered.py``). They are asked anonymously, and no verdict
-      applies to them. If its own ring answers at one (a *sighting*), it records no new address.
+      applies to them. If the member's own ring answers at one of them (a *sighting*), the member
+      does not have its new address recorded.
     - A member that is outranked stops serving at once, and tells its fellows of the rival. They may
       not reach the rival themselves.
-    - It gives way only a moment later, because a fellow may object: a write may be on a single
-      member, and a member that is starting belongs to a ring that serves.
+    - It gives way only a moment later, because a fellow may know better, and object. The ring's
+      only write may be on that fellow alone. Or this member may still be starting, while the rest
+      of its ring serves.
     - A rival that falls silent counts for some seconds more. Its web server may only be replacing
       the worker process.
     - Ports of one machine are reused by unrelated rings with the default name. So another ring is a
@@ -317,7 +320,7 @@ class Meetings:
         if self._is_unconfirmed(peer, other):
             return self._judge(repeats=False)
         if is_fellow(me, other):
-            # What a fellow has at stake, this member has too.
+            # If the fellow's store has writes, this member's ring has writes to lose too.
             self._profile.share(other)
         verdict = meet(me, other)
         effects = list[Effect]()

@@ -109,7 +109,7 @@ class Profile:
         return self.sketch()._replace(reach=most, stake=self._stake)
 
     def share(self, fellow: Introduction) -> None:
-        """What one member has at stake, its whole ring has."""
+        """Take over a fellow's higher ``stake``, which describes the whole ring."""
         self._stake = max(self._stake, fellow.stake)
 
     def _has_traces(self) -> bool:
@@ -128,9 +128,10 @@ class Profile:
     def of_other_ring(self, address: str, cluster: str) -> Introduction:
         """A process of another ring that has not introduced itself.
 
-        It may hold data, so it gets ``WRITES``, and outranks an unwritten ring. Against a written
-        one, ``MAJORITY``, the size 1 and the highest id let it outrank only a minority, or an only
-        member that does not serve yet. So it stops no written ring that serves.
+        It may hold data, so it gets the stake ``WRITES``, and outranks a ring without writes. It
+        also gets ``MAJORITY``, the size 1 and the highest id. Among rings with writes, it therefore
+        outranks only a minority, or a ring of one member that does not serve yet. So it stops no
+        ring that has writes and serves.
         """
         me = self.sketch()
         # Its node id is unknown, so 16 zero bytes stand in. Any ``run`` but this process's will do.

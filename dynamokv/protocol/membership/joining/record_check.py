@@ -25,14 +25,14 @@ Rules:
     - A member that serves already is not stopped by an epoch: it is briefly behind at every change.
       It asks anonymously if a peer greets with another epoch, or is connected and stays silent.
     - A record that has this member at another address supersedes it, unless it is older than the
-      member's own. That ends when the member has a newer record, or one with that address. A peer
-      sends it one only if it reaches no other process of that id. The member may then move back
-      (``address_change.py``).
+      member's own. The member stays superseded until it has a newer record, or one with that
+      address. A peer sends it such a record only if the peer reaches no other process with the same
+      id. The member may then move back (``address_change.py``).
     - A copy of the ring's only voter can record its own address without any peer. It then has the
       highest epoch, while the peers keep the older record, and talk to the original. So an older
       record supersedes a member too if it is *passed over*: a peer keeps answering it anonymously,
-      but none under its id. One answer under its id ends that. The verdict takes a while, so that
-      a meeting can decide instead.
+      but none under its id. One answer under its id ends that. A member counts as passed over only
+      after a while, so that a meeting of the two processes can decide first.
 """
 
 from __future__ import annotations

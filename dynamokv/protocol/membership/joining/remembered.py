@@ -20,11 +20,13 @@ Rules:
       settings then name this ring, even if all its members have moved since.
     - One address is confirmed if the process there calls this member, or has the same record as a
       ring that the settings lead to. Copies that have recorded their addresses have another record.
-    - A member with ``moves_without_seeds`` has no other way to its ring. The addresses of the other
-      members stand in for seeds, once the original is not found at the recorded address. That
-      address stays unconfirmed, so an original that answers late still keeps its copy out.
+    - A member with ``moves_without_seeds`` has no other way to its ring than the addresses in its
+      directory. So the other members' addresses stand in for seeds, once the original is not found
+      at the recorded address. That address stays unconfirmed, so an original that answers late
+      still keeps its copy out.
     - No unconfirmed address is passed on, because its receiver would call it. Clients get a
-      placeholder. A new member needs the true record, so it waits until that has no such address.
+      placeholder. A new member needs the true record, so it waits until that record has no
+      unconfirmed address.
     - Unconfirmed addresses are stored with the record. Copies of some members may start while the
       original ring is down, and must not call its other members after their next restart.
 """

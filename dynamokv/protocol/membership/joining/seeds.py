@@ -7,7 +7,8 @@ tells the core with ``SeedResolved``. ``state.seeds`` maps each seed to its pres
 
 Rules:
     - The founder is the process at the lowest address of the lowest seed. Both are compared as
-      text, and the seed as it was configured, so that lists agree while their names are looked up.
+      text. Seeds are compared as they were configured, and not by their addresses, so that all
+      processes agree on the lowest one even while names are still being looked up.
     - How many processes a shared name will have is unknown. Started at the same time, each may see
       only itself, and a name server may list some of them late. Without ``expect_members``, the
       founder therefore waits until the list has settled.

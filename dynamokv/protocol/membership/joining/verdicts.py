@@ -1,9 +1,10 @@
 """The decision table for two processes that meet: which ring is the site's, and who gives way.
 
-A *history* is a ring as some members have lived it. A site gets a second history if an empty host
-founds a ring while the first is out of reach, if a directory is copied, or if members that a
-recovery has removed go on by themselves. Histories cannot merge, so of two *rivals* only one may
-serve. Both sides read the same table with the same two introductions, and so agree on which.
+A *history* is one sequence of ring records and writes, which some members share. A site gets a
+second history if an empty host founds a ring while the first is out of reach, if a directory is
+copied, or if members that a recovery has removed go on by themselves. Histories cannot merge, so of
+two *rivals* only one may serve. Both sides read the same table with the same two introductions, and
+so agree on which.
 
 ``tests/protocol/membership/joining/model.py`` searches all short lives of a site with this table.
 
@@ -24,9 +25,9 @@ A *site* is one deployment, with one cluster name. An *only member* is the sole 
 
 Between rivals that are different members, the first of these that differs decides who stays:
 
-1. The higher ``stake``. At equal stakes, a ring with only a ``MINORITY`` makes no other stop.
-2. The earlier founding time. It does not help an only member that does not serve yet, probably a
-   forgotten disk, unless the other ring ``is_provisional``.
+1. The higher ``stake``. At equal stakes, a ring with only a ``MINORITY`` never stops another ring.
+2. The earlier founding time. But an only member that does not serve yet is probably a forgotten
+   disk, so its age counts only if the other ring ``is_provisional``.
 3. The higher ``reach``, the larger ``size``, the earlier founding, and then the higher ring id.
 
 Between two copies of one member, ``_is_original`` decides. The loser stops serving, and
@@ -36,12 +37,13 @@ Rules:
     - The cluster name alone says which site a process belongs to.
     - Within one ring the higher epoch wins, also if its record no longer names the other member. So
       a copy of an only member wins if it has admitted others while the original was out of reach.
-      No fact tells that from a ring that was restored from an image on purpose, whose lost host
-      returns: both sides have acknowledged writes. The original's store is kept.
+      This case cannot be told from a ring that was restored from an image on purpose, and whose
+      lost host then returns: in both, each side has acknowledged writes. The original's store is
+      kept.
     - A process gives way permanently only to a rival that serves, or if it has nothing to lose. So
       two processes whose facts are a moment old never both give way.
-    - Of two rings with writes the older stays, however long the younger has run, and as soon as one
-      of its regions has a quorum. The younger was founded because the older was out of reach.
+    - Of two rings with writes, the older one stays as soon as one of its regions has a quorum,
+      however long the younger has run. The younger was founded because the older was out of reach.
     - If two rings that are not provisional both hold writes, an operator has to choose. The weaker
       one only stops serving, and goes on once the other is gone.
 """
@@ -175,9 +177,10 @@ def _is_original(other: Introduction, me: Introduction) -> bool:
     """Whether the other of two processes with one node id is the true member.
 
     If the ring has other members, the order is ``reach``, ``is_home``, the epoch, and the earlier
-    start. Of two copies of an only member, the one that started first stays. But the other does if
-    its directory was used later, and it is at home or was last used before the first started. At
-    equal times of use, the one at home stays, unless the first already serves.
+    start. Of two copies of an only member, the one that started first stays. But the second stays
+    if its directory was used later, and is no snapshot of the first: either only the second is at
+    home, or its directory was last used before the first started. At equal times of use, the one at
+    home stays, unless the first already serves.
     """
     if _is_outgrown(other, by=me) or _is_outgrown(me, by=other):
         # The one from before the ring grew may serve, but no other member counts on it.

@@ -5,9 +5,9 @@ restart should move no data, while a host that is thrown away needs its partitio
 broken connection looks the same in all three cases.
 
 So a member that is about to stop repeats a ``StopNotice`` to all others (``hand_over.py``). It
-either stops permanently (``for_good``), or returns with its disk. It stops *on a guess* if perhaps
-only its worker process is recycled. A notice is *urgent* if there is no time left to keep the
-number of copies.
+either stops permanently (``for_good``), or returns with its disk. It stops *on a guess* if it
+assumes that its host ends, although the web server may only be replacing its worker process. A
+notice is *urgent* if there is no time left to copy the member's partitions to new owners.
 
 The leader plans moves by the summary, ``presence``. This is soft state, and not part of the ring
 record. Every member keeps it, so that a new leader can go on at once.

@@ -15,9 +15,10 @@ Rules:
       process that knows a newer topology proves that the ring goes on elsewhere.
     - It has probably ended if its host refuses connections at its address. That counts only soon
       after the link broke. Later, the member may have handed the ring to others before it ended.
-    - A firewall that rejects looks the same. So a refusal is confirmed only when as many new
-      processes have asked for a place as members have ended.
-    - Evidence is confirmed after a moment. A new process may be about to join the other side.
+    - A firewall that rejects connections looks the same. So a refusal is *confirmed*, and allows
+      giving up data, only when as many new processes have asked for a place as members have ended.
+    - Any evidence is confirmed only after a moment, because a new process may be about to join the
+      ring on the other side of a network cut.
     - A member that answers again has not ended, whatever was seen before.
 """
 

@@ -45,8 +45,9 @@ def expendable(record: RingRecord, members: Iterable[NodeId]) -> list[NodeId]:
 
 
 def shrinks_to_lost(record: RingRecord, partition: int) -> bool:
-    """Whether a partition is moving to fewer owners in some region, of which one is lost. That must
-    not go on: the present owners can spare this member, but the fewer ones may not."""
+    """Whether a partition is moving to fewer owners in some region, and one of those next owners is
+    lost. Such a move must not go on: the present owners can spare this member, but the fewer ones
+    may not."""
     move = record.moves[partition]
     owners = record.owners[partition]
     if move is None or (len(move.next_owners) >= len(owners) and not record.regions):
@@ -105,8 +106,8 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
     beside the owners, even if that makes more than ``n``: any of them may have the last copy of a
     write. They all compare their copies, and later moves bring their number to ``n``.
 
-    After such a loss, indexes may lack entries, and feeds changes. ``next_era`` raises each
-    bucket's fencing token, which marks them as outdated.
+    After such a loss, indexes may lack entries, and feeds may lack changes. ``next_era`` raises
+    each bucket's fencing token, which marks them as outdated.
     """
     left = [m.node_id for m in record.members if m.state != MemberState.LOST and record.may_own(m)]
     owners = list(record.owners)

@@ -16,8 +16,9 @@ Rules:
     - A region that is lost is given up by a recovery of all its members, if the caller accepts the
       loss of those writes. It must not answer any more.
     - A region that was lost just before such a call still counts as up, and an orderly drop would
-      wait for it forever. So the call looks once more, after ``NOTICE_SECONDS``. A cut that begins
-      later is not the loss that the caller has accepted.
+      wait for it forever. So the call looks once more, after ``NOTICE_SECONDS``. If the region is
+      silent then, the call becomes a recovery. A network cut that begins later does not have that
+      effect, because it is not the loss that the caller has accepted.
     - The members of a lost region are noticed one by one. So if most of them have just gone down,
       such a call is repeated. It is refused only if the other members are still up after
       ``NOTICE_SECONDS``.

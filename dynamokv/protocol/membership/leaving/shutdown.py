@@ -13,8 +13,8 @@ Rules:
     - Requests that are refused get an answer, so that their senders ask another owner.
     - A member in memory, which has no data directory, tells the others that its data is gone.
     - No background work starts, because the clean-shutdown record describes the store's content.
-    - The topology is written once more. So a stopped member has it in its log as well as in a
-      table, and one damaged block cannot take it.
+    - The topology is written once more. So a stopped member has it in the storage engine's log as
+      well as in an SSTable, and a single damaged block cannot destroy both.
 """
 
 from __future__ import annotations
