@@ -1,6 +1,8 @@
 """Whether the argument RING of a command names a backup target instead of a ring.
 
-A directory is a target if it has a backup. Any other is the data directory of a member.
+``get``, ``keys`` and ``export`` can read a backup as well as a running ring. A *target* is where
+backups are kept: an ``s3://`` URL, or a directory that contains a backup. Any other directory is
+taken for the data directory of a member.
 """
 
 from __future__ import annotations
@@ -23,7 +25,8 @@ def add_backup_name(parser: argparse.ArgumentParser) -> None:
 
 
 def names_backup(arguments: argparse.Namespace) -> bool:
-    """Whether RING is a backup target. Raises ``UsageError`` for an option of the other source."""
+    """Whether RING is a backup target. Raises ``UsageError`` if a backup is given an option for
+    rings, or a ring is given ``--name``."""
     word = arguments.ring
     if not (word.lower().startswith("s3://") or _has_backup(word)):
         if arguments.name is not None:

@@ -2,8 +2,9 @@
 
 Rules:
     - ``--bucket`` has no default. A forgotten one would act on the unnamed bucket, and succeed.
-    - An option of another action is refused, so that ``check --unique`` does not pass for a test.
-    - Indexes and feeds overlook the ordinary bucket of the same name, so a warning names that.
+    - An option of another action is refused. Otherwise ``check --unique`` would ignore
+      ``--unique``, and its user would believe that uniqueness was tested.
+    - Indexes and feeds cover only atomic keys. So a command warns if the bucket has ordinary ones.
 """
 
 from __future__ import annotations
@@ -23,8 +24,8 @@ from dynamokv.cli.other_buckets import PAGE_MS, SAMPLE_KEYS
 from dynamokv.util.classes import NamedTuple
 
 EXIT_INCOMPLETE: Final = 4
-"""Exit status for an index that lacks items, or a feed that lacks changes. A script can tell it
-from an error."""
+"""Exit status for an index that lacks items, or a feed that lacks changes. It differs from the
+status of an error, so that a script can tell the two apart."""
 
 
 class BucketActions(NamedTuple):

@@ -7,9 +7,10 @@ Rules:
     - Only the module of the chosen command is imported, because imports are most of a command's
       time.
     - Results go to stdout, which may be a pipe that the reader closes early.
-    - Commands act on a ring only through public names of the library, so that an application can do
-      the same. The exceptions are ``inspect``, ``abandon`` and ``rescue``, which open a member's
-      files, ``drain``, which does what a close would do, and ``buckets`` and ``top``.
+    - Most commands act on a ring through the library's public methods, so that an application can
+      do the same. They use ``Internals`` for what those methods do not offer, as ``buckets``,
+      ``top`` and ``put`` do. ``inspect``, ``abandon`` and ``rescue`` open a member's files, and
+      ``drain`` does what closing the member would do.
 """
 
 from __future__ import annotations
@@ -44,8 +45,8 @@ class Command(NamedTuple):
 
     Attributes:
         module: in this folder. It is imported only if the command is used.
-        add_arguments, run: the names of two of its functions. The first takes the command's parser,
-            and the second the parsed arguments, and returns the exit status.
+        add_arguments, run: the names of two functions of that module. The first takes the command's
+            parser. The second takes the parsed arguments, and returns the exit status.
         add_json: False if the command prints no result, or defines ``--json`` itself.
     """
 
@@ -162,7 +163,7 @@ class _Parser(argparse.ArgumentParser):
         return super()._get_value(action, arg_string)
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
-        """Say where a setting belongs that is no option of this command."""
+        """Parse the arguments. If an unknown option names a setting, say where to put it."""
         arguments, unknown = super().parse_known_args(args, namespace)
         # Only the parser of a subcommand has a default for ``run``.
         for option in (word.partition("=")[0] for word in unknown if word.startswith("--")):
@@ -199,8 +200,8 @@ class _Parser(argparse.ArgumentParser):
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command. Returns its exit status."""
     words = sys.argv[1:] if argv is None else argv
-    # Only the help and the errors that come before a command list the others. Their parsers would
-    # take 5 ms.
+    # If the first word names a command, build only its parser: the others would take 5 ms. They are
+    # needed only for the general help, and for errors that list all commands.
     listed = tuple(it for it in COMMANDS if it.name in words[:1]) or COMMANDS
     return run_parsed(lambda: _parser(command_in(words), listed).parse_args(words))
 
@@ -211,7 +212,8 @@ def command_in(words: Sequence[str]) -> str:
 
 
 def run_parsed(parse: Callable[[], argparse.Namespace]) -> int:
-    """Run the command whose arguments this returns, and report the errors of both."""
+    """Call ``parse``, and run the command that it has found. Reports the errors of both steps, and
+    returns the exit status."""
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")  # for names that the locale cannot show
     try:
@@ -262,6 +264,6 @@ def _one_line(message: str) -> str:
 
 
 def _close_stdout() -> None:
-    """The reader of a pipe has closed it. Without this, the interpreter prints an error when it
-    ends."""
+    """Send stdout to the null device, after the reader of its pipe has closed that. Otherwise the
+    interpreter would print an error when it flushes stdout at its exit."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

@@ -1,11 +1,15 @@
 """The client of a command: the arguments that name a ring, and the connection to it.
 
+A *shared member* is run by one process of a host. The host's other processes *attach* to it through
+its data directory, and use it as their own.
+
 Rules:
     - An option that is not given is not passed on, so the environment and the settings file apply
       exactly as they do in the library.
     - The settings of a member are enough to find its ring.
     - A command only attaches to a shared member. If the command ran the member itself, the member
-      would stop when the command ends. Where it does not run, the seeds in its URL are asked.
+      would stop when the command ends. If no process runs the member, the command becomes a client
+      of the seeds in the member's URL.
 """
 
 from __future__ import annotations
@@ -110,9 +114,10 @@ def connected(
 
     Args:
         waits: wait for a member of this host that is starting. Otherwise its seeds are asked.
-        any_site: the command changes nothing and reads no key. So it may run even if the URL is
-            that of a *second site*: one whose address is served from another data directory, as
-            when a staging site has a copy of production's URL.
+        any_site: the command changes nothing and reads no key, so it may also run in a *second
+            site*: a deployment that has copied the URL of another, as staging may from production.
+            It is recognised by a member that already serves at its address from another data
+            directory (``runtime/startup/other_site.py``).
     """
     for name in _OPTIONS:
         if getattr(arguments, name) is not None:
@@ -207,9 +212,9 @@ def _of_site(
     waits: bool,
     any_site: bool,
 ) -> Store:
-    """``_opened`` for the finished settings of an application (``site.py``)."""
+    """Like ``_opened``, but with the loaded settings of a Django project (``site.py``)."""
     timeout = settings.pop("timeout", CONNECT_SECONDS)
-    settings.setdefault("serializer", None)  # the application's may unpickle
+    settings.setdefault("serializer", None)  # the application's serializer may load pickles
     if isinstance(config, dynamokv.ClientConfig):
         return dynamokv.connect(config=config, timeout=timeout, **settings)
     member = replace(config, shared="attach", **settings)

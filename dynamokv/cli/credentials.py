@@ -3,7 +3,7 @@
 If a user forgets one argument, a URL with a secret may land in the place of a file or a key. The
 command would then print the secret in an error, or name a file after it. So the parser refuses a
 word with a secret or a password, except in an argument that reads such URLs, and as the value of
-``put``. A new option is safe without any code of its own.
+``put``. The parser checks every argument, so a new option is protected automatically.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from dynamokv.config.url import is_url
 from dynamokv.security.secret import SECRET_PREFIX, masked
 
 _SECRET: Final = re.compile(rf"(?is){SECRET_PREFIX}[a-z0-9]{{28}}|dynamokv:/.*\Wsecret=")
-"""Matches a secret from half of its letters on, and a URL with one. The prefix alone is not enough,
-because a file may be named ``dynamokv-secret-production``."""
+"""Matches a secret, even if only its first half is there, and a URL with a secret. The prefix alone
+is not enough, because a file may be named ``dynamokv-secret-production``."""
 
 _PASSWORD: Final = re.compile(r"(?is)\b(dynamokv|rediss?|unix|s3)://([^/]*:.*@|.*password=)")
 """A password in a kind of URL that commands read. Any other URL may be the key of a cache entry."""
@@ -50,6 +50,6 @@ def why_misplaced(argument: argparse.Action, word: str) -> str:
 
 
 def without_credentials(message: str) -> str:
-    """An error message with its secrets and passwords masked. It may quote a URL, or a word that
-    belongs to no argument."""
+    """An error message with its secrets and passwords masked. Despite ``why_misplaced``, a message
+    can contain them: it may quote a URL, or a word that belongs to no argument."""
     return _SHOWN.sub("...", masked(message))

@@ -112,8 +112,8 @@ def abandon(arguments: argparse.Namespace) -> int:
 
 def _abandon(engine: StorageEngine, *, accept_loss: bool) -> list[str]:
     """The result for each partition with quarantined ranges, and for lost writes, a line each."""
-    # What the member has stored. The random source only draws ids for a next run, which is not
-    # stored here.
+    # What the member has stored about itself and its ring. ``remembered`` needs a random source to
+    # draw ids for the member's next run, but this command does not store those.
     known = remembered(engine, SystemRng())
     if known.topology is None:
         raise UsageError(
@@ -126,7 +126,8 @@ def _abandon(engine: StorageEngine, *, accept_loss: bool) -> list[str]:
         me = known.identity.node_id
         lines += _abandon_ranges(engine, me, known.topology, accept_loss=accept_loss)
     if has_lost_writes and accept_loss:
-        # The member ends its doubt itself, after it has fetched what the other owners still have.
+        # Only leave a note. The member stays *in doubt* about its lost writes until it has fetched
+        # what the other owners still have, and then ends that state itself.
         engine.apply([(row_keys.ABANDONED_ROW, row_keys.ABANDONED_WRITES.encode())], sync=True)
         lines.append("the writes that this member has lost are given up, unless another has them")
     elif has_lost_writes:
@@ -152,8 +153,9 @@ def _abandon_ranges(
             # Without these rows, this copy would hide writes that the other owners acknowledged.
             lines.append(f"partition {partition} was left as it is: other members bring it back")
             continue
-        # A saved Merkle tree includes the lost rows, and only the quarantine keeps it out of use.
-        # With the second row, the member sends the ring's stored indexes back to building.
+        # Delete the saved Merkle tree: it includes the lost rows, and only the quarantine has kept
+        # it out of use. ``ABANDONED_ROW`` makes the member mark the ring's stored indexes and feeds
+        # as outdated.
         rows = [(row_keys.tree_row(partition), None), (row_keys.ABANDONED_ROW, b"1")]
         engine.apply(rows, sync=True)
         engine.heal(lost)

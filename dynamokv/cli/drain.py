@@ -1,9 +1,9 @@
 """The command ``drain``: it tells the member of this host that the host is about to stop.
 
 The member then *hands over*: it steps aside, so that the ring serves without it, or under
-``leave_on_exit`` it leaves the ring permanently. It would try the same at the exit of its
-application, but there it has to guess whether the host stops, and exit handlers may not run. During
-and after the hand-over, the member still serves the calls of its host.
+``leave_on_exit`` it leaves the ring permanently. Without this command, the member tries the same
+when its application exits. But then it has to guess whether the host stops, and exit handlers may
+not run. During and after the hand-over, the member still serves the calls of its host.
 
 The command reaches the member in one of two ways. It attaches to a shared member as a worker. A
 member that has no socket for workers gets a ``DrainRequest`` through its data directory.
@@ -78,8 +78,9 @@ async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
         raise dynamokv.JoinError(f"no process runs the member {directory}: nothing is handed over")
     worker = await open_shared(config, timeout)
     try:
-        # ``document`` is the running member's status reply, with its settings as text. Those
-        # decide, because without ``leave_on_exit`` it could not join again.
+        # ``document`` is the running member's status reply, with its settings as text. The member's
+        # own settings decide whether it leaves, not the command's: a member without
+        # ``leave_on_exit`` could not join again.
         permanently = worker.document.get("settings", {}).get("leave_on_exit") == "True"
         if not worker.needs_hand_over(permanently=permanently):
             return "not_needed"

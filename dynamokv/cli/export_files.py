@@ -1,10 +1,11 @@
-"""The file that an export writes: private, and there whole or not at all.
+"""The file that an export writes. It is private by default, and appears only when complete.
 
 Rules:
     - A new file is readable by its owner only, as the files of a data directory are.
     - A replaced file keeps its permissions, and a symbolic link keeps pointing to it.
-    - The file is written under a hidden name, private in any case, and is synced and renamed when
-      it is complete. So a failed export overwrites nothing, and a killed one looks like none.
+    - The data is written to a temporary file with a hidden name, which only its owner can read.
+      That file is synced and renamed when it is complete. So an export that fails or is killed
+      overwrites nothing, and leaves no file that could be taken for a whole export.
     - A name such as ``/dev/stdout`` is a file that the shell has opened, perhaps to append to it.
       It is written as it is, and never replaced.
 """

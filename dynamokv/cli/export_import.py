@@ -115,8 +115,9 @@ def export(arguments: argparse.Namespace) -> int:
         _compressed(plain, arguments.file) as file,
         reporting(sys.stderr) as report,
     ):
-        # If the ring cannot be reached, a pipe must not look like the export of an empty ring. This
-        # writer gets no entry, and only ends the file with an incomplete one after such an error.
+        # If the ring cannot be reached, the output must not look like the export of an empty ring.
+        # So an ``EntryWriter`` surrounds the connecting. It is given no entries, but after an error
+        # it writes an incomplete one, which any parser refuses.
         with EntryWriter(file, format):
             write_to = stack.enter_context(_exporter(arguments))
         count = write_to(file, format=format, progress=report, **options)

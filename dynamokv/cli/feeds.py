@@ -186,7 +186,8 @@ def _batches(
     while not reader_is_gone():
         try:
             batch = follower.get(0 if is_draining else IDLE_SECONDS)
-            # An empty batch says nothing of the queues of other followers, which may be dead.
+            # An empty batch shows only that this follower's queues are empty. Other queues may
+            # belong to a follower that has died, so check the backlog of the whole feed.
             if until_empty and not batch and _is_empty(bucket, follower.feed_id):
                 return
         except (QuorumError, Overloaded) as error:

@@ -1,4 +1,8 @@
-"""What a command says of an index by a function, which only the application has."""
+"""Advice for errors about an index whose keys a function computes.
+
+The ring does not store that function: only the application has it. So no command can query such an
+index, or write the items of its bucket.
+"""
 
 from __future__ import annotations
 

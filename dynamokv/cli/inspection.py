@@ -4,9 +4,10 @@ Each command gets a dict from the library, here called ``found``. It prints that
 ``--json``, and otherwise as the tables that the ``_..._lines`` functions make of it.
 
 Rules:
-    - They show keys, so they connect as ``get`` does, which refuses another application's ring.
-    - A key is printed as the arguments that name it, ready to be pasted after ``explain``. The
-      entry of an index is not, because its name contains a value.
+    - These commands show keys. So they connect as ``get`` does, and are refused in a deployment
+      that has copied the URL of another (see ``any_site`` in ``connection.py``).
+    - A key is printed as the arguments that name it, ready to be pasted after ``explain``. For an
+      entry of an index, only the index is named, because the entry's key contains an indexed value.
     - A member that has not answered is named.
 """
 

@@ -7,8 +7,8 @@ Rules:
     - Without an option for the kind, a command uses the one kind that has the key. If several have
       it, the command is refused.
     - Each kind of a key has its own owners. If the key is found in no kind, but some kind cannot be
-      read, the command fails. With ``--consistency``, it takes the key for an ordinary one instead,
-      because atomic keys do not take that option.
+      read, the command fails. But if ``--consistency`` was given, the key counts as an ordinary
+      one, because that option does not apply to atomic keys.
     - A write with an option for the kind is refused if only another kind has the key.
     - Without such an option, a new key is ordinary. It is refused if its bucket has keys of another
       kind, which the application probably reads instead.
@@ -174,7 +174,7 @@ class KeyKinds:
         return is_shown(bucket.scope, record_of(bucket, self._key))
 
     def _other_keys(self) -> Iterator[str]:
-        """Describes each kind of the bucket's keys that a new ordinary key or item is not."""
+        """Describes each kind of key that the bucket has, other than the kind of the new key."""
         ordinary, atomic = self._buckets[KindOption.ORDINARY], self._buckets[KindOption.ATOMIC]
         if any(atomic.partition_keys()):
             yield "atomic items (--atomic --ordered PARTITION_KEY)"

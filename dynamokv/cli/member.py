@@ -39,7 +39,8 @@ log = get_logger("dynamokv.cli")
 ENV_LOG_LEVEL = "DYNAMOKV_LOG_LEVEL"
 
 WITHOUT_OPTION = frozenset({"secret", "serializer"})
-"""Other users can see a command line, and a serializer is an object."""
+"""The settings that get no option. Other users could see a secret on the command line, and a
+serializer is an object, which no text can give."""
 
 OTHER_SETTINGS = "other settings"
 """The title of the options that are made from the fields of ``NodeConfig``."""
@@ -238,8 +239,8 @@ async def _serve(arguments: argparse.Namespace) -> int:
 
     def stop() -> None:
         on_signal(lambda: None)  # a second Ctrl-C must not interrupt the clean stop
-        # Only a hand-over makes a stop last longer than this. Ctrl-C may interrupt that, because
-        # what it has handed over is not lost.
+        # After ``CLOSE_SECONDS_MAX``, Ctrl-C works again. A stop takes that long only while the
+        # member hands its data over to others, and an interruption does not undo what is done.
         loop.call_later(CLOSE_SECONDS_MAX, loop.add_signal_handler, signal.SIGINT, stop)
         this_task.cancel()
 
@@ -294,7 +295,7 @@ class _ThreadProxy:
 
     def __getattr__(self, name: str) -> Callable[[], Any]:
         async def ask() -> Any:
-            # A shared member would otherwise answer from its last reply.
+            # The handle of a shared member would otherwise show the last status that it fetched.
             await refresh(self._node)
             return getattr(self._node, name)()
 

@@ -29,7 +29,8 @@ POLL_SECONDS: Final = 0.5
 """Interval at which the progress bar polls the status."""
 
 WATCH_SECONDS: Final = 10.0
-"""How long ``recover`` watches members that are down, so that it gives up none that restarts."""
+"""How long ``recover`` watches members that are down, so that it does not give up one that is only
+restarting."""
 
 
 def plan_arguments(parser: argparse.ArgumentParser) -> None:
@@ -206,7 +207,8 @@ def recover(arguments: argparse.Namespace) -> int:
 
 
 def drop_region_arguments(parser: argparse.ArgumentParser) -> None:
-    # With nargs="?" for the ring, argparse takes a ring before an option for the name.
+    # The ring is optional, but cannot have nargs="?": if an option followed it, argparse would take
+    # it for NAME. So NAME is the optional one, and ``drop_region`` sorts the two out.
     _add_change(parser, metavar="[ADDRESS]")
     parser.add_argument("name", metavar="NAME", help="name of the region").required = False
     parser.add_argument(
@@ -323,8 +325,8 @@ def _lost_members(store: connection.Store) -> dict[str, str]:
                 f"{recover_command(status['address'], down)}"
             )
         elif status["majority_lost"] == "":
-            # This text names the missing majority. It is empty if none is missing, so members are
-            # only slow.
+            # ``majority_lost`` describes the missing majority. It is empty, so none is missing, and
+            # members are only slow.
             break
         elif any(it["state"] == "down" and node_id in answered for node_id, it in members):
             raise dynamokv.ChangeRefused(
@@ -336,8 +338,9 @@ def _lost_members(store: connection.Store) -> dict[str, str]:
 
 
 def _settled_status(store: connection.Store) -> Status:
-    """The ring's status. One that shows all majorities is read again after a pause, because a new
-    process at the address of a lost member passes for that member until it has said who it is."""
+    """The ring's status. If no majority seems to be missing, the status is read again after a
+    pause: a new process at the address of a lost member is taken for that member until it has said
+    who it is."""
     if _may_lack_majority(status := store.status()):
         return status
     time.sleep(POLL_SECONDS)

@@ -1,19 +1,23 @@
 """``dynamokv rescue``: back up the keys in a store on which no member can start.
 
-A store that was set aside may have the only copies of some writes, but its member has no place in
-the ring. So its rows are copied into a temporary ring of one member, which a backup then reads.
+A *store* is the data in a member's directory. When a member has been removed from its ring, its
+store may be *set aside* in a folder of that directory. That store may have the only copies of some
+writes, but no member can serve it any more. So its rows are copied into a temporary ring of one
+member, which a backup then reads.
 
 Rules:
     - The temporary ring has its own id and secret, no seeds, and no settings from the environment.
       So it cannot meet the ring that serves.
     - The store keeps its rows, including those that say that its member was removed.
     - The records in its hints are copied too, because a sloppy write may have no other copy.
-    - The shares of a counter merge like any siblings, so one that several stores have counts once.
+    - A counter's increments are kept in *shares*, which are siblings and merge like any others. So
+      a share counts once, even if several stores have it.
     - An open transaction has left an *intent* in each of its keys, and commits in one of them, its
       *primary*. As in any ring, a key gets its new value only if the primary shows a commit. All
       other keys with an intent are reported, because a store that was not named may have a commit.
-    - Stores that are damaged, or no majority of each partition's owners, may have only half of a
-      transaction. Their backup is marked as one without a snapshot, so that a restore asks first.
+    - If a store is damaged, or the stores are not a majority of each partition's owners, they may
+      have only half of a transaction. Their backup is then marked as one without a snapshot, so
+      that restoring its atomic keys takes ``--accept-no-snapshot``.
     - A damaged table or log does not prevent the backup of all readable rows. The command then
       fails, so that nobody takes that backup for a whole one.
 """
@@ -142,10 +146,11 @@ def _found_ring_with(
     with closing(LSMEngine(directory)) as copy:
         # The seed of the hashes decides in which partition a key is looked for.
         record = replace(_record_in(copy, directory), seed=old.seed, level=old.level)
-        # An atomic key can only be read in a later ballot than that of its last write.
+        # A read of an atomic key needs a later Paxos ballot than the key's last write had. So the
+        # temporary ring begins at a later epoch than the old one.
         epoch = old.epoch + 1
         record = replace(record, epoch=epoch, versions=(epoch,) * old.partitions)
-        # A cleared cache may not have been swept yet.
+        # Keep the record of which caches were cleared: their old entries may still be stored.
         record = replace(record, clears=old.clears, fences=old.fences)
         batch: list[Row] = [(row_keys.TOPOLOGY_ROW, codec.encode(encode(record)))]
         # The stored Merkle trees describe an empty store.

@@ -2,8 +2,9 @@
 
 Rules:
     - The site's settings name the ring, so no command has that argument.
-    - A key is what the site passes to its cache. With ``--bucket`` or ``--atomic`` it is a stored
-      key instead, as ``top`` and ``buckets`` print it.
+    - The argument KEY is what the site's code passes to its cache, which adds a prefix and a
+      version to it. With ``--bucket`` or ``--atomic``, KEY is instead the *stored key*: the key in
+      the ring, as ``top`` and ``buckets`` print it.
 """
 
 from __future__ import annotations

@@ -66,7 +66,8 @@ def _repair(metrics: MetricsById, events: Counter[str]) -> str:
 
 
 def _snapshots(metrics: MetricsById, events: Counter[str]) -> str:
-    """What the members keep for backups, and why they have lost snapshots; empty if neither."""
+    """The snapshots that members keep for running backups, the size of the old rows (*images*) in
+    them, and why snapshots were lost. Empty if there is nothing to report."""
     count = sum(figures.get("snapshots_open", 0) for figures in metrics.values())
     kept = sum(figures.get("snapshot_image_bytes", 0) for figures in metrics.values())
     parts = [f"{count} open at members, with {size(kept)} of images"] if count or kept else []

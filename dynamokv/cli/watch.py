@@ -1,10 +1,11 @@
 """The command ``watch``: it prints the value of a key, and then each change.
 
 Rules:
-    - Each state is one line, which is flushed. So control characters are escaped also in a pipe.
+    - Each value is printed as one line, and flushed. To keep it on one line, control characters are
+      escaped even if the output is a pipe.
     - An outage is reported on stderr, once. Afterwards the present value is printed again.
-    - Ctrl-C and a closed pipe are its normal ends. It notices the latter without a change, so that
-      ``watch ... | head -1`` ends.
+    - The command normally ends by Ctrl-C, or because its pipe is closed. It checks the pipe even
+      while the key does not change, so that ``watch ... | head -1`` ends.
 """
 
 from __future__ import annotations
@@ -49,8 +50,9 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _lines(arguments: argparse.Namespace) -> Generator[str, None, None]:
-    """The line of each state. A client reads either the values of the default serializer, or the
-    bytes of an application's own. So a value of the other kind needs another client."""
+    """A line for each value that the key takes. A client either decodes values with the default
+    serializer, or returns the bytes that a custom serializer has stored. So when a value of the
+    other kind arrives, this connects again with the other setting."""
     undecoded = False  # the client returns the stored bytes
     has_just_failed = False  # if the other kind of client fails too, the error is raised
     has_begun = False

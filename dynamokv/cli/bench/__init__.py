@@ -1,9 +1,9 @@
 """``dynamokv bench``: YCSB's workloads, on a temporary ring or on a running one.
 
-A running ring is written only in a bucket with a random name. That bucket is cleared after the
+The load comes from *instances*: child processes that stand for those of an application. On a
+running ring, they write only to a bucket with a random name. That bucket is cleared after the
 instances have exited, so that none of them can write to it again. Its records also expire, in case
-the command is killed. Workload E runs there only on request, because clearing does not undo a
-ring's first use of ordered keys.
+the command is killed.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from dynamokv.cli.demo.process import cpu_count, exit_on_sigterm
 from dynamokv.cli.text import ProgressBar, show
 
 CLEAR_ATTEMPTS: Final = 3
-"""Clearing goes on after an error or a Ctrl-C, but a user who insists can end it."""
+"""Attempts to clear the bucket. An error or a Ctrl-C ends only one attempt."""
 
 _COUNTS: Final = (
     ("records", 1, 10_000, "records to load"),
@@ -133,7 +133,7 @@ def _measure(arguments: argparse.Namespace, ring: RingConfig | None, bucket: str
 def _clear(store: connection.Store, bucket: str) -> None:
     for _ in range(CLEAR_ATTEMPTS):
         try:
-            # The benchmark's own level may miss keys, or need a member that is down.
+            # The benchmark's own consistency level may miss keys, or need a member that is down.
             store.bucket(bucket, consistency="quorum").clear()
             return
         except (DynamoKVError, KeyboardInterrupt, SystemExit) as error:

@@ -1,7 +1,9 @@
 """The processes that stand for an application's instances, and the order of their runs.
 
-Every job of an instance is short, and its load runs between jobs. So it notices at once that the
-command has ended, finishes its calls in flight, and exits.
+The command controls an instance by sending it *jobs*, which are methods of ``Instance``. No job
+lasts for a whole run: one starts the load in the background, and another stops it. So an instance
+is free to notice at once that the command has ended. It then finishes its calls in flight, and
+exits.
 """
 
 from __future__ import annotations
@@ -117,7 +119,7 @@ class Benchmark:
         """Without ``ring``, the instances form a ring with the default settings."""
         self.ttl = self._lifetime() if ring else None
         imports = {"PYTHONPATH": os.pathsep.join(sys.path), "PYTHONSAFEPATH": "1"}
-        # In a session of its own, an instance does not get the terminal's Ctrl-C amid a write.
+        # Each instance has a POSIX session of its own, so Ctrl-C does not hit it during a write.
         async with Processes(cwd=None, env=os.environ | imports, start_new_session=True) as group:
             self._bar.show(0, "starting the instances")
 
@@ -136,7 +138,8 @@ class Benchmark:
                 for workload in self._options.workloads:
                     await self._run_workload(workload, may_miss_writes(level, self.ring["copies"]))
             finally:
-                # The last member of a temporary ring would wait for its calls to time out.
+                # The members of a temporary ring are killed. In a clean stop, the last of them
+                # would wait for its calls to time out.
                 ends = (child.stop() if ring else child.kill() for child in self._children)
                 await asyncio.gather(*ends, return_exceptions=True)
 

@@ -120,7 +120,8 @@ def _start(story: Story, ring: DemoRing) -> None:
 def _ownership(story: Story, ring: DemoRing) -> None:
     story.step("Who owns what")
     partitions = ring.b.call("ring")["partitions"]
-    # Members that join at once are ready with their shares, before all of them have everything.
+    # Members that join at the same time are ready once they have their first share of the
+    # partitions. So wait until each has them all.
     _soon(
         story,
         lambda: ring.b.call("ring")["owned"],

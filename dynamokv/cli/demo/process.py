@@ -149,8 +149,8 @@ class MemberProcess:
         return self._process
 
     def _forget(self, process: subprocess.Popen[str]) -> None:
-        """The process has ended. A call in another thread notices that before its pipes are
-        closed."""
+        """Close the pipes of a process that has ended. The lock lets a call that is under way in
+        another thread notice the end first."""
         with self._lock:
             self._process = None
             _close(process.stdin)
@@ -194,7 +194,7 @@ def exit_on_sigterm() -> Iterator[None]:
         return
 
     def end(number: int, _: object) -> None:
-        # When a terminal closes, both the shell and the kernel send one.
+        # Ignore a further SIGHUP: when a terminal closes, both the shell and the kernel send one.
         signal.signal(signal.SIGHUP, lambda *_: None)
         sys.exit(128 + number)
 

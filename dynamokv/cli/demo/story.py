@@ -58,7 +58,7 @@ class Story:
         self._print(f"    {self._paint('ok', _GREEN)}  {statement}")
 
     def end(self, text: str) -> None:
-        """Print the last line."""
+        """Print a bold line outside the steps: the demo's first or last one."""
         self._print("")
         self._print(self._paint(text, _BOLD))
 

@@ -40,8 +40,8 @@ class DemoWorker:
         }
 
     def ring(self) -> Result:
-        """The members with their states, the number of partitions that each owns, and of how many
-        it is the primary."""
+        """The members with their states, how many partitions each owns, and for how many it is the
+        first owner."""
         ring = self.node.ring()
         status = self.node.status()
         firsts = [owners[0] for owners in ring["owners"]]
@@ -120,8 +120,8 @@ def _result_of(receipt: Receipt) -> Result:
 
 
 def _measured(call: Callable[[int], object], count: int, seconds: float) -> Result:
-    """Latency percentiles of at most ``count`` calls. After ``seconds`` it stops at 100 calls,
-    which p99 needs."""
+    """Latency percentiles of at most ``count`` calls. It stops early after ``seconds``, but not
+    before it has the 100 calls that p99 needs."""
     durations: list[float] = []
     ends = time.perf_counter() + seconds
     while len(durations) < count and (len(durations) < 100 or time.perf_counter() < ends):
