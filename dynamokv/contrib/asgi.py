@@ -162,7 +162,8 @@ def lifespan(
             else BackgroundAsyncNode(address, startup_wait, **settings)
         )
         async with store as app.state.kv:
-            # This context variable reaches the start-up code and its tasks, but no request handler.
+            # Let the calls of start-up code wait for the join. A context variable reaches that code
+            # and its tasks, but no request handler.
             calls_wait_for_join.set(True)
             try:
                 yield

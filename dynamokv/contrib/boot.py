@@ -2,7 +2,8 @@
 
 A handle normally opens at its first call, so a host that gets no request would be missing from the
 ring. But commands and scripts load the application too. They should only use a member that is
-running, because one that they ran would stop when they end. So the role of the program decides:
+already running: if a script started the member, the member would stop when the script ends. So the
+role of the program decides:
 
 =========  ===========================================  =======================================
 role       programs                                     starts the member
@@ -33,7 +34,7 @@ from dynamokv.util.interrupts import ignoring
 from dynamokv.util.threads import MaskedTimer
 
 UNKNOWN_SECONDS: Final = 5.0
-"""An unknown program that runs for longer is taken for a server."""
+"""An unknown program is taken for a server once it has run for this long."""
 
 
 def store_of(url: str, **settings: Any) -> dynamokv.Client | dynamokv.Node:
@@ -44,7 +45,8 @@ def store_of(url: str, **settings: Any) -> dynamokv.Client | dynamokv.Node:
     from dynamokv.api.for_adapters.host import member_of_host  # a client does not load the store
     from dynamokv.api.node import JOIN_SECONDS
 
-    # ``last_resort``: a call runs the member itself if neither that nor any seed answers.
+    # ``last_resort``: if neither this host's member nor any seed answers a call, this process
+    # starts the member itself.
     store = member_of_host(config, timeout or JOIN_SECONDS, last_resort=True)
     start(store)
     return store
@@ -60,8 +62,8 @@ def start(store: Any) -> None:
     from dynamokv.api.for_adapters.host import HostPolicy, is_missed  # not for a client
 
     with ignoring(DynamoKVError):  # the first call reports it
-        # ``is_missed``: no process runs the member, and the ring expects it, because it has run
-        # before and kept its place, is a seed, or is the only member.
+        # ``is_missed``: no process runs the member, although the ring expects it. That is so if the
+        # member has run before and kept its place, or is a seed, or is the only member.
         if role is Role.SERVER or is_missed(store.config):
             serve(store)
             return

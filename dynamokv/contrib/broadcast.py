@@ -1,5 +1,7 @@
-"""One channel of a ring that all servers of a websocket service share. The manager for Socket.IO
-and the layer for Django Channels are built on it.
+"""Sends messages to all servers of a websocket service, through one pub/sub channel of a ring.
+
+The manager for Socket.IO and the layer for Django Channels are built on this module. A *payload* is
+one of their messages, encoded as text or bytes.
 
 Rules:
     - A process has one subscription and at most two threads, however many sockets, rooms and event
@@ -7,7 +9,7 @@ Rules:
       an event loop that lives for one call opens no connection.
     - A value on the channel is a list of payloads: those that were waiting to be sent.
     - No payload is published twice, because a publication that failed may have been delivered.
-    - Every queue is bounded in bytes, here or by its user.
+    - Every queue is bounded in bytes, either here or by the module that uses it.
     - A gap is never silent: the receiver gets ``MISSED`` where payloads may have been lost.
 """
 

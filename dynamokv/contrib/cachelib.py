@@ -11,7 +11,7 @@ Rules:
     - A value over 1 MiB is split over several keys (``api/large``). One over 32 MiB is not cached.
       For a session, that raises an error, because Flask-Session ignores the result of ``set``.
     - What ``set`` stores may be evicted, except for integers and sessions. If it finds no room, it
-      is not cached. What ``add`` stores may be a lock, and stays.
+      is not cached. What ``add`` stores is never evicted, because it may be a lock.
 """
 
 from __future__ import annotations
@@ -156,8 +156,8 @@ class DynamoKVCache(BaseCache):
 
     def _is_of_flask_session(self, key: str) -> bool:
         """Whether the current Flask application keeps its sessions in this cache, under such keys.
-        Nothing else shows that if it has its own ``SESSION_KEY_PREFIX``, and its sessions are not
-        permanent."""
+        This is the only way to recognise a session that is not permanent, in an application with
+        its own ``SESSION_KEY_PREFIX``."""
         flask = sys.modules.get("flask")  # cachelib also works without Flask
         if flask is None or not flask.has_app_context():
             return False
@@ -185,9 +185,9 @@ class DynamoKVCache(BaseCache):
         return _key(key) in self._bucket
 
     def set(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
-        """Store a value, and return True. One over 32 MiB deletes the key, and returns False; as a
-        session, it raises ``ValueTooLarge``. An entry that may be evicted and finds no room deletes
-        the key too, and returns False."""
+        """Store a value, and return True. If the value is over 32 MiB, or may be evicted and finds
+        no room, delete the key instead, and return False. A session over 32 MiB raises
+        ``ValueTooLarge``."""
         seconds = self._normalize_timeout(timeout)
         if seconds < 0:
             self.delete(key)
@@ -231,7 +231,8 @@ class DynamoKVCache(BaseCache):
             _key(key): (key, value) for key, value in mapping.items()
         }
         items = {name: self._dump(value) for name, (_, value) in entries.items()}
-        # ``set_all`` skips values that cannot be cached. Sessions must raise, so they go apart.
+        # ``set_all`` skips values that cannot be cached. For a session that must be an error, so
+        # sessions are written separately.
         kept = {name: items.pop(name) for name in set(map(_key, sessions))}
         result = set_all(items, lambda name: self._bucket_for(*entries[name]), seconds or None)
         self._bucket.batch_put(kept, ttl=seconds or None, partial=True).raise_for_errors()
@@ -271,7 +272,7 @@ class DynamoKVCache(BaseCache):
 
 
 def _seconds(timeout: int | str | timedelta) -> int:
-    """Older releases of cachelib know no ``timedelta``, and none knows text."""
+    """A timeout in seconds. cachelib takes no text, and its older releases no ``timedelta``."""
     return ceil(cache_timeout(timeout)) if isinstance(timeout, (str, timedelta)) else timeout
 
 
@@ -280,7 +281,7 @@ def _key(key: object) -> bytes:
 
 
 def _fitted(name: str, most: int) -> bytes:
-    """The name in UTF-8, or its hash if that is empty or too long. No text begins with the hash's
-    first byte, so no short name can stand for a long one."""
+    """The name in UTF-8, or its hash if that is empty or too long. The hash follows the byte 0xFF,
+    which UTF-8 never has, so no short name can collide with a hashed one."""
     data = name.encode("utf-8", "surrogatepass")
     return data if 0 < len(data) <= most else b"\xff" + sha256(data).digest()

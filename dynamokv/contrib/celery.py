@@ -3,13 +3,14 @@
 A *chord* is a group of tasks, its *parts*, and one more task, its *body*, which gets their results.
 
 Rules:
-    - Results, groups and chords are atomic keys. So the part of a chord that counts last
-      reads the results of all others, and no task's state goes back.
-    - It behaves as Celery's backend for Redis. So a chord keeps the results of its parts by itself
-      (``celery_chords``), where Celery's base class only counts parts and reads their tasks' keys.
+    - Results, groups and chords are atomic keys. So the last part of a chord to finish sees the
+      results of all others, and no read returns an older state of a task than an earlier read did.
+    - The backend behaves like Celery's backend for Redis. So a chord stores its own copy of each
+      part's result (``celery_chords``). Celery's base class would only count the parts, and read
+      their results from the keys of their tasks.
     - A caller's timeout bounds all reads and retries of its wait (``celery_waits``).
-    - An exception of a signal handler, such as the soft time limit, passes as itself. It is neither
-      a failure of the serializer nor one of a chord.
+    - An exception that a signal handler raises, such as that of the soft time limit, propagates
+      unchanged. It is not reported as a failure of the serializer or of a chord.
     - A result over 1 MiB is a large entry (``api/large``), and one over 32 MiB fails its task. A
       failure over that limit is stored without its details. Otherwise the task would stay pending,
       and its caller would wait for ever.
@@ -171,7 +172,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         return isinstance(exc, TRANSIENT)
 
     def _retried(self, call: Callable[[], T]) -> T:
-        """Retry as Celery does around ``get`` and ``set``. It leaves the other calls to us."""
+        """Retry a call as Celery does. Celery itself retries only ``get`` and ``set``."""
         retries = 0
         while True:
             try:
@@ -199,7 +200,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         return wait.run(call) if self.always_retry else wait.read(call)
 
     def encode(self, data: Any) -> Any:
-        """Serialize a value. A write refuses the result for one that is far too large."""
+        """Serialize a value. For one that is far too large, return a stand-in that writes
+        refuse."""
         return encoded(self._serialize, data)
 
     def _serialize(self, data: Any) -> Any:
@@ -397,8 +399,9 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         for task in tasks_of(result):
             if not task._cache:
                 unready.setdefault(task.id, []).append(task)
-        # Celery would wait for a nested group without a timeout. So that is yielded only when it
-        # ``is_decided``: its tasks are ready, or one of them or of their parents has failed.
+        # Celery would wait for a nested group without a timeout. So such a group is yielded only
+        # when it ``is_decided``: its tasks are ready, or one of them or of their parents has
+        # failed.
         singles = set()
         nested = []
         for member in result.results:
@@ -458,7 +461,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
             while not self._finish(chord, body()):
                 log.warning("the lock of chord %s was lost, and is taken again", request.group)
         except ChordError as error:
-            # Without the lock, because an error callback may send the chord again.
+            # The chord's lock is free by now. It must be: an error callback may send the chord
+            # again.
             log.exception("Chord %r raised: %r", request.group, error)
             self.chord_error_from_stack(body(), error)
 

@@ -5,7 +5,8 @@ Rules:
       and watching may take longer than any timeout that they are given, so a call with a deadline
       runs on a thread of its own. It only reads, and ends by itself if its caller has given up.
     - Celery passes no timeout down to a backend's reads, so the wait is a context variable.
-    - A wait that has begun outlasts a short outage, as it does while Redis's backend reconnects.
+    - Once a wait has had its first answer, it survives a short outage of the ring, just as a wait
+      on Redis's backend survives a reconnection.
 """
 
 from __future__ import annotations

@@ -7,9 +7,10 @@ Each message is published on one pub/sub channel of the ring, to which all proce
 Rules:
     - As in the pub/sub layer of channels_redis, a channel and its groups live in the process that
       receives on it (``local_channels``). So a process that dies leaves nothing behind.
-    - What a process may miss is also stored: the groups of a named channel, whose worker may start
-      later, and the changes that other processes make to the groups of any other channel. A change
-      is stored before it is published, so that the process finds it in one of the two places.
+    - A process may miss what is published, so two things are also stored in the ring. One is the
+      groups of a named channel, whose worker may start later. The other is each change that a
+      process makes to the groups of another process's channel. A change is stored before it is
+      published, so a process that misses the message finds the change in the ring.
     - A process changes the groups of its own channels even while the ring cannot be reached.
 """
 
@@ -226,7 +227,7 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
 
     def _store_change(self, verb: bytes, group: str, channel: str) -> None:
         def stamped(changes: Changes) -> Changes:
-            # It follows the stored changes, even if their writer's clock is ahead.
+            # Date this change after all stored ones, even if their writer's clock is ahead.
             at = max(time.time_ns(), max(changes.values(), default=0) + 1)
             latest = nlargest(CHANGES_MAX, changes.items(), key=itemgetter(1))
             return dict(latest) | {f"{verb.decode()} {group}": at}
@@ -286,8 +287,9 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         try:
             return encode_value(message, CBOR)
         except (SerializationError, ValueTooLarge):
-            # Details, such as the zone of a time, may be why the message is refused. A ring that is
-            # being upgraded takes it without them. Only this case waits for the store to open.
+            # The message may be refused only for a detail, such as the zone of a time. A ring whose
+            # upgrade is not finished drops such details, and so takes the message. Asking whether
+            # the ring is in that state waits for the store to open, so it is done only here.
             without_details = encode_value(message, CBOR, is_upgrading=lambda: True)
             if await asyncio.to_thread(self._is_upgrading):
                 return without_details

@@ -1,11 +1,14 @@
 """The backlogs of change feeds, for ``status``, the live page and Prometheus.
 
+A feed's *backlog* consists of the changes that its followers have not acknowledged yet. A *reading*
+is one measurement of all backlogs.
+
 Rules:
     - The topology has a *fence*, a version number, for each bucket with feeds or stored indexes.
       Only those buckets are asked. A new feed raises its bucket's fence. So after a reading that
       has found no feed, nothing is sent until the fences change.
-    - Measuring takes a majority of owners, and a scrape has to work without one. So a scrape gets
-      the last reading with its age, and only starts the next.
+    - A reading needs a majority of owners, but Prometheus must get its metrics without one too. So
+      a scrape gets the last reading with its age, and starts the next one in the background.
 """
 
 from __future__ import annotations
@@ -27,14 +30,15 @@ if TYPE_CHECKING:
 
 WARNING_SHARE: Final = 0.25
 WARNING_AGE_SECONDS: Final = 3600
-"""A feed is behind from this share of its bound, or this age of its oldest change."""
+"""A feed counts as behind once its backlog reaches this share of ``max_backlog``, or its oldest
+change reaches this age."""
 
 READING_SECONDS: Final = 10.0
 """The least time between two readings, and the timeout of their requests."""
 
 
 def is_behind(feed: FeedInfo) -> bool:
-    """Whether a feed that writers keep has a backlog that deserves a warning."""
+    """Whether a feed still records changes, and has a backlog that deserves a warning."""
     is_long = feed.share >= WARNING_SHARE or feed.age >= WARNING_AGE_SECONDS
     return is_long and feed.state in ("building", "ready")
 

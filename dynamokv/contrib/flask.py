@@ -58,7 +58,8 @@ class Session(SecureCookieSession):
         self.id = id
         self.new = not id
         self._record = Record(id)
-        # The same entries encoded again, which is what an unchanged value is equal to at the end.
+        # The entries as they were read, decoded and encoded again. At the end of the request, a
+        # value is unchanged if its encoding still equals this one.
         self._unchanged: Entries = {}
         self._renewed = self._cleared = False  # ``renew()`` or ``clear()`` was called
         self._failed = False  # a save has raised, and is not tried again

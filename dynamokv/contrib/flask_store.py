@@ -3,15 +3,16 @@
 The browser's cookie holds the id, which is the key. Several requests of one browser may overlap, so
 each saves only its own ``Edit``. A login or a logout *ends* the id, and may give it a *successor*.
 
-- An id is live until it ends, and never becomes live again. Only a new random id is ever written
-  without a version of a live record, so no slow or repeated write can bring a session back.
+- An id is live until it ends, and never becomes live again. Each write either creates a new random
+  id, or is conditional on the version at which the session was read as live. So no slow or repeated
+  write can bring a session back.
 - An ended id leaves a tombstone, which tells slow requests how it ended and what replaced it. The
   id of the successor is never sent to them: an attacker may know the old id.
 - A successor is stored before its predecessor ends. A failure in between logs no user out.
-- Format 1 has stored a session in an ordinary key. That key is kept, because 0.9.0 would otherwise
-  take the id for ended. The atomic key holds the session's later changes, and its tombstone. If the
-  atomic key has a live record without the field ``format_1``, the session has been converted, and
-  the ordinary key no longer counts.
+- Format 1, the older one, has a session in an ordinary key. That key is kept, because 0.9.0 would
+  otherwise take the id for ended. The atomic key holds the session's later changes, and its
+  tombstone. If the atomic key has a live record without the field ``format_1``, the session has
+  been converted, and the ordinary key no longer counts.
 
 A save is a three-way merge: the changes of one request are applied to what is stored now.
 
@@ -144,8 +145,9 @@ REFRESH_SECONDS_MIN: Final = 1.0
 lifetime). So the many requests of one page cost one write. A cookie's expiry is no more exact."""
 
 PROMPT_SECONDS: Final = 0.02
-"""A compare-and-set that is confirmed within this time shows that the id is live as well as a read
-after it would: that read's answer could be just as old when it arrives."""
+"""A save must not send the cookie of an id that has ended meanwhile, so a slow write is followed by
+a read. A write that is confirmed within this time needs none: the answer to that read could be just
+as old when it arrives."""
 
 
 class Ending(StrEnum):
@@ -199,7 +201,8 @@ class SessionStore:
         """The record of an id. An unknown id counts as ended."""
         if not WELL_FORMED_ID.fullmatch(id):
             return Record(id, ending=Ending.EMPTIED)
-        # In this order, because the tombstone is written before the ordinary key is deleted.
+        # Read the ordinary key first. The tombstone is written before that key is deleted, so a
+        # reader that finds the key gone also finds the tombstone.
         values = None if id.startswith(ID_PREFIX) else self._format_1.get(id)
         found = self._records.read(id, {"format": FORMAT})
         stored = found.value
@@ -278,7 +281,7 @@ class SessionStore:
             return self._end(record, Ending.RENEWED if entries else Ending.CLEARED, entries)
         if not entries:
             return self._end(record, Ending.EMPTIED, {})
-        # The id may end during a write, and its cookie must not be sent again then.
+        # Another request may end the id during this write. Its cookie must then not be sent again.
         if not self._write(record, entries) and self.read(record.id).ending:
             return None
         return record.id

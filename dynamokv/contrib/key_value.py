@@ -4,7 +4,8 @@ All collections share one atomic bucket, so every call sees the writes before it
 says truly whether it deleted. An entry is the library's JSON document, as in its Redis store.
 
 Rules:
-    - No collection's prefix begins another's, whatever characters their names have.
+    - The keys of a collection share a prefix. No such prefix is the start of another, whatever
+      characters the names have, so listing or destroying one collection never touches another.
     - A name that is too long for the ring is hashed. Listings find it in the entry.
     - A batch in which a key failed raises, and does not report that key as missing.
 """
@@ -48,7 +49,8 @@ KEYS_DEFAULT: Final = 10_000
 """The most keys that a listing returns without a ``limit``, as in the library's own stores."""
 
 TTL_MIN: Final = 0.001
-"""For an entry that expires on its way to the ring. It must still replace the old value."""
+"""The ttl of an entry that has expired before it is written. It must still replace the old
+value."""
 
 _OPENED: Final = Adapters("bucket")
 """The stores of this process, so that none destroys keys in a bucket that another uses too."""

@@ -8,7 +8,8 @@ functions from a window to the next one, which ``update`` applies.
 Rules:
     - A hit passes only after the ring has confirmed it. If its outcome is unknown, the call raises
       and the hit may be counted: too few requests may pass, but never too many.
-    - An update names its timeout. Otherwise a flood of hits on one key would queue without bound.
+    - Each ``update`` is given an explicit timeout. The default one does not count the time spent
+      behind earlier callers, so a flood of hits on one key would queue without bound.
     - A moving or sliding window writes nothing for a hit that it refuses, so a flood of requests
       does not compete with those that may pass.
     - Each strategy has its own keys, so that processes with different strategies can run together
@@ -42,8 +43,9 @@ KEY_BYTES_MAX: Final = 1000
 """A longer key is hashed, to fit into the ring's 1,024 bytes together with its strategy."""
 
 EXACT_ENTRIES: Final = 200
-"""The log of a moving window has this many exact times. Further hits are rounded up to one of as
-many steps of the window. They count 0.5 % longer at most, and the log stays below 6 KB."""
+"""The log of a moving window records this many exact times. Beyond that, the window is divided into
+this many steps, and the time of each further hit is rounded up to a step. Such a hit counts for at
+most 0.5 % longer than it should, and the log stays below 6 KB."""
 
 FIXED: Final = b"fixed"
 MOVING: Final = b"moving"
@@ -340,7 +342,7 @@ class _Periods(NamedTuple):
         return found
 
     def left(self, now: int, length: int) -> int:
-        """Milliseconds until the period ends. A clock that is behind sees all of it ahead."""
+        """Milliseconds until the period ends; at most its length, even if this clock is behind."""
         return min(self.start + length - now, length)
 
 

@@ -8,15 +8,17 @@ Rules:
     - Every message goes to every listening process, which keeps it only for its own channels.
     - A payload is ``verb name body``. Only receivers decode the body, so each gets its own copy.
     - A change of a group takes effect at its place among the messages. For that, the process
-      publishes a marker, and applies the change when the marker arrives, or when it may be lost.
+      publishes a marker, and applies the change when the marker comes back, or as soon as the
+      marker may have been lost.
     - Channels never says that a consumer has ended. The signs are a cancelled ``receive``, and the
       end of the task that made the channel. Neither is certain, so the channel stays for a while.
-    - Waiting messages are bounded in bytes for all channels together. The fullest ones lose theirs,
-      so a stuck consumer takes nothing from the others.
+    - Waiting messages are bounded in bytes for all channels together. At that bound, the fullest
+      channels drop messages, so a stuck consumer does not cost the others theirs.
     - A *gap* is a place where payloads may have been lost, and with them changes of groups. So the
       ring also stores the groups of *named* channels, on which any process may receive.
-    - After a gap, a named channel takes its stored groups. It also keeps a group whose stored copy
-      may have expired, or a worker older than ``group_expiry`` would lose its groups at any gap.
+    - After a gap, the groups of a named channel are replaced by the stored ones. But the channel
+      stays in a group whose stored copy may have expired. Otherwise a worker that has run for
+      longer than ``group_expiry`` would lose its groups at any gap.
     - After a gap, any other channel repeats the changes that other processes have stored for it.
       Where its own process has changed the same group, the wall clocks decide which came last.
 """
@@ -194,7 +196,7 @@ class LocalChannels:
             return marker
 
     def apply_now(self, marker: bytes) -> None:
-        """A marker may never arrive. Apply its change, after the earlier ones of that channel."""
+        """Apply the change of a marker that may never arrive, after its channel's earlier ones."""
         with self._lock:
             if marker in self._changes:
                 name, _ = self._changes[marker]

@@ -9,9 +9,10 @@ Rules:
       get none, and other threads and tasks do not disturb it.
     - A read is marked as local if this host's memory answered it, without a wait for any member.
     - What is known before the call is set at the start of its span, where samplers can see it.
-    - Of an error, a span has only the class, because a message may contain a key.
+    - A span records only the class of an error, because the message may contain a key.
     - A span is OpenTelemetry's current span only while a function of the application runs in it.
-      Otherwise the tasks that a first call starts would keep it for as long as the handle is open.
+      A handle's first call starts background tasks, which would otherwise inherit that call's span,
+      and keep it for as long as the handle is open.
 """
 
 from __future__ import annotations

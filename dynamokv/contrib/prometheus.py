@@ -10,10 +10,11 @@
 Rules:
     - Names have their unit, and labels have few values: states, causes, regions, and the names of
       counters and feeds, never keys, addresses or ids.
-    - Any worker of a web server may answer a scrape. So the histogram of a caller has its pid as a
-      label. Otherwise Prometheus would take the counts of different workers for one that jumps.
-    - A member is asked when it is scraped. Only the backlogs of feeds are measured for this, in the
-      background.
+    - Any worker of a web server may answer a scrape. So the histogram of a process's own calls has
+      the pid as a label. Otherwise Prometheus would take the counts of different workers for one
+      that jumps.
+    - A scrape asks the member for figures that it keeps anyway. Only the backlogs of feeds are
+      measured specially, in the background (``feed_backlogs.py``).
 """
 
 from __future__ import annotations

@@ -6,8 +6,8 @@ Prometheus would take each fall of a counter for a restart, and report traffic o
 Rules:
     - A counter is the sum over all members, and never falls: not when a member is silent, restarts
       or leaves.
-    - One reading ends before the next begins. An older answer after a newer one would look like a
-      restart.
+    - A *reading* asks the members for their metrics, and ends before the next one begins. An older
+      answer after a newer one would look like a restart.
 """
 
 from __future__ import annotations

@@ -2,7 +2,8 @@
 
 With Redis, two caches are often kept apart by the database numbers in their URLs. A ring has no
 such numbers, so both get one URL. If they have the same prefix, clearing one would also clear the
-other. Their keys must stay where they are stored, so that call is refused.
+other. Giving them separate buckets automatically would lose the keys that are already stored. So
+the call that would clear both is refused instead.
 """
 
 from __future__ import annotations

@@ -10,7 +10,8 @@ Rules:
       that cannot be published during an outage is logged. Mistakes of the caller raise.
     - Each process has its own host id. Servers ignore messages with their own id, so workers that
       inherited one id through a fork would ignore each other.
-    - The first client of a process is accepted when the process listens, so it misses no event.
+    - A process accepts its first client only after it has tried to subscribe to the channel, so
+      that the client misses no event.
 """
 
 from __future__ import annotations
@@ -66,7 +67,8 @@ class _Host:
 
     def _deliver(self, item: object) -> None:
         # The ``put`` of an asyncio inbox returns True when it begins to drop messages. A blocking
-        # inbox waits instead, and returns None, so the subscription overflows.
+        # inbox waits instead, and returns None. Messages then pile up in the subscription, until
+        # that drops them.
         if self.inbox.put(item):
             log.warning("this server is too far behind, and drops new messages")
 

@@ -1,4 +1,7 @@
-"""The refusal of caches and channel layers that share their keys (``contrib.sharing``).
+"""Refuses two caches, or two channel layers, that have the same ring and the same prefix.
+
+Such caches would share their keys, so ``clear()`` of one would empty both. Such layers would
+receive each other's messages. ``contrib.sharing`` explains how the mistake comes about.
 
 Rules:
     - A system check reports them. It opens no store, because the ring may be down.

@@ -3,8 +3,9 @@
 The lock is a key of the cache that holds a random token. Unlike ``kv.lock``, it is not renewed: it
 expires after its ``timeout``, as code that was written for Redis expects.
 
-- A release or an extension names the version at which it saw its own token. So a holder whose lock
-  has expired cannot change the lock of the next one.
+- A release or an extension first reads the key and checks the token. It then writes only if the key
+  still has the version that it read. So a holder whose lock has expired cannot change the lock of
+  the next one.
 - A waiter polls, as with Redis, and a release ends its sleep early.
 - Errors of the ring are always raised. An ignored error would look like another holder.
 """
@@ -171,7 +172,8 @@ class CacheLock:
         return entry
 
     def _forget(self, token: bytes) -> None:
-        """Another thread that shares the object may have acquired the lock meanwhile."""
+        """Forget this token, but not a newer one: another thread that shares this object may have
+        acquired the lock meanwhile."""
         if self._token == token:
             self.local.token = None
 

@@ -5,8 +5,9 @@ Rules:
       HTTP to an IP address, which ``ALLOWED_HOSTS`` would refuse, and ``SECURE_SSL_REDIRECT`` would
       answer with a redirect, which Kubernetes takes for success.
     - A probe does not wait for a join, because it occupies a worker meanwhile.
-    - The reason names addresses and paths, and the site is public. So a request gets only the
-      verdict, unless the settings ask for more, and it has passed no proxy.
+    - The reason why a host is not ready names addresses and paths, and the site is public. So a
+      response includes the reason only if the settings ask for that, and the request has not come
+      through a proxy.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
 """Where a cache gets its store: a client, the member of this host, or a handle of the application.
 
-Django makes a cache object for each thread or request. All with equal settings share one source.
+Django makes a cache object for each thread or request, and these must not each open a store. So all
+cache objects with equal settings share one ``Source``, which opens the store.
 
 Rules:
-    - Only a process that serves requests may run the member of its host. The member of a command
-      would stop when that command ends.
+    - Only a process that serves requests may run the member of its host. If a management command
+      ran it, the member would stop when that command ends.
     - Such a process opens its store in the background, and a request waits only briefly for it: a
       worker that waited long would be killed by its web server.
     - Tests get a ring of their own in each process, whatever the settings say.
@@ -43,10 +44,12 @@ _IN_MIGRATE: Final = (
 )
 
 GRACE_SECONDS: Final = 1.0
-"""A call waits this much longer than ``timeout``, to get the attempt's own, exact error."""
+"""A call waits this much longer than the attempt to open the store may take. It then raises that
+attempt's error, which names the cause, instead of a general timeout."""
 
 PROBE_SECONDS: Final = 2.0
-"""Probes wait for the store until a worker is this old, so that a recycled one fails none."""
+"""In a worker that is younger than this, a probe waits for the store to open. Otherwise a probe
+could fail whenever the web server has just replaced a worker."""
 
 TEST_PARTITIONS: Final = 8
 """Partitions of a test process's ring. With few partitions, start-up and ``clear()`` are fast."""
@@ -135,7 +138,7 @@ class Lent(Source):
     """The application's own handle, or its dotted path. It may be opened after the settings."""
 
     def __init__(self, store: BlockingStore | str, live_in_tests: bool) -> None:
-        # Tests keep a simulated store, which is one with a clock of its own.
+        # A simulated store is not replaced in tests. It is recognised by having its own clock.
         is_simulated = isinstance(store, BlockingStore) and Internals(store).clock != SYSTEM_CLOCK
         super().__init__(live_in_tests or is_simulated)
         self._lent = store
@@ -211,7 +214,7 @@ class Configured(Source):
         return self._opening.opened
 
     def status(self) -> Status:
-        """Only a new worker waits for its store."""
+        """The status for a probe. It waits for the store only in a worker's first moments."""
         if not self._is_isolated() and not self._opening.opened:
             self._wait_until(self._began.get() + PROBE_SECONDS)
         return super().status()

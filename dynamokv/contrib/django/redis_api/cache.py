@@ -3,10 +3,12 @@
 It derives from ``DynamoCache``, and is a class of its own because some results differ. Most methods
 adapt the arguments or the result of the inherited one. They share three conventions:
 
-- ``@command`` refuses the argument ``client``, and makes each error one of redis-py's too.
+- ``@command`` refuses a Redis ``client`` as an argument, and makes each error also an instance of
+  the matching class of redis-py.
 - ``with self._ignoring()`` swallows an error of the ring under ``IGNORE_EXCEPTIONS``. The method
-  then reaches its final ``return None``. It is given the key where that may be a session's: errors
-  are always ignored for the sessions of the engine ``cached_db``, and never for those of ``cache``.
+  then reaches its final ``return None``. Where the key may be a session's, it is passed to
+  ``_ignoring``, because errors are always ignored for the sessions of the engine ``cached_db``, and
+  never for those of ``cache``.
 - A key is *made* if it has its prefix and version already, as from ``client.make_key``.
 """
 
@@ -167,7 +169,8 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
 
         Args:
             nx: only if the key does not exist.
-            xx: only if it exists. Such values may be locks, so neither kind is ever evicted.
+            xx: only if it exists. A value that is written with ``nx`` or ``xx`` may be a lock, so
+                it is never evicted.
         """
         refuse_client(client)
         if nx and xx:

@@ -92,7 +92,7 @@ def _serializer(chosen: Any, options: dict[str, Any]) -> Any:
 
 
 class RedisEncoding(_Encoding):
-    """As in django-redis, no serializer sees an integer, so the ring can add to it."""
+    """Encodes as django-redis does: integers bypass the serializer, so the ring can add to them."""
 
     def dump(self, value: Any) -> Any:
         """Encode a value or a member."""
@@ -143,6 +143,6 @@ class RedisEncoding(_Encoding):
         return by_pickle(data, PICKLE_PROTOCOL) if type(data) is int else data
 
     def rank(self, member: Any) -> Any:
-        """What orders the encoded members of equal score. Redis compares their bytes, and has them
-        serialized even if they are integers."""
+        """The sort key of an encoded member among those of equal score. Redis compares their bytes,
+        and django-redis serializes them even if they are integers."""
         return self.serialized(int(member)) if isinstance(member, int) else member

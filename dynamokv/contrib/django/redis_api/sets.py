@@ -4,8 +4,9 @@ A set is one value of the cache: a dict from each encoded member to None, or to 
 Of the base class's methods, ``_member`` encodes a member, and ``_members`` reads that dict.
 ``_change`` edits it by compare-and-set, and ``_put`` adds entries and returns how many are new.
 
-``smove`` writes two keys. It claims the member in its source, adds it to the destination, and then
-removes it from the source. So a process that dies in between loses no member.
+``smove`` writes two keys. It *claims* the member in the source, by storing a random token with it.
+It then adds the member to the destination, and finally removes it from the source. So a process
+that dies in between loses no member.
 
 Rules:
     - A call that would remove or claim a claimed member waits. So only one caller gets the member.
