@@ -1,7 +1,10 @@
 """Export and import: one entry for each value, for people and for other systems.
+
+An *entry* is one key with its value, as a file has it. A *row* is the same as the ring stores it.
 ``dynamokv.backup`` offers the public names.
 
 ``entries`` converts between rows and entries, ``exports`` writes entries to a file, and ``imports``
-to a ring. ``tables`` makes entries of the rows of other stores. ``advice`` writes the options that
-errors name.
+to a ring. ``readers`` parses the files, and ``tables`` makes entries from the tables of other
+databases. ``redis`` copies keys from and to a Redis server. ``advice`` formats the options that
+error messages recommend.
 """

@@ -17,15 +17,16 @@ A *row* is what the ring has: a storage name and a record. A ``Scope`` holds the
 handle that turn one form into the other: its bucket, its serializer and its clock.
 
 Rules:
-    - A key has an entry for each of its ``siblings``. Those of a set or a counter are merged.
+    - A key has an entry for each of its *siblings*, the versions that concurrent writes have left
+      (``siblings.py``). Those of a set or a counter are merged.
     - ``"deleted": true`` marks a delete. It is exported only as the newest sibling, where it hides
       the others from the resolver ``latest``. An older one changes no read.
     - An unknown field is refused, so that a misspelt ``ttl`` does not make a key permanent.
     - A ``ttl`` that looks like a date is refused. As a duration, it would keep a key for decades.
     - An import that is given a bucket writes to no other. It refuses an entry that names one.
-    - An import must take each entry that an export has written, and entries have a maximum size.
-      So a value that the default serializer could not store is exported as ``$stored``. A set that
-      is larger than a value may be is exported as several siblings.
+    - An import must accept every entry that an export has written, but it limits their size. So a
+      value that the default serializer could not store is exported as ``$stored``. A set that
+      exceeds the size limit of a value is exported as several siblings.
 """
 
 from __future__ import annotations
@@ -205,8 +206,8 @@ def _plain_set(scope: Scope, items: list[bytes], types: frozenset[type]) -> Any:
 def _importable(scope: Scope, value: Any) -> Any:
     """The value, if an import takes its plain form. Raises ``SerializationError`` otherwise.
 
-    An application's serializer may compress a value, keep its parts shared, or take what the
-    default one refuses, such as a time without a zone.
+    A custom serializer can store values that the default one cannot. It may compress a large value,
+    store a repeated part only once, or accept more, such as a time without a zone.
     """
     if scope.serializer is not CBOR:
         try:
@@ -441,7 +442,8 @@ def _is_unix_time(ttl: Any, wall_ms: int) -> bool:
 
 def is_date(ttl: Any, wall_ms: int) -> bool:
     """Whether a ``ttl`` looks like a date, as text or as a Unix time. Whole years and the largest
-    32-bit integer are the usual ways to write a long duration."""
+    32-bit integer do not count as dates, because they are the usual ways to write a long
+    duration."""
     if _is_unix_time(ttl, wall_ms):
         return bool(ttl % _YEAR_SECONDS != 0 and ttl != 2**31 - 1)
     return type(ttl) is datetime or (type(ttl) is str and bool(re.match(r"\d{4}-\d\d-", ttl)))

@@ -9,8 +9,8 @@ Rules:
     - Only an export that has succeeded marks its last entry (``positions.py``). So an import
       notices an export that was killed, and a copy that was cut off.
     - An export that fails also ends with an incomplete entry, which any other parser refuses too.
-    - Only the selected keys are listed, so that their export does not cost as much as that of all.
-      The parts of their large entries lie in another bucket, and are read by their names.
+    - An export of selected keys lists only those, so that it costs less than a full export. The
+      parts of their large entries lie in another bucket, so they are read by name.
     - The definitions of indexes come first, so that an import knows them before their items.
     - What is written cannot be taken back, because the file may be a pipe. So if the snapshot is
       lost after the first entry, the export fails, unless the caller accepts that.
@@ -78,8 +78,8 @@ def export_to(
     siblings of a set are merged. If the export fails, the file ends with an incomplete entry, so
     that no reader takes it for a whole export. An import also notices a file that is cut off later.
 
-    Its atomic keys are of one instant, from a snapshot. It logs a warning if it may miss sloppy
-    writes that still wait in hints.
+    Atomic keys are read from a snapshot, so they show one instant. The export logs a warning if it
+    may miss sloppy writes that still wait in hints.
 
     The command ``export`` writes to ``.NAME.*.part``, and renames that file when it is complete. If
     it is killed, the part may stay. A new file gets mode 600, and a file that is replaced keeps its
@@ -106,7 +106,7 @@ def export_to(
         The number of keys written, including the parts of large entries.
 
     Raises:
-        UsageError: an argument is invalid, or a word of the selection matches no key.
+        UsageError: an argument is invalid, or a selected bucket, key or prefix matches nothing.
         NoSnapshot: the atomic keys could not be read at one instant.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """

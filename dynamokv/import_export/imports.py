@@ -7,8 +7,8 @@ Rules:
       its tables. What is read ahead of a pipe is kept in a temporary file.
     - ``expires_column``, ``atomic`` and ``ordinary`` are refused if they apply to no entry. So the
       file is also read ahead up to the first entry to which they apply.
-    - JSON Lines has one entry on each line, and nothing else. Documents have their own format,
-      ``json``.
+    - JSON Lines has one entry on each line, and nothing else. JSON in any other layout, such as one
+      array, needs the format ``json``.
     - A preview converts each entry as an import does, so it refuses what an import refuses.
 """
 
@@ -83,7 +83,8 @@ _BEGINNINGS: Final = (
     (rb'(?i)([\w" ]*[,;\t|])*[" ]*(sort_)?key[" ]*[,;\t|]', "CSV", ("csv", "cassandra")),
     (rb"(?s)[\x80-\xbf].{0,9}(ckey|fbucket|evalue)", "CBOR", ("cbor",)),
 )
-"""How a file begins, what it is then, and the formats that read it. The first match counts."""
+"""For the error about a wrong format: a pattern for the start of a file, a description of such a
+file, and the formats that read it. The first match counts."""
 
 MESSAGE_CHARACTERS_MAX: Final = 400
 """The reason for a refusal is cut after this many, because it may quote megabytes of the entry."""

@@ -5,14 +5,16 @@ file does not say which kind it means, so its rows become ordinary keys. In a bu
 such an import would succeed, but no read, index or feed would ever show its keys.
 
 Rules:
-    - Only a row whose kind is not *stated* is checked. An option states the kind, and so do a field
-      of the entry and the positions that mark an export. So ``--atomic`` is never refused: it is
-      how ordinary keys are converted, and how a wrong import is corrected.
+    - Only a row whose kind is not *stated* is checked. The kind can be stated by an option, by a
+      field of the entry, or by the file being an export (``positions.py``). So ``--atomic`` is
+      never refused: it is how ordinary keys are converted, and how a wrong import is corrected.
     - Such a row is refused if its bucket has an index or a feed, or has only keys of other kinds.
-      The keys of an interrupted import are of its own kind, so they let it be repeated.
-    - An export without positions looks like any other file. But if its bucket had several kinds, it
-      has them all. So a file passes if it has those other kinds too. Rows are held back until the
-      file has shown that.
+      An interrupted import can be repeated, because the bucket then has keys of the import's own
+      kind.
+    - An export that lacks the field ``export_position`` looks like any other file, but should not
+      be refused. If the exported bucket had several kinds of key, the file has them all. So a file
+      passes if it also has the other kinds that the ring's bucket has. Until the file has shown
+      them, the bucket is *in doubt*, and rows are held back.
 """
 
 from __future__ import annotations
@@ -44,11 +46,12 @@ from dynamokv.records.keys import ROW_PREFIX_BYTES, atomic_name, is_atomic_name,
 
 HELD_ROWS_MAX: Final = 20_000
 HELD_BYTES_MAX: Final = 16 * limits.MiB
-"""How far a file is read ahead for its other kinds. The rows wait in memory, and so does the user
-of a file that will be refused."""
+"""How far a file is read ahead for its other kinds. It is bounded because the rows are held in
+memory, and because a refusal should come soon."""
 
 SAMPLE_KEYS: Final = 16
-"""A bucket counts as one of sets if this many of its keys are sets. Only a value shows that."""
+"""How many keys of a bucket are read to tell whether it holds sets. Only the value of a key shows
+that it is a set, not its name."""
 
 
 class ImportedKind(Enum):

@@ -11,8 +11,9 @@ So an export numbers its first ten entries, and marks its last one::
     {"key": "bob", "value": 2, "export_position": 2}
     {"key": "eve", "value": 3, "export_position": "last"}
 
-An import refuses entries that begin with these numbers, without a gap, and lack the last entry. A
-gap shows that someone has filtered the file, and a file without numbers is no export.
+An import refuses a file whose entries begin with these numbers, without a gap, but which lacks the
+entry marked ``last``. A gap shows that someone has filtered the file, and a file without numbers is
+no export.
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
 """Joins the entries of a key's siblings into one record, for an import.
 
+*Siblings* are the versions that concurrent writes have left of one key.
+
 Rules:
     - Each sibling is an entry of its own, so the bound on an entry's size holds however many
       siblings a key has.
@@ -26,7 +28,8 @@ COUNT_MAX: Final = 0xFFFF
 """The siblings of a key: as many as a record can count."""
 
 BYTES_MAX: Final = limits.FRAME_BYTES_MAX
-"""All siblings of a key, which wait in memory. No member can have sent more to an export."""
+"""The most bytes of all siblings of a key, which wait in memory together. An export has no more,
+because a member sends a key's siblings in one frame."""
 
 
 def rows_of(scope: Scope, entries: Entries, defaults: dict[str, Any]) -> Iterator[ImportedRow]:
@@ -86,8 +89,9 @@ class _SiblingGroup:
         self._bytes += len(version.value)
         if self._bytes > BYTES_MAX:
             raise ValueError(f"the siblings of the key have over {BYTES_MAX // limits.MiB} MiB")
-        # A made-up dot, which only keeps the siblings apart and in order. Each is written by a put
-        # of its own, which gives it a real one.
+        # A *dot* identifies the write that has made a version. This one is made up, and only keeps
+        # the siblings apart and in order. Each is later written by a put, which gives it a real
+        # dot.
         self._versions.append(version._replace(dot=Dot(NO_ACTOR, number)))
 
     def record(self) -> bytes:

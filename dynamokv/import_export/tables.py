@@ -9,11 +9,12 @@ Rules:
     - A primary key is unique. If two rows get one key, a part of it was not named, and the second
       row is refused: it would replace the first.
     - An expiry that may be a duration, or in milliseconds, is refused.
-    - An expiry column that no row has is refused. If it is misspelt, the rows would stay for ever,
-      and a second import would not remove those that have expired.
+    - An expiry column that no row has is refused, because it is probably misspelt. The rows would
+      stay for ever, and a second import with the right name would not remove the expired ones.
     - A file does not tell which column its store has used as the expiry. So a column ``ttl``, or a
       date in a column such as ``expires_at``, is refused until the user says what it is. DynamoDB
-      takes any name, so in its items that holds for each number that is a future Unix time.
+      allows any name for that column. So in its items, any number that looks like a future Unix
+      time is refused in the same way.
 """
 
 from __future__ import annotations
@@ -56,7 +57,8 @@ UNIX_SECONDS_MAX: Final = 253_402_300_799
 """The end of the year 9999. Times in milliseconds have been larger since 1978."""
 
 COMPARED_COLUMNS_MAX: Final = 1000
-"""Names that are kept to find the nearest to a misspelt one. Each row may have names of its own."""
+"""The most column names that are kept to suggest a correction for a misspelt one. A bound is needed
+because each row may have names of its own."""
 
 _PLAIN_NUMBER: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?")
 

@@ -11,10 +11,12 @@ Rules:
       then have them all, so that a misspelt name does not turn the header into a row. The exception
       is a row of data in which a cell happens to equal such a name (``_is_data``).
     - A first row that may be either a header or data is refused. So is a file without a header
-      whose rows fit both the order of ``--columns`` and that of a ``COPY`` of a whole table, which
-      differs from ``CREATE TABLE``. ``--as-listed`` settles both.
-    - The delimiter is the only one with which the first row fits.
-    - A cell may double its quotes instead, as with ``ESCAPE='"'``, if it has no backslash.
+      whose rows fit two orders of the columns: that of ``--columns``, and the default order of
+      ``COPY``. The default is the key columns and then the alphabet, not the order of
+      ``CREATE TABLE``. ``--as-listed`` settles both doubts.
+    - Unless the user names the delimiter, exactly one must make the first row a header, or else
+      give it one cell for each column.
+    - A cell without backslashes may escape its quotes by doubling them, as with ``ESCAPE='"'``.
     - Spaces are data, except around the names of a header.
     - An empty cell is null. In a key, which cannot be null, it is empty text.
 """

@@ -1,7 +1,8 @@
 """The types of CQL, and a recursive-descent parser of their values as cqlsh prints them.
 
 Rules:
-    - A type comes from the user. No cell's form decides it, so ``007`` in a text stays text.
+    - Only the user declares the type of a column. It is never guessed from the cells, so ``007`` in
+      a text column stays text.
     - Only cqlsh's default spellings are read. ``1,5`` or a time without a zone is ambiguous.
     - On Linux, cqlsh does not pad the year of a timestamp. So the year 1 is read, but a year of two
       digits is refused: in other files it stands for one of this century.

@@ -17,8 +17,8 @@ Rules:
     - What a spreadsheet may have spoilt is refused: a key such as ``1.2E+15``, which was rounded; a
       ``ttl`` such as ``1.500``, whose point may separate thousands; and a row of totals.
     - A cell with a backslash before each quote is refused, because that is Cassandra's dialect.
-    - In the rows of a table, only the key columns are fields. Their cells may hold lists and maps,
-      as DynamoDB's web console saves them.
+    - In the rows of a table, only the key columns are fields. The other cells may hold lists and
+      maps, as DynamoDB's web console saves them.
 """
 
 from __future__ import annotations
@@ -195,8 +195,8 @@ def _delimiter(text: Text, keys: tuple[str, ...], choices: str) -> str:
 
 
 def _type_tags(header: list[str], keys: tuple[str, ...]) -> dict[str, str]:
-    """The types by column, if the header has one after each name and the user has omitted them.
-    DynamoDB's older console writes such a header: ``id (S),age (N)``."""
+    """The types by column, if the header has one after each name, and the user has named the key
+    column without its type. DynamoDB's older console writes such a header: ``id (S),age (N)``."""
     matches = filter(None, map(TYPED_COLUMN.fullmatch, header))
     tags = {found[1]: found[2] for found in matches}  # the column's name, and its type
     return tags if len(tags) == len(header) and keys and keys[0] in tags else {}

@@ -30,7 +30,8 @@ from dynamokv.import_export.readers.file_input import FAULTS, Text
 from dynamokv.import_export.readers.json_reader import members, next_value
 
 PLAIN_MEMBERS_MAX: Final = 16
-"""An object with more members beside its typed items is a map of keys, and no envelope."""
+"""An object with more than this many members without typed values is a map of keys to values, and
+no envelope."""
 
 _START_OF_AN_ITEM: Final = re.compile(
     rf'\A\{{\s*"Item"\s*:\s*\{{\s*"[^"]*"\s*:\s*{TYPED_VALUE.pattern}|{LIST_OF_ITEMS.pattern}'

@@ -18,8 +18,9 @@ each value of an object or an array in turn, and ``next_value`` decodes the valu
 Rules:
     - A list holds items if its first element is a typed item or a write request. All its elements
       then count, so that a malformed one is refused, and not skipped.
-    - A list belongs to the table after which it is named. One with a general name, such as
-      ``Items``, belongs to the table of the object around it.
+    - The name of a list is the name of its table, as in ``"users": [...]``. But a list with a
+      general name, such as ``Items``, belongs to the table of the object around it, if there is
+      one.
     - A table's name may follow its items, as in ``{"Items": [...], "TableName": "users"}``. The
       first pass over the file notes such a name, so that a second pass knows it in time.
 """

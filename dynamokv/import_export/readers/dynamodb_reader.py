@@ -189,8 +189,8 @@ def _attributes(found: FoundItem, *, is_first: bool) -> dict[str, Any]:
         raise InvalidEntry(f"{where}: an import only puts items: remove this {found.request}")
     if type(found.typed) is not dict:
         raise InvalidEntry(f"{where}: an item must be an object, not {reprlib.repr(found.typed)}")
-    # This advice is only for the first item. If that is typed, the extracted array would be
-    # recognised as DynamoDB's again.
+    # Give this advice only if the first item is plain. If the first is typed and a later one is
+    # not, it would not help: the extracted array would be recognised as DynamoDB's again.
     if is_first and found.typed and not any(map(has_type, found.typed.values())):
         raise InvalidEntry(
             f'{where}: no attribute is a typed value such as {{"N": "1.5"}}: for plain objects, '

@@ -6,8 +6,8 @@ tags only within lists and maps.
 
 Rules:
     - No number passes through a float.
-    - A list or map may hold plain JSON, as in models of NoSQL Workbench. One that mixes both is
-      refused, because its ``{"S": "a"}`` may be a text or a map.
+    - A list or map may hold plain JSON, as in models of NoSQL Workbench. One that mixes plain and
+      typed values is refused, because its ``{"S": "a"}`` may be a text or a map.
     - A cell is a list or a map only if all its parts are valid typed values. Other JSON is text.
     - The console writes the number 7 and the text "7" alike. So such a cell stays text, unless the
       user or the header gives its type. After the last row, a warning suggests a type for each

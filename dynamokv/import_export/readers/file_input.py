@@ -40,7 +40,8 @@ INDENTATION_MAX: Final = 256 * limits.MiB
 CHUNK_BYTES: Final = 64 * limits.KiB
 
 PIPE_MEMORY_BYTES: Final = limits.MiB
-"""How much of a pipe that is read twice stays in memory. Usually only its first rows are."""
+"""What is read ahead of a pipe stays in memory up to this size, and then goes to a temporary file.
+Usually only the first rows are read ahead."""
 
 GROWTH: Final = 16
 """The factor by which the buffer grows for an entry that it does not hold yet. The entry is parsed

@@ -163,8 +163,8 @@ def _is_map(text: Text) -> bool:
 
 
 def _first_members(text: Text) -> tuple[dict[str, int], bool]:
-    """Where the first values of the object that begins here are in the buffer, by their names, and
-    whether the object ends after them."""
+    """For the first members of the object that begins here, each name with the offset of its value
+    in the buffer. Also returns whether the object ends after these members."""
     found = dict[str, int]()
     name = None  # the tokens alternate between a name and its value
     end = text.at + 1

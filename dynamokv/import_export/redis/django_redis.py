@@ -1,9 +1,10 @@
 """Removes what django-redis puts around a serialized value: compression, and the herd tuple.
 
-Its ``HerdClient`` pickles ``(Marker(), value, time)``. To load that would run code and need the
-application's classes, so the pickle's opcodes are edited instead: the marker becomes plain data,
-and the time is popped. The value is then on top of the stack, which is what a pickle returns. The
-frames keep their lengths and the memo its numbers, to which the value may refer.
+The *herd tuple* is ``(Marker(), value, time)``, which django-redis's ``HerdClient`` pickles in
+place of each value. To load that would run code and need the application's classes, so the pickle's
+opcodes are edited instead: the marker becomes plain data, and the time is popped. The value is then
+on top of the stack, which is what a pickle returns. The edit changes neither the lengths of the
+pickle's frames, nor the numbers in its memo, to which the value may refer.
 """
 
 from __future__ import annotations

@@ -396,7 +396,8 @@ LAYOUTS: Final[dict[str, type[Layout]]] = {
     "cachelib": Cachelib,
     "flask-session": FlaskSession,
 }
-"""By the adapter's name. Those with the surest marks come first."""
+"""By the adapter's name. ``adapter_of`` takes the first that matches, so the layouts whose keys are
+most distinctive come first."""
 
 
 def adapter_of(key: bytes, data: bytes) -> str | None:

@@ -16,7 +16,8 @@ from dynamokv.errors import BackupError
 from dynamokv.import_export.advice import ACCEPT_MISSING
 
 EXAMPLE_BYTES: Final = 40
-"""An error shows this much of a key. That cuts a session id short, which would allow a login."""
+"""An error shows only this much of a key, because a whole session id would let its reader log
+in."""
 
 
 class LeftOutKeys:

@@ -4,13 +4,14 @@ Rules:
     - Each command is short, so that the server's other clients do not wait.
     - Sizes are read before values, so that a batch has bounded memory, and a string that no ring
       takes is never fetched.
-    - Redis counts expiries from now. So each is converted when it is handed over, because a wait
-      for the ring would otherwise prolong it.
+    - Redis reports an expiry as the time that is left. The time that a key then spends waiting in
+      this process is subtracted. Otherwise a slow ring would prolong the key's life.
     - A copy fails if the server has restarted meanwhile. redis-py connects again without a word,
       but a cursor of ``SCAN`` means nothing to another process, and written keys may be lost.
     - A server that has only a part of the keys is refused: a node of a cluster, or a replica
       without its primary.
-    - No message has the URL, and no error has a cause, because either may hold the password.
+    - No message includes the URL, and no error has a ``__cause__``, because either may hold the
+      password.
 """
 
 from __future__ import annotations
