@@ -125,9 +125,10 @@ def shops():
     celery._state._set_current_app(before)
 
 
-def fail_first(monkeypatch, method, times, error, applied=False):
-    """Let the first calls of a method of atomic buckets raise, before or after they apply."""
-    owner = LargeBucket if method in vars(LargeBucket) else AtomicBucket
+def fail_first(monkeypatch, method, times, error, applied=False, owner=None):
+    """Let the first calls of a method raise, before or after they apply. By default, it is the
+    method that the result backend calls."""
+    owner = owner or (LargeBucket if method in vars(LargeBucket) else AtomicBucket)
     real, errors = getattr(owner, method), [error] * times
 
     def call(*arguments, **options):

@@ -226,7 +226,7 @@ def beats(backend_of):
 
 def test_only_the_leader_sends_and_it_outlasts_an_outage(beats, monkeypatch):
     leader, other, sent = beats
-    fail_first(monkeypatch, "read", 1, dynamokv.Unavailable(2, 1))
+    fail_first(monkeypatch, "read", 1, dynamokv.Unavailable(2, 1), owner=dynamokv.AtomicBucket)
     assert (other.tick(), leader.tick(), sent) == (1, 1, [])
     leader.tick()
     leader.close()
