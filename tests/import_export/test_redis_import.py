@@ -214,7 +214,7 @@ def test_a_replica_without_its_primary_is_refused(kv: Any) -> None:
 @pytest.mark.parametrize("may_ask", [True, False])
 def test_a_restart_of_the_server_fails_the_import(kv: Any, server, may_ask) -> None:
     """The import went on with the cursor of the old process, and missed a quarter of the keys."""
-    (path := server.folder / "link").symlink_to(server.folder / "socket")
+    (path := server.folder / f"link-{may_ask}").symlink_to(server.folder / "socket")
     url = f"unix://{'' if may_ask else 'plain'}:{PASSWORD}@{path}"
     with redis_server() as successor:
         without_info(server), without_info(successor)
