@@ -93,6 +93,7 @@ class Application:
     Attributes:
         feeds: by name, the present one, or the last.
         may_refuse: rows are lost, so a write may raise ``UsageError`` until the cure.
+        is_ring_new: the ring was founded again, so it knows of no earlier feed.
         padding: further bytes of each new value.
     """
 
@@ -101,7 +102,7 @@ class Application:
         self.writes, self._numbers = Writes(), count()
         self.feeds: dict[str, Following] = {}
         self.is_typed, self._increments = random.random() < 0.3, count(1)
-        self.may_refuse, self.padding = False, 0
+        self.may_refuse, self.is_ring_new, self.padding = False, False, 0
         self._keys = random.choice((KEYS, KEYS, KEYS[:2]))
 
     def bucket_of(self, store):
@@ -213,6 +214,11 @@ class Application:
             if not feed.may_have_gap:
                 raise Finding(f"a gap without a cause: {gap}") from None
             feed.has_gap = True
+        except UsageError as missing:
+            # Only an id lets a follower that has not found its feed yet tell that there was one.
+            if feed_id is not None or not self.is_ring_new:
+                raise
+            self._note("feeds that a new ring lacks", (program.name, missing))
         await follower.aclose()
 
     async def _take_batch(self, program: Program, follower, feed: Following) -> None:

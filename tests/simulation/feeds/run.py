@@ -23,7 +23,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 from unittest.mock import patch
 
-from dynamokv import Index, backup
+from dynamokv import Index, UsageError, backup
 from dynamokv.api.atomic.bucket_catalog import BACKLOG_BYTES_MIN
 from dynamokv.records import keys
 from dynamokv.testing import Ring
@@ -511,13 +511,17 @@ class FeedRun:
         losses = [] if site.has_regions else random.sample(losses, len(losses))
         if self.happened["joins"] or self.happened["recover"]:  # the founders are no longer known
             losses = [it for it in losses if it != site.found_again]
-        if loss := next((it for it in losses if it()), None):
+        if loss := next(filter(self._strikes, losses), None):
             self._note(loss.__name__, f"{len(self._ring)} members are left")
             self._last_loss = loss.__name__
             self._restart_programs()
             self._burst(6)
             for name in self._feeds if random.random() < 0.5 else ():  # the application starts
                 self._note("starts", self._orders.create_feed(name, timeout=60))
+
+    def _strikes(self, loss: Callable[[], bool]) -> bool:
+        self._application.is_ring_new = loss == self._site.found_again
+        return loss()
 
     def _load(self) -> None:
         """Save the ring with a backlog, and load that once the backlog is acknowledged."""
@@ -535,7 +539,7 @@ class FeedRun:
                 backup.restore(operator, self._folder, overwrite=True)
             case "restores of a selection":
                 selection = random.choice(({}, {"key": "key-0"}, {"prefix": "key-"}))
-                backup.restore(operator, self._folder, bucket=BUCKET, exact=True, **selection)
+                self._restore_exactly(selection)
             case "imports":
                 data = export.getvalue()
                 backup.import_from(
@@ -544,6 +548,15 @@ class FeedRun:
             case "drills":
                 self._drill()
         self._note(way)
+
+    def _restore_exactly(self, selection: dict[str, str]) -> None:
+        try:
+            backup.restore(self._operator, self._folder, bucket=BUCKET, exact=True, **selection)
+        except UsageError:
+            # A selection that matches nothing is refused.
+            with backup.read(self._folder) as saved:
+                if any(saved.atomic(BUCKET).keys(*selection.values())):
+                    raise
 
     def _drill(self) -> None:
         """In a new ring that is restored from the backup, the feed is lost, and has no rows."""
