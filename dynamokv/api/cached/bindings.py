@@ -12,8 +12,9 @@ for a class that is made inside a function (its *factory*)::
 
 ``tax(7)`` and ``tax(19)`` are both named ``tax.<locals>.Tax``, and must not share results. They may
 live in two processes, where they cannot be compared. So the key also holds their *bindings*: the
-values that the factory has left in them. Each is written as its *form*, a text that is the same in
-every process. ``of_class`` walks the members, and finds ``percent`` in the closure of ``on``::
+values that the factory has left in them. Each value is written as its *form*, a text that is the
+same in every process. ``of_class`` walks the members, and finds ``percent`` in the closure of
+``on``::
 
     of_class(tax(7)).form == "[('on', ['0x7'])]"
     of_class(tax(19)).form == "[('on', ['0x13'])]"
@@ -64,7 +65,7 @@ from dynamokv.api.cached.forms import (
 from dynamokv.util.interrupts import ignoring
 
 _LIBRARIES: Final = sys.stdlib_module_names | {"pydantic", "typing_extensions"}
-"""Base classes and special methods from these packages are no bindings."""
+"""Base classes and special methods from these packages do not count as bindings."""
 
 _GENERATED: Final = (
     *("__pydantic", "model_post", "model_fields", "model_computed", "__class_vars__"),
@@ -72,7 +73,8 @@ _GENERATED: Final = (
     *("__abstractmethods__", "__annotations", "__orig_bases__", "__parameters__", "__slot"),
     *("__static_attributes__", "__type_params__"),
 )
-"""Prefixes of the attributes that Python, dataclasses and pydantic derive from the others."""
+"""Prefixes of the attributes that Python, dataclasses and pydantic derive from a class's other
+attributes."""
 
 _OF_ENUMS: Final = frozenset({"_name_", "_value_", "_sort_order_", "_inverted_", "__objclass__"})
 """The attributes that ``enum`` gives a member."""
@@ -82,9 +84,10 @@ class Bindings(NamedTuple):
     """The values that a factory has left in a class.
 
     Attributes:
-        form: as a key holds them. It is empty if there are none.
+        form: the text that stands for these values in a cache key. It is empty if the factory has
+            left no values.
         missing: the members that hold a value without a form.
-        used: the names in the code of its methods.
+        used: the names of the globals and attributes that the class's methods use.
     """
 
     form: str = ""
@@ -113,8 +116,9 @@ def of_class(kind: type) -> Bindings:
 def of_decorators(function: Callable[..., object], inner: FunctionType) -> str:
     """The form of the values that a function's decorators hold. It is empty if they decorate a
     ``def`` at the top of a module. Values without a form, such as a lock, are left out."""
-    # ``inner`` is the function under all decorators. While those of its own ``def`` are applied,
-    # the module does not have it under its name yet.
+    # ``inner`` is the function under all decorators. If its module does not have it under its name
+    # yet, then the decorators above its own ``def`` are being applied right now, and no factory has
+    # chosen them.
     if "<locals>" not in inner.__qualname__ and inspect.unwrap(_named_like(inner)) is not inner:
         return ""
     forms = list(_Reader(inner).forms(function))
@@ -140,7 +144,7 @@ def _is_global(kind: type) -> bool:
 
 
 def _members(kind: type) -> Iterator[tuple[str, object]]:
-    """All that a class from a factory declares or inherits."""
+    """Yield the name and value of each member that a class from a factory declares or inherits."""
     for base in kind.__mro__:
         if not _is_global(base):
             fields = _fields(base)
@@ -181,13 +185,14 @@ def _fields(kind: type) -> dict[str, Any]:
 
 
 def _defaults(field: Any) -> list[object]:
-    """The default and its factory, without the markers that stand for none."""
+    """A field's ``default`` and ``default_factory``, as far as they are set."""
     found = field.default, field.default_factory
     return [it for it in found if it is not MISSING and package(type(it)) != "pydantic_core"]
 
 
 def _may_use_variables(kind: type) -> bool:
-    """False if the body of a class is found in its factory, and uses none of its variables."""
+    """Whether the body of a class may use variables of its factory. The answer is False only if the
+    body's code is found within the factory, and uses none of them."""
     name, is_local, _ = kind.__qualname__.partition(".<locals>")
     factory = inspect.unwrap(_find(kind.__module__, name)) if is_local else None
     if not isinstance(factory, FunctionType):
@@ -204,7 +209,8 @@ def _nested(code: CodeType) -> Iterator[CodeType]:
 
 
 def _is_generated(name: str, member: Any) -> bool:
-    # pydantic gives every model a configuration. One that is not empty was written by an author.
+    # pydantic gives every model a configuration. So an empty configuration counts as generated, and
+    # any other was written by the application.
     if name == "model_config":
         return not member
     is_special_method = name.endswith("__") and type(member) is FunctionType
@@ -212,7 +218,8 @@ def _is_generated(name: str, member: Any) -> bool:
 
 
 class _Reader:
-    """Finds the values that a part of one class or function holds.
+    """Walks through a member of a class, or through the decorators of a function, and yields the
+    forms of the values that it finds there.
 
     Attributes:
         is_complete: all values so far had a form.
@@ -243,7 +250,8 @@ class _Reader:
 
     def _parts(self, value: Any) -> list[Any]:
         if isinstance(value, type):
-            if value.__qualname__ == self._name:  # as it was before a dataclass got its slots
+            # Skip the original of a class that ``dataclass(slots=True)`` has recreated.
+            if value.__qualname__ == self._name:
                 return []
             return [qualified(value), *(member for _, member in _members(value))]
         if isinstance(value, FunctionType):
@@ -251,8 +259,9 @@ class _Reader:
                 return [value.__wrapped__]  # type: ignore[attr-defined]
             self.names |= names_in(value.__code__)
             held = [*defaults_of(value).values(), *(value.__closure__ or ())]
-            # A function from outside the class or function that is read also counts by its name.
-            # All lambdas of a scope have one name, so that does not identify them.
+            # If this function is defined outside the class or function that is being read, its name
+            # goes into the key too. All lambdas of a scope have the same name, so a lambda cannot
+            # be identified in this way.
             if value.__qualname__.startswith(self._name):
                 return held
             self.is_complete &= value.__name__ != "<lambda>"

@@ -1,4 +1,5 @@
-"""A circuit breaker: cached functions skip the cache while each request would only time out.
+"""A circuit breaker: while each request would only time out, the breaker is *open*, and cached
+functions run without their cache. Each handle (a member or a client) has one breaker.
 
 Rules:
     - Only a slow failure opens the breaker. A quick failure delays no caller, and may concern only
@@ -35,7 +36,7 @@ from dynamokv.util import forks
 OUTAGES: Final = (QuorumError, Overloaded, JoinTimeout, DiskFull)
 
 SLOW_SECONDS: Final = 0.1
-"""A failure is slow from this duration on, or from half of the timeout if that is less."""
+"""A failure counts as slow if it took at least this long, or at least half of the timeout."""
 
 BACKOFF_SECONDS: Final = (0.01, 0.25)
 """The first and the longest pause before an overloaded ring is asked again."""
@@ -48,7 +49,7 @@ class Breaker:
     """The breaker of one handle in one process. Any thread may use it."""
 
     def __init__(self) -> None:
-        # The breaker is open while either is set.
+        # The breaker is open while one of the next two attributes is set.
         self._connecting: ConnectionState | None = None  # an attempt to connect, in the background
         self._probing: Scheduler | None = None  # runs the probe
         self._next_warning = -math.inf
@@ -72,7 +73,8 @@ class Breaker:
 
     @contextlib.contextmanager
     def tolerating(self, session: Access, scope: Scope, key: str) -> Iterator[None]:
-        """An outage ends the block, and is logged."""
+        """Suppress and log an outage of the ring within the ``with`` block. If the failure was
+        slow, or an attempt to connect has timed out, also open the breaker."""
         began = scope.clock.monotonic()
         try:
             yield
@@ -94,12 +96,14 @@ class Breaker:
         try:
             self._probing = scheduler
             scheduler.post(Task(scheduler, self._probe(scheduler, scope, key)).start)
-        except BaseException:  # of a signal handler; without a probe, the breaker would stay open
+        except BaseException:
+            # A signal handler has raised. Without a probe, the breaker would stay open forever.
             self._probing = None
             raise
 
     def _probe(self, scheduler: Scheduler, scope: Scope, key: str) -> Call[None]:
-        """Read the key until that succeeds, or shows that a call would fail quickly."""
+        """Read the key again and again, and close the breaker once a read succeeds or fails
+        quickly. A refusal by an overloaded ring leaves the breaker open."""
         while not scheduler.closed:
             began = scope.clock.monotonic()
             try:

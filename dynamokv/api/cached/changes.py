@@ -1,8 +1,8 @@
 """Waits for the result of a cached function that another caller is computing.
 
-Meanwhile the result's key holds that caller's *claim*, which is renewed now and then. So waiting
-means watching the key for another version. The callers of one process that have seen the same
-version share one watch.
+Meanwhile the result's key holds that caller's *claim*, a marker that says that the result is being
+computed. The caller renews its claim now and then. So waiting means watching the key for another
+version. The callers of one process that have seen the same version share one watch.
 
 Rules:
     - Each renewal of the claim changes the version, and so ends the watch. A caller that stops
@@ -29,11 +29,12 @@ SILENCE_MS_MAX: Final = 1000
 def await_change(
     scheduler: Scheduler, scope: Scope, key: str, seen: int, seconds: float, future: Future
 ) -> None:
-    """Give the future True when the key has another version than ``seen`` or ``seconds`` are over,
-    or False if the watch fails. Any thread may call."""
+    """Set the future to True once the key has another version than ``seen``, or once ``seconds``
+    have passed. Set it to False if the watch fails. Any thread may call this function."""
 
     def join() -> None:
-        # ``parts`` has the objects of which a process has only one, by class.
+        # ``scheduler.parts`` is a registry of objects that the whole process shares, keyed by
+        # class.
         waits: dict[tuple[str, int], _Wait] = scheduler.parts.setdefault(_Wait, {})
         if (key, seen) not in waits:
             waits[key, seen] = _Wait(scheduler, scope, key, seen)
@@ -43,14 +44,16 @@ def await_change(
 
 
 class _Wait:
-    """One watch, as the ``Future`` of its watcher. It lives on the scheduler."""
+    """One watch of a key, with the callers that share it. This object acts as a ``Future``, to
+    which the ``AtomicWatcher`` reports. Only the scheduler's thread uses it."""
 
     def __init__(self, scheduler: Scheduler, scope: Scope, key: str, seen: int) -> None:
         self._waiting: dict[Future, Timer | None] = {}
         self._name = key, seen
         scope = scope._replace(budget_ms=min(scope.budget_ms, SILENCE_MS_MAX))
         self._watcher = AtomicWatcher(scheduler, scope, key)
-        # Wait, without a timeout, for a state other than one value (the claim) of this version.
+        # The mark describes the present state: the key has a value (the claim) with the version
+        # ``seen``. Wait for any other state, without a timeout.
         self._watcher.wait(StateMark(values=1, version=seen), None, self)
 
     def add(self, future: Future, seconds: float) -> None:
@@ -71,8 +74,9 @@ class _Wait:
             self._wake(future, should_read=not isinstance(result, DynamoKVError))
 
     def _wake(self, future: Future, *, should_read: bool) -> None:
-        """Give a caller its result, and cancel its timer. No caller may be woken twice, because the
-        future of a thread does not look done while that thread wakes up."""
+        """Give a caller its result, and cancel its timer. Removing the future from ``_waiting``
+        ensures that no caller is woken twice. Checking ``future.done()`` would not be enough,
+        because the future of a thread does not look done while that thread is waking up."""
         if (timer := self._waiting.pop(future)) is not None:
             timer.cancel()
         settle(future, should_read)

@@ -1,4 +1,4 @@
-"""Claims: the right to compute one result, as the leases of memcache (Nishtala et al., 2013).
+"""Claims: the right to compute one result, like the leases of memcache (Nishtala et al., 2013).
 
 When a popular result expires, all its callers miss at once, and each would compute it. So a caller
 first writes a *claim* into the result's atomic key, and the others wait. A claim is a random
@@ -11,7 +11,8 @@ Rules:
     - A claim is renewed and given up in the background, on the handle's scheduler. So a function
       that blocks its caller's thread keeps its claim, and a caller that is cancelled need not wait
       for the delete.
-    - If the ring is too full for a result, its claim is deleted at once, or others would wait.
+    - If the ring is too full for a result, its claim is deleted at once. Otherwise the other
+      callers would wait for a result that cannot be stored.
 """
 
 from __future__ import annotations
@@ -33,13 +34,14 @@ from dynamokv.wire.messages.atomic import Action
 log = get_logger("dynamokv.cached")
 
 RENEW_AFTER: Final = 0.25
-"""Share of a claim's lifetime between two renewals. Each one wakes the callers that wait."""
+"""Share of a claim's lifetime between two renewals. Each renewal wakes the callers that wait."""
 
 RETRY_AFTER: Final = 0.02
 """Share of a claim's lifetime after which a write that has failed is repeated."""
 
 _NO_SUCH_VERSION: Final = 1
-"""Versions are timestamps, so a write that expects this one only reports what the key holds."""
+"""A version that no key has, because versions are timestamps. A write that expects this version is
+always refused, and the refusal says what the key holds."""
 
 
 def is_claim(content: bytes) -> bool:
@@ -51,7 +53,7 @@ class ResultClaim:
     """One caller's claim on a key, from ``take`` to ``end``.
 
     Args:
-        scope: of the cache; its ``ttl_ms`` is that of results.
+        scope: the settings of the cache's bucket. Their ``ttl_ms`` is the lifetime of a result.
         ttl_ms: the lifetime of the claim.
 
     Attributes:
@@ -68,14 +70,15 @@ class ResultClaim:
         self._ttl_ms = ttl_ms
         self._version = _NO_SUCH_VERSION
         self._renewed = scope.clock.monotonic()
-        self._result = b""  # replaces the claim at its end; to write ``b""`` deletes the key
+        self._result = b""  # what finally replaces the claim; writing ``b""`` deletes the key
         self._may_be_stored = True  # the key may hold this claim
         self._has_ended = False
         self._task = Task(scheduler, self._keep())
 
     def take(self, version: int) -> Call[m.AtomicDone]:
         """Claim the key if it still has this version. A refusal says what it holds instead."""
-        # Not in ``__init__``: a caller that is interrupted there could not end the task.
+        # The background task is started here, and not in ``__init__``. A caller that is interrupted
+        # in ``__init__`` has no object yet on which to call ``end``.
         self._scheduler.post(self._task.start)
         try:
             done = yield from self._write(self.content, version, self._ttl_ms)
@@ -101,7 +104,8 @@ class ResultClaim:
 
     def _keep(self) -> Call[None]:
         """The background task: renew the claim while it is wanted, and then settle it."""
-        # The close of the handle calls the keys of ``on_close``, and so ends the pause below.
+        # When the member or client closes, it calls each function in ``on_close``. That wakes this
+        # task from the pause below.
         self._scheduler.on_close[self._task.wake] = None
         while self._is_wanted:
             yield self._ttl_ms / 1000 * RENEW_AFTER
@@ -141,13 +145,14 @@ class ResultClaim:
         self._may_be_stored = False
 
     def _replace(self, content: bytes, ttl_ms: int) -> Call[bool]:
-        """Write in place of the claim. Returns False if that is gone."""
+        """Write in place of the claim. Returns False if the key no longer holds the claim."""
         while self._may_be_stored:
             done = yield from self._write(content, self._version, ttl_ms)
             if not done.applied and done.content != self.content:
                 self._on_gone()
                 break
-            self._version = done.version  # if it was refused, a renewal has come between
+            # If the write was refused, a renewal has changed the version, so try again.
+            self._version = done.version
             if done.applied:
                 return True
         return False

@@ -2,8 +2,8 @@
 
 Rules:
     - Decorating sends no request, so it works at import time.
-    - A function stays a real function, because frameworks inspect and pickle their handlers. Only a
-      method becomes a descriptor, which binds ``invalidate`` to the instance too.
+    - A decorated function is still a real function, because frameworks inspect and pickle their
+      handlers. Only a method becomes a descriptor, which binds ``invalidate`` to the instance too.
 """
 
 from __future__ import annotations
@@ -51,37 +51,41 @@ class CachedFunction(Protocol[P, R_co, D_co]):
     Results are stored under a key that is made of the function's name and its arguments. The rest
     of this text is about rare cases.
 
-    The key also holds the cached properties of the arguments. If the function, a decorator or a
-    class is defined inside another function (a factory), the key holds the values that they take
-    from the factory. These values are read only once. If one of them cannot be part of a key, the
-    call runs without the cache, and logs a warning. If one differs between processes, those
-    processes share results only with ``name=``.
+    The key also holds the cached properties of the arguments. The function, one of its decorators
+    or the class of an argument may be defined inside another function (a factory). The key then
+    also holds the values that were taken from the factory, which are read only once. If such a
+    value cannot be part of a key, the call runs without the cache, and logs a warning. If such a
+    value differs between processes, those processes share results only if you pass ``name=``.
 
     A decorator below ``cached`` that takes ``*args`` can tell ``price("tea")`` from
     ``price(item="tea")``. So these calls have separate results, and ``invalidate`` discards both.
     If that decorator changes the arguments, pass them to ``invalidate`` exactly as in the call.
 
-    ``invalidate`` needs a slow listing if the key can hold cached properties or a factory's values,
-    or if a decorator adds or hides arguments.
+    Sometimes ``invalidate`` cannot compute all keys of a call, and has to list the cache, which is
+    slow. That happens if the key can hold cached properties or a factory's values, or if a
+    decorator adds or hides arguments.
 
     While one caller runs the function and others wait for its result:
 
     - If the function raises or is cancelled, one waiting caller takes over. If that fails too, the
       rest stop waiting, so that they do not fail one after the other.
-    - If its process dies, or blocks the event loop or the GIL, another takes over after
-      ``lock_ttl``, by default 10 seconds.
-    - If it calls itself with the same key, the inner call skips the cache. From a thread pool, this
-      needs ``contextvars.copy_context().run``, or it waits forever.
-    - If it calls another cached function, it waits at most six times ``lock_ttl`` for that result,
-      in case the two wait for each other.
+    - If the running caller's process dies, or blocks the event loop or the GIL, another caller
+      takes over after ``lock_ttl``, by default 10 seconds.
+    - If the function calls itself with the same key, the inner call skips the cache. If the inner
+      call runs in a thread pool, start it with ``contextvars.copy_context().run``. Otherwise it
+      waits forever for the outer call.
+    - If the function calls another cached function, it waits at most six times ``lock_ttl`` for
+      that result, in case the two wait for each other.
 
-    A key does not hold the following, so a result that depends on one needs ``name=`` or ``key=``:
+    A key does not hold the following, so a result that depends on one of them needs ``name=`` or
+    ``key=``:
 
-    - the attributes, decorators and object defaults of classes and functions at the top of a
-      module;
-    - an object such as a connection in a decorator, or in a factory's class whose methods do not
-      use it;
-    - arguments that a decorator below adds, which ``key=`` and ``invalidate`` do not take either.
+    - the attributes and decorators of classes and functions at the top of a module, and any default
+      value of such a function that cannot be part of a key;
+    - an object that cannot be part of a key, such as a connection, if a decorator holds it, or if a
+      factory's class holds it without using it in any method;
+    - arguments that are added by a decorator below ``cached``. ``key=`` and ``invalidate`` do not
+      take these arguments either.
     """
 
     __name__: str
@@ -118,7 +122,7 @@ class CachedFunction(Protocol[P, R_co, D_co]):
 
 @traced(generators="_delete _delete_all")
 class CacheDecorator:
-    """The result of ``kv.cached(...)``, which describes the arguments."""
+    """The decorator that ``kv.cached(...)`` returns. See that method for the arguments."""
 
     def __init__(
         self,
@@ -154,7 +158,7 @@ class CacheDecorator:
     def __call__(self, function: Callable[P, R], /) -> CachedFunction[P, R, None]: ...
 
     def __call__(self, function: Any, /) -> Any:
-        """Return the cached version of a function. Raises ``UsageError`` if it cannot have one."""
+        """Return the cached version of a function. Raises ``UsageError`` if it cannot be cached."""
         if isinstance(function, staticmethod):
             return staticmethod(self._cached(function.__func__))
         if isinstance(function, classmethod):
@@ -172,7 +176,8 @@ class CacheDecorator:
         return (self._for_tasks if is_async else self._for_threads)(function, keys)
 
     def _for_threads(self, function: Callable[..., Any], keys: Keys) -> Any:
-        """The cached version of a plain function. After ``NoKey``, a call skips the cache."""
+        """The cached version of a plain function. A call for which no key can be made (``NoKey``)
+        runs without the cache."""
 
         def call(*args: Any, **kwargs: Any) -> Any:
             with suppress(NoKey):
@@ -207,7 +212,7 @@ class CacheDecorator:
         return _wrapped_like(call, function, invalidate=invalidate, invalidate_all=invalidate_all)
 
     def _read_back(self, result: object) -> Any:
-        """A result as a hit would return it."""
+        """Encode and decode a result, so that the caller gets the same as from a cache hit."""
         serializer = self._scope.serializer
         is_upgrading = self._scope.catalogs.is_upgrading
         try:
@@ -218,26 +223,29 @@ class CacheDecorator:
 
     def _delete(self, store: BaseStore, stem: str, longer: list[str] | None) -> Call[None]:
         """Delete the results of one call in all its variants: the key ``stem``, and the ``longer``
-        keys that begin with it. None: those have to be found by a listing."""
+        keys that begin with it. If ``longer`` is None, those keys are found by a listing."""
         yield from atomic_calls.delete(self._scope, stem)
         if longer is None:
             yield from self._delete_all(stem)
         elif longer:
             (yield from batches.batch_delete(self._scope, longer, None)).raise_for_errors()
-        # A large result is stored in parts. Delete those too, if this handle has seen it large.
+        # A large result is stored in parts. Delete the parts too, if this member or client has seen
+        # a large result under one of these keys.
         yield from LargeEntries(store._session, self._scope).sweep_seen([stem, *(longer or ())])
 
     def _delete_all(self, start: str) -> Call[None]:
         """Delete the keys in which one or two digests follow ``start``."""
         # The name of another function may begin with this prefix.
-        # So only keys count whose rest is as long as one or two digests in hexadecimal.
+        # So a key is deleted only if the text after the prefix is as long as one or two digests in
+        # hexadecimal.
         lengths = 2 * DIGEST_BYTES, 4 * DIGEST_BYTES
         prefix = start.encode(errors="surrogatepass")
         return clear_cache(self._session, self._scope, prefix, lengths)
 
     def _view(self, api: str) -> BaseStore:
-        """The handle for the API "blocking" or "asyncio". A store has an attribute of that name
-        only for the other API, and serves its own API itself."""
+        """The store with the API "blocking" or "asyncio". A blocking store has the attribute
+        ``asyncio``, and an asyncio store has ``blocking``. If the attribute is missing, the store
+        itself has the wanted API."""
         return getattr(self._store, api, self._store)
 
     def _lookup(self, store: BaseStore, key: str) -> Lookup:
@@ -289,7 +297,8 @@ class _Method:
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
-        """Pass for a function. pydantic takes any other attribute of a model for a field."""
+        """Pretend to be a function. In a pydantic model, an attribute that is not a function would
+        be mistaken for a field."""
         return FunctionType
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:

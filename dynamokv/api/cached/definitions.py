@@ -9,9 +9,11 @@ A *form* is a text that stands for a value in a key, and is the same in every pr
 
 Rules:
     - A lambda, or a closure over variables of its factory, may be one of several functions with its
-      name. So it is refused in every process.
-    - Any other function is compared with the earlier functions of its name in this process. That
-      covers all handles, because two handles may lead to the same ring.
+      name. So it is always refused unless it has a ``name=``, even if this process has only one
+      such function.
+    - Any other function is compared with the earlier functions of its name in this process. The
+      comparison spans all members and clients of the process, because two of them may use the same
+      ring.
     - The same definition may run again, as in an application factory or a module that is reloaded.
 """
 
@@ -66,9 +68,11 @@ class Definition:
 
     Attributes:
         name: its module and qualified name.
-        code: empty, except in notebooks and shells. Those are all called ``__main__``, so a key
-            also holds the code of their functions.
-        classes: the classes of its arguments so far. The definitions of one name share them.
+        code: a text for the function's code if it was defined in a notebook or a shell, and
+            otherwise empty. All notebooks have the module name ``__main__``, so only the code tells
+            their functions apart.
+        classes: the classes that its arguments have had so far. All definitions with the same name
+            share this object.
         inner: the function under all decorators.
         is_nested: it is defined inside a factory, which may have chosen its defaults.
     """
@@ -86,7 +90,9 @@ class Definition:
         cells = dict(zip(inner.__code__.co_freevars, inner.__closure__ or (), strict=True))
         # The closure cell by which a nested function refers to itself.
         self._own_cell = cells.get(inner.__code__.co_name)
-        # ``super()`` uses the class too, but needs an argument that is, or has, that class.
+        # The closure cell ``__class__`` holds the class in which the function is defined. If the
+        # function calls ``super()``, the cell is ignored. That call needs ``self`` or ``cls``, so
+        # the class is in the key already, through that argument.
         self._class_cell = None if "super" in names_in(inner.__code__) else cells.get("__class__")
         self._read_attributes = _only_read(inner.__code__) if self._own_cell else set()
         self._first_forms: dict[str, str] | None = None
@@ -98,8 +104,9 @@ class Definition:
                 _definitions[place] = self
 
     def default_form(self, parameter: str, value: object) -> str | None:
-        """What a key holds for a default that has no canonical form. That is empty if the
-        function's name implies the default, and None if nothing can stand for it."""
+        """The text that stands in a key for a default value without a canonical form. The text is
+        empty if the function's name already determines the default. The result is None if no text
+        can identify the default."""
         if parameter in self._rebound:
             return None
         if not self.is_nested:
@@ -122,10 +129,13 @@ class Definition:
         return owners
 
     def state(self) -> str:
-        """The attributes of a nested function that refers to itself, as a key holds them. Its
-        factory may set them after it is decorated. An attribute that the function only reads counts
-        with its present value. Any other, such as a counter of calls, counts with its value at the
-        first call."""
+        """The text that stands in a key for the attributes of a nested function that refers to
+        itself. Such a function can read attributes that its factory has set on it, even after it
+        was decorated.
+
+        If the function only reads an attribute, the key holds the present value. For any other
+        attribute, such as a counter of calls, the key holds the value at the first call.
+        """
         if self._own_cell is None:
             return ""
         holder = (parts(self._own_cell) or [None])[0]
@@ -223,8 +233,9 @@ def _is_interactive(named: Any) -> bool:
 
 
 def constant_form(value: Any) -> str | None:
-    """The name of a value without state: a function of a module, or an instance that holds nothing.
-    It is empty for the usual sentinels, and None for a value with state."""
+    """The form of a value without state, such as a function of a module, or an instance without
+    attributes. That form is a name. It is empty for ``object()`` and ``...``, which are the usual
+    sentinels. For a value with state, the result is None."""
     kind: type = type(value)
     if kind is object or value is ...:
         return ""
@@ -273,7 +284,8 @@ def defaults_of(function: FunctionType) -> dict[str, object]:
 
 
 def _code_form(code: object) -> str:
-    """A text for what a code object does, without its file and lines; or for a constant in it."""
+    """A text that describes what a code object does, without its file name and line numbers. The
+    function also calls itself for each constant in the code."""
     if isinstance(code, frozenset):
         return f"{{{sorted(map(_code_form, code))}}}"
     if not isinstance(code, CodeType):
@@ -314,7 +326,8 @@ class _Comparison:
         self._assumed: dict[tuple[int, int], object] = {}
 
     def assume_alike(self, old: object, new: object) -> None:
-        self._assumed[id(old), id(new)] = old, new  # which keeps their ids in use
+        # Holding the objects prevents the reuse of their ids.
+        self._assumed[id(old), id(new)] = old, new
 
     def are_alike(self, old: Any, new: Any) -> bool:
         old = unmemoized(old)
@@ -375,8 +388,9 @@ def declared(kind: type) -> dict[str, Any]:
 
 
 def _is_declared(name: str, member: object) -> bool:
-    """Whether a class has this attribute from its author, and not from Python or a metaclass.
-    Of the special names, that is text such as ``__tablename__``, and methods with a source."""
+    """Whether a class has this attribute from its author, and not from Python or a metaclass. An
+    attribute with underscores at both ends of its name counts only if it is a string, such as
+    ``__tablename__``, or a method that is written in a source file."""
     if name in INCIDENTAL:
         return False
     if not (name.startswith("_") and name.endswith("_")) or type(member) is str:

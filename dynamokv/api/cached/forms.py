@@ -4,10 +4,10 @@ Rules:
     - A form is the same in all processes and releases. So it depends on no ``hash()``, address,
       pickle or order of insertion. If a release adds a part to a form, it must leave that part out
       for usual values, whose keys would change otherwise.
-    - A form holds all that a function could tell two values apart by: the class, the contents and
-      every attribute. Equality is not enough, because a function may tell 1 from True.
-    - What has no such form is refused. A guess, such as ``repr``, could give one caller the result
-      of another.
+    - A form holds everything by which a function could tell two values apart: the class, the
+      contents and every attribute. Equality is not enough, because a function may tell 1 from True.
+    - A value that has no such form is refused. A guess, such as ``repr``, could give one caller the
+      result of another.
 """
 
 from __future__ import annotations
@@ -35,7 +35,8 @@ _ADDRESSES: Final = (IPv4Address, IPv4Network, IPv6Address, IPv6Network)
 _SHOWN_AS_TEXT: Final = (PurePath, timedelta, Decimal, UUID, *_ADDRESSES)
 
 _KNOWN_MODULES: Final = frozenset({"datetime", "ipaddress", "pathlib", "pydantic", "uuid"})
-"""The slots that their classes declare are covered by the text or the fields of a value."""
+"""The slots of classes from these modules are left out of a form, because the value's text or its
+fields already contain the same information."""
 
 _EMPTY_FACTORIES: Final = (list, dict, set, frozenset, tuple, str)
 """Default factories that can be called without any effect."""
@@ -43,7 +44,8 @@ _EMPTY_FACTORIES: Final = (list, dict, set, frozenset, tuple, str)
 _NAME_OF_AN_OFFSET: Final = re.compile(r"(UTC)?([+-][\d:.]+)?")
 
 _ADDRESS_ATTRIBUTES: Final = ("network", "netmask", "network_address", "_prefixlen", "hosts")
-"""Those that ``ipaddress`` sets itself, and that the text of an address or network covers."""
+"""The attributes that ``ipaddress`` sets itself. They are left out of a form, because the text of
+the address or network already determines them."""
 
 
 class NoStableForm(Exception):
@@ -51,8 +53,9 @@ class NoStableForm(Exception):
 
 
 def canonical(value: object, classes: list[type] | None = None, *, whole: bool = True) -> str:
-    """The text that stands for a value. The classes that it names are added to ``classes``.
-    Only a ``whole`` form holds the values of cached properties, which may have been assigned."""
+    """The text that stands for a value. The classes that it names are added to ``classes``. With
+    ``whole=True``, the form also holds the values of cached properties. These can matter, because
+    the application may have assigned them."""
     try:
         if type(value) not in (str, int):
             check_repeats(value)
@@ -64,7 +67,8 @@ def canonical(value: object, classes: list[type] | None = None, *, whole: bool =
 
 
 def qualified(named: Any) -> str:
-    """The module and name of a class or function. A script has the name that it is imported by."""
+    """The module and name of a class or function. For a script, ``__main__`` is replaced by the
+    name under which another program would import it."""
     module = named.__module__
     if module in ("__main__", "__mp_main__"):
         main = sys.modules.get(module)
@@ -75,8 +79,9 @@ def qualified(named: Any) -> str:
 
 
 def attributes(value: object, *, whole: bool = True) -> dict[str, Any]:
-    """What an instance holds in its ``__dict__`` and slots. ``whole``: with the values of the
-    application's cached properties, except for a bare ``object()``, which holds nothing."""
+    """What an instance holds in its ``__dict__`` and slots. With ``whole=True``, this includes the
+    values of the cached properties that the application has defined. A cached value that is a bare
+    ``object()`` is left out, because it holds nothing."""
     kind: type = type(value)
     slots, cached, assignable = _layout(kind)
     found = {
@@ -91,7 +96,8 @@ def attributes(value: object, *, whole: bool = True) -> dict[str, Any]:
 
 
 def has_cached_properties(kind: type) -> bool:
-    """Whether the whole form of an instance may differ from its other form."""
+    """Whether the application has given this class cached properties. If so, the form of an
+    instance may depend on the argument ``whole`` of ``canonical``."""
     _, _, assignable = _layout(kind)
     return bool(assignable)
 
@@ -108,7 +114,8 @@ def _layout(kind: type) -> tuple[frozenset[str], frozenset[str], frozenset[str]]
         if package(base) not in _KNOWN_MODULES:
             own.update(vars(base))
             slots |= {name for name, it in vars(base).items() if type(it) is MemberDescriptorType}
-    # By name, because Django and Werkzeug have their own.
+    # Recognise cached properties by the name of their class, because Django and Werkzeug each have
+    # their own ``cached_property``.
     cached = {name for name, it in members.items() if type(it).__name__ == "cached_property"}
     return (
         frozenset(slots - {"__dict__", "__weakref__"}),
@@ -123,14 +130,15 @@ def package(named: Any) -> str:
 
 
 def is_proxy(value: object) -> bool:
-    """Whether a value may pass for another object. To ask it could evaluate a lazy object."""
+    """Whether a value may pretend to be another object, by overriding ``__class__``. Only its type
+    is inspected, because reading ``value.__class__`` could evaluate a lazy object."""
     return any("__class__" in vars(base) for base in type(value).__mro__[:-1])
 
 
 @lru_cache(maxsize=1024)
 def is_pure_python(kind: type) -> bool:
     """Whether all state of an instance is in its attributes, and none in a base written in C. Like
-    pickle, this goes by the size of an instance."""
+    pickle, this function infers that from the size of an instance."""
     slots = [it for base in kind.__mro__ if "__slots__" in vars(base) for it in vars(base).values()]
     pointers = sum([type(it) is MemberDescriptorType for it in slots])
     pointers += (kind.__dictoffset__ > 0) + (kind.__weakrefoffset__ > 0)
@@ -153,7 +161,7 @@ class _Writer:
         if is_proxy(value) or value.__class__ is not kind:
             raise NoStableForm(f"a {kind.__qualname__} is a proxy for another object")
         if isinstance(value, PurePath) and package(kind) == "pathlib":
-            # Its module differs between versions of Python.
+            # The class's module is left out, because it differs between versions of Python.
             return f"{'Windows' if isinstance(value, PureWindowsPath) else ''}Path({str(value)!a})"
         return f"{self._name(kind)}({','.join(self._parts(value))})"
 
@@ -196,7 +204,8 @@ class _Writer:
 
     def _contents(self, value: Any) -> list[str]:
         """What a value holds as an instance of a built-in class. It is read with the methods of
-        that class, because those of a subclass may hide some: ``items`` of a MultiDict does."""
+        that class, because the methods of a subclass may hide some of the contents. For example,
+        ``items`` of a MultiDict shows only one value for each key."""
         base: Any
         if isinstance(value, OrderedDict):
             return [self.form(item) for item in OrderedDict.items(value)]
@@ -222,7 +231,8 @@ class _Writer:
         raise NoStableForm(f"a {type(value).__qualname__} has no form that all processes agree on")
 
     def _moment(self, value: Any) -> list[str]:
-        """The time, and its zone: zones that have the same offset now differ at other times."""
+        """The forms of a date or time, and of its zone. The offset is not enough, because two zones
+        with the same offset now may differ at other times."""
         zone = getattr(value, "tzinfo", None)
         parts = [value.isoformat(), self.form(None if zone is None else _zone_name(zone))]
         base: Any = next(it for it in (datetime, date, time) if isinstance(value, it))
@@ -233,7 +243,8 @@ class _Writer:
         return parts
 
     def _model(self, model: Any, state: dict[str, Any]) -> list[str]:
-        """All values of a pydantic model, and which fields were set, for ``exclude_unset``."""
+        """The forms of all values of a pydantic model. They also show which fields were set
+        explicitly, because a function can see that through ``exclude_unset``."""
         fields = getattr(type(model), "model_fields", None)
         if fields is None:  # pydantic 1
             fields = type(model).__fields__
@@ -245,7 +256,8 @@ class _Writer:
         forms = {name: self.form(value) for name, value in state.items()}
         parts = [f"{name!a}:{form}" for name, form in forms.items()]
         parts += self._items([*extra.items(), *private.items()])
-        # Usually a field was set if and only if it differs from its default. The others are named.
+        # Usually a field was set if and only if it differs from its default. So the form names only
+        # the fields for which that is not true.
         unusual = [
             f"{'set' if name in were_set else 'unset'} {name!a}"
             for name, field in fields.items()

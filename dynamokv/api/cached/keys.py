@@ -5,16 +5,16 @@ A *form* is a text that stands for a value, and is the same in every process. A 
     shop.price:<digest of name and arguments><digest of spelling and details>
     └──────────────── the *stem* ───────────┘└──────── usually absent ──────┘
 
-Calls that are probably the same share a stem, and are invalidated together. They still get
-different results if they differ in one of these:
+Calls that are probably the same share a stem, and are invalidated together. Their results are still
+stored under separate keys if the calls differ in one of these:
 
     *spelling*  ``f(1)`` or ``f(x=1)``, under a decorator that could tell the two apart
     *details*   the cached properties of arguments; the values that a factory has bound in a class
                 or a decorator; defaults that a decorator may bring into effect
 
 A *factory* is a function that makes the class or the decorator. If ``tax(7)`` and ``tax(19)`` each
-return a class ``Tax`` that uses their argument, then 7 and 19 are its *bindings*. They keep the two
-apart, though both have one name.
+return a class ``Tax`` that uses their argument, then 7 and 19 are its *bindings*. The bindings keep
+the keys of the two classes apart, although both classes have the same name.
 
 Rules:
     - A key is the same in all processes and releases.
@@ -41,10 +41,12 @@ from dynamokv.errors import UsageError
 from dynamokv.util.interrupts import raise_interrupt
 
 DIGEST_BYTES: Final = 16
-"""Users choose arguments, so the digest is a cryptographic one."""
+"""The digest is a cryptographic one, because the application's users may choose the arguments, and
+must not be able to make two keys collide."""
 
 NAME_SHOWN_MAX: Final = 200
-"""Characters of a function's name that begin its keys, for those who list them."""
+"""Each key begins with the function's name, cut to this many characters, so that a person who lists
+the keys can recognise them."""
 
 SPELLINGS_MAX: Final = 64
 """``invalidate`` deletes the key of each possible spelling. If a function has more spellings than
@@ -63,7 +65,8 @@ class Keys:
         key, name: as for ``kv.cached``.
 
     Attributes:
-        prefix: of all its keys. One or two digests in hexadecimal follow.
+        prefix: the text with which all keys of the function begin. One or two digests in
+            hexadecimal follow it.
     """
 
     def __init__(
@@ -94,14 +97,15 @@ class Keys:
             raise UsageError(f"{self.name} has no signature: wrap it in a function") from None
         self._decorators = ""  # the form of the values that its decorators hold
         self._names: set[str] = set()  # the globals and attributes that its code names
-        self._defaults: dict[str, object] = {}  # those that are details
+        self._defaults: dict[str, object] = {}  # the defaults that count as details
         if self._definition:
             inner = self._definition.inner
             self._decorators = bindings.of_decorators(function, inner)
             self._names = names_in(inner.__code__)
-            # A factory may give each nested function other defaults. These count as details if a
-            # decorator takes other parameters than the signature shows (``are_guessed``), because
-            # it may then bring them into effect.
+            # A factory may give each nested function other defaults. Usually the defaults are in
+            # the stem, among the arguments. But if a decorator takes other parameters than the
+            # signature shows (``are_guessed``), it may drop an argument, so that the default
+            # applies after all. The defaults then count as details.
             if self._definition.is_nested and self._parameters.are_guessed and key is None:
                 self._defaults = defaults_of(inner)
 
@@ -124,7 +128,8 @@ class Keys:
     def related(
         self, args: tuple[Any, ...], kwargs: dict[str, Any]
     ) -> tuple[str, list[str] | None]:
-        """The stem of a call, and the longer keys with this stem; None if they must be listed."""
+        """The stem of a call, and all longer keys that begin with this stem. In place of the longer
+        keys, return None if they cannot be computed, and have to be found by a listing."""
         values, spelling = self._read(args, kwargs)
         stem, has_details = self._stem(values, fits=spelling is not None)
         spellings = list(islice(self._parameters.spellings(), SPELLINGS_MAX + 1))
@@ -162,11 +167,11 @@ class Keys:
             ) from error
 
     def _stem(self, values: dict[str, Any], *, fits: bool) -> tuple[str, bool]:
-        """The stem, and whether the call can have details. ``fits``: the arguments fit the
-        signature."""
+        """The stem, and whether the call can have details. ``fits`` says whether the arguments fit
+        the signature."""
         classes: list[type] = []
         forms = self._forms(values, classes, whole=False)
-        if not fits:  # Nothing tells which position is which keyword.
+        if not fits:  # Positions cannot be matched to keywords, so drop the names.
             forms = sorted(form[len(name) :] for name, form in zip(values, forms, strict=True))
         # A nested function that refers to itself may depend on attributes that its factory has set
         # on it. ``state`` is their form.
@@ -180,7 +185,8 @@ class Keys:
         )
 
     def _details(self, values: dict[str, Any], *, fits: bool) -> str:
-        """What tells a call from others with its stem and spelling. Raises ``UsageError``."""
+        """The text that distinguishes a call from other calls with the same stem and spelling.
+        Raises ``UsageError`` if a detail has no form."""
         classes: list[type] = []
         details = self._forms(values, classes, whole=True)
         if fits and details == self._forms(values, [], whole=False):
@@ -203,7 +209,8 @@ class Keys:
         return self._decorators + (ascii(details) if details else "")
 
     def _formless_members(self, bound: bindings.Bindings) -> frozenset[str]:
-        """The members of a class that may be used, and that neither a key nor ``name=`` holds."""
+        """The names of those members of a class that have no form, although the call may use them.
+        The set is empty if the function has a ``name=``, which is trusted to identify them."""
         # ``missing`` are the members whose values have no form, and ``used`` the names that occur
         # in the code of the class's methods.
         return bound.missing & (bound.used | self._names) if self._definition else frozenset()
@@ -214,8 +221,8 @@ class Keys:
         return [(it, bindings.of_class(it)) for it in owners + classes]
 
     def _forms(self, values: dict[str, Any], classes: list[type], *, whole: bool) -> list[str]:
-        """``name=form`` for each value. The classes that they name are added to ``classes``.
-        ``whole``: with the values of cached properties."""
+        """``name=form`` for each value. The classes that they name are added to ``classes``. With
+        ``whole=True``, the forms include the values of cached properties."""
         forms = []
         for name, value in values.items():
             known = len(classes)
@@ -233,7 +240,8 @@ class Keys:
 
     def _default_form(self, name: str, value: object, error: NoStableForm) -> str:
         """What a key holds for an argument that has no form; empty if the function's name implies
-        the value. Raises ``UsageError`` unless it is a default that the key can identify."""
+        the value. Raises ``UsageError`` unless the argument is a default value that the key can
+        identify."""
         if self._key is not None:
             raise UsageError(
                 f"the result of key= for {self.name} cannot be a cache key, because {error}: "

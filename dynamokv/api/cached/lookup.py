@@ -14,16 +14,16 @@ Rules:
       the cache.
     - A caller never waits for a claim of its own.
     - A caller that stops waiting runs the function without a claim, and so stores nothing.
-    - A call runs ``close`` twice. An exception from a signal handler may cut one run short, and the
-      claim would then be renewed forever.
-    - A failed request is repeated if the ring is overloaded, or has answered this call before. A
-      stampede may be the cause, and every caller that gave up would compute. It is not repeated if
-      the ring is full.
+    - A call ends its claim by running ``close`` twice. An exception from a signal handler may
+      interrupt one of the two runs, and without the other the claim would be renewed forever.
+    - A failed request is repeated if the ring is overloaded, or has answered this call before. The
+      cause may be a stampede, in which many callers miss at once. If they all gave up, each of them
+      would compute the result. A request is not repeated if the ring is full.
     - A result over 1 MiB is stored in parts (``api/large/``). One that is too large even for that
       is returned, and not cached.
-    - Only a result may be evicted, which is as if it had expired. A claim is an integer, and an
-      invalidation is a delete. The ring evicts neither, so an eviction cannot let a stale result be
-      stored.
+    - The ring may evict a result, which has the same effect as its expiry. It never evicts a claim,
+      because that is an integer, nor the tombstone that an invalidation leaves. So an eviction can
+      never cause a stale result to be stored.
 """
 
 from __future__ import annotations
@@ -58,8 +58,10 @@ NESTED_WAIT: Final = 6
 this many times ``lock_ttl``, and then computes. The two callers might be waiting for each other."""
 
 CLAIMS_AWAITED_MAX: Final = 2
-"""A caller waits for this many computations, and then computes. So one failure causes no stampede,
-and the callers of a function that keeps failing do not queue up to fail one after the other."""
+"""A caller waits for at most this many computations by other callers, and then computes the result
+itself. With 1, a single failed computation would make all waiting callers compute at once. Without
+a limit, the callers of a function that keeps failing would queue up, and fail one after the
+other."""
 
 _MISSING: Final[Any] = object()
 _RESULTS: Final = (evictable.VALUE, VALUE)
@@ -73,10 +75,11 @@ class Lookup:
     """One call.
 
     Args:
-        store: runs the requests. It is blocking for ``call``, and for asyncio for ``call_async``.
+        store: runs the requests. ``call`` needs a blocking store, and ``call_async`` an asyncio
+            store.
         breaker: a circuit breaker. While the ring would make calls wait for a timeout, it
             ``admits`` none, and the function runs without its cache.
-        scope: of the cache.
+        scope: the settings of the cache's bucket.
         wait_seconds_max: how long the call may wait for other callers.
     """
 
@@ -176,7 +179,7 @@ class Lookup:
         return self._deadline - self._scope.clock.monotonic()
 
     def _attempt_patiently(self) -> Call[int | None]:
-        """``_attempt``, repeated for a while if it fails although the ring is there."""
+        """``_attempt``, repeated for a while if it fails although the ring is reachable."""
         now = self._scope.clock.monotonic
         began = now()
         while True:
@@ -197,9 +200,11 @@ class Lookup:
 
     def _attempt(self) -> Call[int | None]:
         """One look at the key. Returns the version of another caller's claim to wait for, or None
-        if this call has the result, or is to compute it."""
+        if this call has found the result, or has to compute it."""
         found = yield from ask(self._scope, self._key, None, Action.READ)
         self._was_answered = True
+        # Take the stored result, or else try to claim the key. If another caller has changed the
+        # key first, look at its new content in the same way.
         while not is_claim(found.content):
             # The result is stored in parts, so fetch those.
             if found.content[:1] in heads.KINDS:
@@ -230,8 +235,10 @@ class Lookup:
         return True
 
     def _keep(self, result: object) -> Call[None] | None:
-        """Take the function's result. Returns the call that stores it, if the caller should wait
-        for one."""
+        """Remember the function's result as the value to return. Returns the call that stores the
+        result in the ring, which the caller must run. Returns None if the result is not to be
+        stored. It also returns None while the breaker is open, and the claim's background task then
+        stores the result."""
         serializer, is_upgrading = self._scope.serializer, self._scope.catalogs.is_upgrading
         try:
             data = encode_value(result, serializer, heads.BYTES_MAX, is_upgrading=is_upgrading)
@@ -240,7 +247,8 @@ class Lookup:
             self._value = result
             return None
         self._value = decode_value(data, serializer)
-        # A claim that was not confirmed may take effect late, after an invalidation.
+        # Store nothing without a confirmed claim. An unconfirmed claim may take effect late, after
+        # an invalidation, and would then let this outdated result be stored.
         if self._claim is None or not self._claim.was_taken:
             return None
         if len(data) > limits.VALUE_BYTES_MAX:
@@ -265,7 +273,8 @@ class Lookup:
             _own_claims.set(inner)
             yield
         finally:
-            # A task that is never finished is closed in the context of the garbage collector.
+            # If a task is abandoned, the garbage collector runs this block in another context,
+            # whose variable must not be changed.
             if _own_claims.get() is inner:
                 _own_claims.set(outer)
 

@@ -2,7 +2,7 @@
 
 ``f(1)``, ``f(1, 2)`` and ``f(x=1)`` are three *spellings* of one call of ``f(x, y=2)``. A decorator
 that takes ``*args`` sees the spelling, and may add, drop or reorder arguments. Under such a
-decorator the signature is only a guess, and each spelling may be another call.
+decorator the signature is only a guess, and each spelling may have a different result.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ if sys.version_info >= (3, 14):
     from annotationlib import Format
 
     UNEVALUATED: Final[dict[str, Any]] = {"annotation_format": Format.STRING}
-    """An annotation may name what is not defined yet, or only for type checkers."""
+    """Keeps ``inspect.signature`` from evaluating annotations. They may use names that are not
+    defined yet, or that are imported only for type checkers."""
 else:
     UNEVALUATED: Final[dict[str, Any]] = {}
 
@@ -32,7 +33,8 @@ class Parameters:
     """The parameters of one function. Raises ``ValueError`` if it has no signature.
 
     Attributes:
-        signature: with the defaults that apply.
+        signature: the function's signature. Where a decorator has its own default for a parameter,
+            the signature has that default.
         are_guessed: a decorator takes other parameters than the signature shows.
     """
 
@@ -46,14 +48,15 @@ class Parameters:
         self._keywords = self._of_kind(Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)
 
     def __str__(self) -> str:
-        """As a lambda declares them. It needs no defaults, because they are applied."""
+        """The parameters as a lambda would declare them, for the ``key=`` that an error message
+        suggests. Defaults are left out, because ``key=`` is called with all of them filled in."""
         parameters = self.signature.parameters.values()
         bare = [it.replace(default=it.empty, annotation=it.empty) for it in parameters]
         return str(inspect.Signature(bare))[1:-1]
 
     def spelling(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-        """How a call that fits the signature is spelled, as text for its cache key. It is empty if
-        the parameters are not guessed, because all spellings are then one call. It is also empty
+        """How a call that fits the signature is spelled, as text for its cache key. Without
+        ``are_guessed``, all spellings have the same result, so the text is empty. It is also empty
         for the shortest spelling, which passes no default, and no keyword where a position would
         do."""
         if not self.are_guessed:
@@ -70,8 +73,10 @@ class Parameters:
         return "" if is_shortest else _spelling(len(by_position), by_keyword)
 
     def spellings(self) -> Iterator[str]:
-        """All that ``spelling`` can return, except for the empty one."""
+        """Yield every text that ``spelling`` can return, except for the empty text."""
         parameters = self.signature.parameters
+        # For each number of positional arguments, the remaining required parameters must be
+        # keywords, and any subset of the remaining optional ones may be.
         for count in range(len(self._positional) + 1) if self.are_guessed else ():
             left = set(self._keywords).difference(self._positional[:count])
             required = {name for name in left if parameters[name].default is Parameter.empty}
@@ -100,7 +105,8 @@ def _is_default(parameter: Parameter, value: object) -> bool:
 
 
 def _shown_signature(function: Callable[..., object]) -> inspect.Signature:
-    """The signature under all decorators. A decorator's own defaults come before the function's."""
+    """The signature under all decorators. If a decorator has its own default for an optional
+    parameter, that default replaces the function's."""
     signature = inspect.signature(function, **UNEVALUATED)
     parameters = dict(signature.parameters)
     optional = {name for name, it in parameters.items() if it.default is not it.empty}
@@ -114,8 +120,8 @@ def _shown_signature(function: Callable[..., object]) -> inspect.Signature:
 
 
 def _own_signature(function: Callable[..., object]) -> inspect.Signature | None:
-    """The signature of the outermost decorator. None if that is a proxy, or sets ``__signature__``,
-    which need not be true."""
+    """The signature of the outermost decorator. The result is None if the decorator is a proxy or
+    sets ``__signature__``, because the signature that it shows may then be wrong."""
     is_proxy = isinstance(function, FunctionType) and type(function) is not FunctionType
     if is_proxy or (hasattr(function, "__signature__") and not isinstance(function, type)):
         return None
