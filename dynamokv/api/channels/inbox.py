@@ -1,7 +1,8 @@
-"""The inbox of one subscriber: the scheduler puts messages in, and any thread takes them out.
+"""The inbox of one subscriber: a queue of the messages that it has received.
 
-Two kinds of caller wait here, each with a future: *getters* for a message, and *adders* until the
-ring has confirmed the subscriptions to their channels.
+The *scheduler*, which runs the store's background work, puts messages in, and any thread takes them
+out. Two kinds of caller wait here, each with a future. *Getters* wait for a message, and *adders*
+wait until the ring has confirmed the subscriptions to their channels.
 
 Rules:
     - A full inbox drops its oldest message, so the scheduler never waits for the application.
@@ -33,10 +34,12 @@ from dynamokv.errors import ClosedError, DynamoKVError, Unavailable
 from dynamokv.wire.messages.channels import GAP, SUBSCRIBED
 
 MESSAGES_MAX: Final = 10_000
-"""Messages that wait in one inbox: about a second of a busy publisher."""
+"""The maximum number of messages in one inbox. A busy publisher sends this many in about a
+second."""
 
 BYTES_MAX: Final = 16 * limits.MiB
-"""Their bytes: room for a burst of the largest values."""
+"""The maximum total size of the messages in one inbox. It leaves room for a burst of large
+values."""
 
 CLOSED: Final = "this subscription was closed"
 
@@ -44,16 +47,19 @@ SILENT: Final = "the owners of a channel have not confirmed the subscription for
 
 
 class InboxChannel:
-    """One channel of an inbox, which listens to the subscription of its process.
+    """The state of one channel in one inbox. All inboxes of a process share one subscription to the
+    channel, and this object is a listener of that subscription.
 
     Attributes:
-        add_calls: the calls that have added it, and have not failed.
+        add_calls: the number of calls that have added the channel, and have not failed.
         is_wanted: the application has not removed it.
-        is_listening: it is registered with the process's ``Channels``, which calls its ``on_...``.
+        is_listening: it is registered with the process's ``Channels``, which calls its ``on_``
+            methods.
         is_confirmed: the ring has confirmed its subscription at least once.
-        error: why the ring has ended its subscription, until it is confirmed again.
-        has_gap: messages may be missing before the next one that is put in.
-        has_dropped: some are missing before the next one that is taken out.
+        error: the reason why the ring has ended its subscription. It is cleared when the
+            subscription is confirmed again.
+        has_gap: messages may be missing before the next message that is put into the queue.
+        has_dropped: messages are missing before the next message that is taken from the queue.
         adders: the calls that wait for its confirmation. Only the scheduler uses them.
     """
 
@@ -82,7 +88,8 @@ class InboxChannel:
             self._inbox.on_confirmed(self)
 
     def on_silence(self, seconds: float, why: str) -> None:
-        """The ring has confirmed nothing for these seconds."""
+        """The ring has not confirmed the subscription for ``seconds``. If that is too long, give
+        the waiting callers an error."""
         if seconds >= self._inbox.patience:
             self._inbox.fail(self, self._silent(seconds, why))
 
@@ -96,7 +103,8 @@ class InboxChannel:
         self._inbox.fail(self, error)
 
     def trouble(self) -> DynamoKVError | None:
-        """Why its messages would not arrive now; None if they would."""
+        """The error that keeps the channel's messages from arriving now, or None if there is
+        none."""
         if self._subscription and self._subscription.silence >= self._inbox.patience:
             return self._silent(self._subscription.silence, "")
         return self.error
@@ -120,7 +128,9 @@ class Inbox:
         self.scheduler = scheduler
         self.patience = scope.budget_ms / 1000
         self._now = scope.clock.monotonic
-        # The mutex guards these, and the marks of the channels. A signal handler may call again.
+        # The mutex guards the attributes from here to ``_is_closed``, and each channel's
+        # ``has_gap`` and ``has_dropped``. It is reentrant, because a signal handler may use the
+        # inbox while the interrupted code holds the mutex.
         self._mutex = threading.RLock()
         self._sources = {
             name: InboxChannel(self, name, channel) for name, channel in inherited.items()
@@ -134,10 +144,11 @@ class Inbox:
         # Only the scheduler uses these.
         self._getters: dict[Future, Timer | None] = {}
         self._adders: dict[Future, set[InboxChannel]] = {}
-        self._troubled: dict[InboxChannel, None] = {}  # they have failed, or were silent
+        self._troubled: dict[InboxChannel, None] = {}  # channels that have failed or were silent
         # The channels that the next getter subscribes to again.
         self._lapsed = list(self._sources.values())
-        # An inherited channel counts as added and confirmed, but misses the messages until then.
+        # An inherited channel counts as added and confirmed. It misses all messages until a getter
+        # subscribes to it again, so it starts with a gap.
         for source in self._lapsed:
             source.add_calls = 1
             source.is_confirmed = source.has_gap = True
@@ -146,7 +157,8 @@ class Inbox:
 
     @property
     def channels(self) -> dict[bytes, Key]:
-        """The channels by their names. It takes no mutex, so a forked child can ask."""
+        """The channels by their names. This does not take the mutex, which may be locked forever in
+        a forked child."""
         return {name: source.channel for name, source in self._sources.copy().items()}
 
     def add(self, channels: dict[bytes, Key], future: Future) -> Action:
@@ -160,7 +172,7 @@ class Inbox:
         return partial(self._give_up_adding, sources)
 
     def remove(self, names: Iterable[bytes]) -> None:
-        """Unsubscribe. Their messages that wait are discarded."""
+        """Unsubscribe from these channels, and discard their messages that are still queued."""
         with self._mutex:
             sources = [self._sources.pop(name) for name in names if name in self._sources]
             for source in sources:
@@ -229,7 +241,8 @@ class Inbox:
         self._has_gap = source.has_gap = True
 
     def on_confirmed(self, source: InboxChannel) -> None:
-        """A subscription is confirmed, or is no longer wanted."""
+        """Let the adders stop waiting for this channel, because its subscription is confirmed, or
+        is no longer wanted. An adder that waits for no other channel is woken."""
         for future in list(source.adders):
             del source.adders[future]
             self._adders[future].remove(source)
@@ -277,8 +290,9 @@ class Inbox:
             self._wake(future, result=True)
 
     def _admits(self, future: Future) -> bool:
-        """Whether a caller may wait; if not, its future gets a ``ClosedError``. If so, also make
-        sure that this inbox closes with the handle, which ends the wait."""
+        """Whether a caller may wait. If the inbox or its store is closed, the future gets a
+        ``ClosedError`` instead. Otherwise the inbox is registered to close together with the store,
+        so that no caller waits forever."""
         if self._is_closed or self.scheduler.closed:
             settle(future, ClosedError(CLOSED))
             return False

@@ -28,8 +28,8 @@ class Message(Generic[V]):
         channel: its channel, as it was passed to ``subscribe`` or ``add``.
         missed: True if messages before this one may have been lost.
 
-    ``missed`` marks a loss. A gap between two messages of one publisher is marked on the message
-    right after it, at the latest. Other marks can take a few seconds.
+    If a message is lost between two others of the same publisher, ``missed`` is set at the latest
+    on the second of those two. Other losses may be reported only after a few seconds.
     """
 
     value: V
@@ -41,7 +41,7 @@ class BaseSubscription(BaseReceiver, Generic[V]):
     """What both kinds of subscription share.
 
     Its ``Inbox`` receives and queues the messages in the background, on the store's *scheduler*.
-    The base class keeps it as ``_intake``, and closes it at the end.
+    The base class keeps the inbox in ``_intake``, and closes it when the subscription is closed.
     ``_wait`` begins some work of the inbox, and waits for its result.
     """
 
@@ -111,7 +111,7 @@ class BaseSubscription(BaseReceiver, Generic[V]):
         except DynamoKVError:
             inbox.note_dropped(scope.name(channel))  # The next message is marked as ``missed``.
             raise
-        except BaseException:  # of a signal handler
+        except BaseException:  # raised by a signal handler
             inbox.put_back(scope.name(channel), record, missed)
             raise
 
@@ -126,7 +126,7 @@ class Subscription(BaseSubscription[V], BlockingReceiver[Message[V]]):
 
     def add(self, *channels: Key) -> None:
         """Subscribe to more channels. Returns when the ring has confirmed the subscriptions. The
-        errors are those of ``get``; after one, none of the new channels is subscribed to."""
+        errors are those of ``get``; after an error, none of the new channels is subscribed to."""
         named = self._named(channels)
         inbox = self._running()
         run(self._store._session, self._add(inbox, named))

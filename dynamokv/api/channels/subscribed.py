@@ -1,16 +1,20 @@
 """Removes duplicates and finds gaps in the messages of the channels that a process subscribes to.
 
 Each publisher numbers its messages by its clock, and each message also names the number of the
-previous one. So they form a chain. All listeners of a channel share a subscription, so each message
-is checked once. Everything here runs on the scheduler of the process.
+previous one. So the messages of one publisher form a chain. All listeners of a channel share a
+subscription, so each message is checked once. Everything here runs on the scheduler, which does the
+background work of the process.
 
 Rules:
     - A message whose number is not above its publisher's last one is a repetition, or has been
       overtaken. It is dropped.
-    - Listeners get a ``GAP`` wherever messages may be missing: where the member says so, where the
-      chain of a publisher's numbers is broken, and where a new session begins.
-    - The first message that arrives from a publisher has nothing to be compared with. It follows a
-      gap if the publisher's previous message went to another owner after this subscription began.
+    - Listeners get a ``GAP`` wherever messages may be missing. There are three signs of that: the
+      member that forwards the messages reports a gap, the chain of a publisher's numbers is broken,
+      or this process has had to start a new session with a member.
+    - The first message that arrives from a publisher has nothing to be compared with. A gap is
+      reported before it if the publisher's previous message may have been missed. That is so if the
+      previous message was sent after this subscription began, and may have gone through another
+      owner of the channel.
 """
 
 from __future__ import annotations
@@ -25,11 +29,14 @@ from dynamokv.wire.messages import channels as wire
 from dynamokv.wire.messages.polls import PollKind
 
 PUBLISHERS_MAX: Final = 10_000
-"""Publishers of a channel whose last numbers are remembered. A message is repeated only within the
-timeout of its call, so only those that have published lately matter."""
+"""A channel remembers the last message number of at most this many publishers. Forgetting those
+that have been quiet for longest is safe, because a message is repeated only within the timeout of
+its ``publish`` call."""
 
 CLOCK_ERROR_SECONDS: Final = 0.25
-"""By how much the clocks of two hosts may differ over the seconds until a fault is noticed."""
+"""The margin for clock errors when the age of a message, by its publisher's clock, is compared with
+the age of a subscription, by this host's clock. The ages that matter are the few seconds until a
+fault is noticed."""
 
 
 class _Channel(SharedName):
@@ -51,7 +58,8 @@ class _Channel(SharedName):
             super().on_record(subscription, item, seal)
 
     def on_restart(self, subscription: PollSubscription) -> None:
-        """A new session of polls begins, so messages since the last record may be lost."""
+        """The subscription starts a new session with a member, so messages since the last record
+        may be lost."""
         if subscription is self._present:
             self.on_record(subscription, wire.GAP, b"")
 
@@ -61,7 +69,8 @@ class _Channel(SharedName):
         return record != wire.SUBSCRIBED
 
     def _in_order(self, record: bytes) -> Iterator[bytes]:
-        """What the listeners get for a message: itself, a gap, both or nothing."""
+        """Yield what the listeners get for a message. First comes a ``GAP`` if earlier messages may
+        be missing. Then comes the message itself, unless it is a repetition or was overtaken."""
         publisher, number, previous, _ = wire.decode_message(record)
         last = self._last.pop(publisher, None)
         self._last[publisher] = max(number, last or 0)
@@ -85,7 +94,8 @@ class _Channel(SharedName):
 
 class Channels(SharedNames):
     """The subscribed channels of one process. A listener's ``on_state`` gets each record of
-    ``messages.channels``: ``SUBSCRIBED`` when the subscription stands, and then each message."""
+    ``messages.channels``: ``SUBSCRIBED`` once the ring has confirmed the subscription, and then
+    each message."""
 
     _POLL_KIND = PollKind.CHANNELS
     _KIND = _Channel

@@ -1,5 +1,9 @@
-"""Change feeds: change data capture for atomic buckets, by a transactional outbox that every writer
-keeps. ``docs/formats/feeds.md`` has the format.
+"""Change feeds: change data capture for atomic buckets.
+
+Every writer adds its changes to the feed in the same transaction as its write (a transactional
+outbox). A feed stores the changes in several *queues*, from which *followers* read them. The
+changes that no follower has acknowledged yet are the feed's *backlog*. ``docs/formats/feeds.md``
+has the format.
 
 ::
 
@@ -9,6 +13,6 @@ keeps. ``docs/formats/feeds.md`` has the format.
     backlogs, bounds        measure a backlog, and give up a feed whose backlog is too large
     queue_readers, changes  read and acknowledge one queue
     rosters                 which follower reads which queue
-    consumers               one follower's look at all its queues
-    wakeups, followers      the waiting in between, and the public classes
+    consumers               one poll of all the queues of a follower
+    wakeups, followers      the waiting between two polls, and the public classes
 """

@@ -1,12 +1,13 @@
 """Measures the backlogs of feeds: the changes that no follower has acknowledged yet.
 
 A backlog may have millions of records, too many to list. So only the first page of each queue is
-counted. The rest is estimated from *samples*: writers note a few records, drawn by their size, in a
-second, short list. The cost therefore hardly grows with the backlog.
+counted. The rest is estimated from *samples*: writers note a few randomly chosen records in a
+second, short list. The larger a record is, the more likely it is to be chosen. Because the list of
+samples is short, the cost hardly grows with the backlog.
 
-Rule: a backlog begins at a record that a read has found. After a fault or a change of the topology,
-a listing also names deleted records, until their tombstones are collected. A feed that is fully
-acknowledged would then seem to fall further and further behind.
+Rule: the first record of a backlog is confirmed by reading it. After a fault or a change of the
+topology, a listing also names deleted records, until their tombstones are collected. If those were
+counted, a feed whose changes are all acknowledged would seem to fall further and further behind.
 """
 
 from __future__ import annotations
@@ -35,18 +36,21 @@ COUNTED_RECORDS: Final = limits.RANGE_ROWS_MAX
 
 class FeedInfo(NamedTuple):
     """A feed with its backlog, as ``create_feed`` and ``feeds`` return it. Above about 1,000 writes
-    for each queue, ``changes`` and the size are estimates. Their error is about 6 % of
-    ``max_backlog`` for a full backlog, and 2 % of it for one of a tenth.
+    for each queue, ``changes`` and the size are estimates. For a full backlog, the size may be off
+    by about 6 % of ``max_backlog``. For a backlog that is a tenth full, it may be off by about 2 %
+    of ``max_backlog``.
 
     Attributes:
         bucket, name: the feed's bucket, and its own name.
-        id: tells it from earlier and later feeds of its name. ``changes`` takes it as ``feed_id``.
+        id: distinguishes the feed from earlier and later feeds of the same name. Pass it to
+            ``bucket.changes`` as ``feed_id``.
         state: "building", "ready", "lost" or "dropping". A lost feed lacks changes.
         queues, max_backlog: as in ``create_feed``.
         changes, size_bytes: the number and the size of the changes that are not acknowledged.
-        age: seconds since the oldest of them; 0 if there is none.
-        share: of ``max_backlog``, without the copies of existing items. At 1 the feed is lost.
-        followers: the number of those whose lease has not ended.
+        age: the age in seconds of the oldest change that is not acknowledged; 0 if there is none.
+        share: the size of the backlog as a fraction of ``max_backlog``. Copies of existing items do
+            not count. At 1, the feed is lost.
+        followers: the number of followers whose lease has not ended.
     """
 
     bucket: str
@@ -64,7 +68,7 @@ class FeedInfo(NamedTuple):
 
 class _Amount(NamedTuple):
     """The backlog of one queue, either of changes or of copies of existing items. ``oldest`` is the
-    hybrid time of its first record, or 0."""
+    time of its first record by the ring's hybrid logical clock, or 0 if it has no record."""
 
     is_copy: bool
     size_bytes: int
@@ -111,7 +115,8 @@ def measure(feed: Feed) -> Call[FeedInfo]:
 
 
 def sampled_bytes(feed: Feed) -> Call[int]:
-    """The size of a backlog without its copies, from the samples alone."""
+    """Estimate the size of a backlog from the samples alone. Copies of existing items do not
+    count."""
 
     def in_queue(queue: FeedQueue) -> Call[int]:
         position = yield from feed.position_of(queue)
@@ -122,7 +127,7 @@ def sampled_bytes(feed: Feed) -> Call[int]:
 
 
 def _amounts_in(feed: Feed, queue: FeedQueue) -> Call[list[_Amount]]:
-    """The amount of the changes, and that of the copies, in one queue."""
+    """Measure one queue. Returns two amounts: the changes, and the copies of existing items."""
     position = yield from feed.position_of(queue)
     pages = RecordPages(queue.records, position.start, size=COUNTED_RECORDS)
     done = {*position.done}
@@ -131,6 +136,8 @@ def _amounts_in(feed: Feed, queue: FeedQueue) -> Call[list[_Amount]]:
         names = [it for it in (yield from pages.names()) if it not in done]
         listed += names if listed else (yield from _from_first_existing(feed, queue, names))
     amounts = []
+    # Add up the listed records exactly. For the records after them, each sample stands for
+    # ``sample_weight`` bytes, and for a proportional number of changes.
     for is_copy, samples in (False, queue.samples), (True, queue.copy_samples):
         counted = [it for it in listed if it.is_copy == is_copy]
         rest = [] if pages.over else (yield from _samples(samples, listed[-1].stamp))
@@ -145,7 +152,8 @@ def _amounts_in(feed: Feed, queue: FeedQueue) -> Call[list[_Amount]]:
 def _from_first_existing(
     feed: Feed, queue: FeedQueue, listed: list[RecordName]
 ) -> Call[list[RecordName]]:
-    """These records, without the deleted ones at their beginning. That is usually a single read."""
+    """These records, without the deleted ones at their beginning. Usually the first record exists,
+    so that one read is enough."""
     count = 1
     while listed:
         reads = {queue.records.key_of(it): PLAIN for it in listed[:count]}

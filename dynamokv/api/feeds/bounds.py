@@ -1,18 +1,21 @@
-"""The bound of a backlog: writers give up a feed before it stops the ring.
+"""Enforces ``max_backlog``, the *bound* of a feed: writers give the feed up before it fills the
+ring.
 
 The changes that no follower has acknowledged, the *backlog*, are stored in the ring, and would fill
 it if nobody read them. A feed that is given up is *lost*, like a replication slot beyond Postgres's
 ``max_slot_wal_keep_size``. Its followers get ``FeedGap``, and its records are deleted.
 
 Rules:
-    - A writer leaves out records only after it has read in the catalog that the feed is lost. So no
-      follower misses a change without noticing.
-    - A ring may be smaller than the bound. So a feed is also lost if it has a backlog and no
-      follower when the ring is full. With a follower, the writers are refused until it has made
-      room.
+    - A writer stops adding changes only after it has read in the bucket's catalog (the definitions
+      of its indexes and feeds) that the feed is lost. So no follower misses a change without
+      noticing.
+    - A ring may fill up before the backlog reaches the bound. So in a full ring, a feed that has a
+      backlog and no follower is given up too. If the feed has a follower, writes are refused until
+      that follower has made room by acknowledging changes.
     - Copies of existing items do not count towards the bound. ``create_feed`` adds them before a
       follower starts, and the bucket's size bounds them.
-    - No write fails because of a check. A later write checks again.
+    - Writers check the size of the backlog now and then. If such a check fails, the write still
+      succeeds, and a later write checks again.
 """
 
 from __future__ import annotations
@@ -31,18 +34,21 @@ from dynamokv.api.plumbing.calls import Call
 from dynamokv.util.logs import get_logger
 
 CHECK_MS: Final = 1000
-"""The timeout of the requests of a check, for which the caller of a write waits."""
+"""The timeout for each request of a check of the backlog. It is short, because the caller of a
+write waits for the check."""
 
 SWEEP_SECONDS: Final = 2.0
-"""How long a write that a full ring has refused deletes records, before it tries again. The other
-records are deleted in the background."""
+"""If a full ring refuses a write, and a feed is given up for that reason, the writer deletes the
+feed's records for this long before it tries again. The remaining records are deleted in the
+background."""
 
 _log = get_logger("dynamokv.feeds")
 
 
 def check(cached: Feed) -> Call[None]:
     """Give up a feed whose backlog is above its bound. ``cached`` is the writer's own view of the
-    feed. Its ``is_kept`` is cleared if the feed is lost, also through another writer."""
+    feed. If the feed is lost, ``cached.is_kept`` is cleared, no matter which writer has given the
+    feed up."""
     with suppress(errors.DynamoKVError):
         feed = yield from _reloaded(cached)
         if feed.is_kept and (yield from sampled_bytes(feed)) > feed.stored.max_backlog:
@@ -52,7 +58,7 @@ def check(cached: Feed) -> Call[None]:
 
 
 def give_up_if_forgotten(cached: Feed) -> Call[None]:
-    """In a full ring, give up a feed that has a backlog, and a queue without a follower."""
+    """In a full ring, give up a feed if it has a backlog, and one of its queues has no follower."""
     with suppress(errors.DynamoKVError):
         feed = yield from _reloaded(cached)
         if feed.is_kept:
@@ -89,7 +95,8 @@ def _give_up(feed: Feed, reason: str) -> Call[None]:
 
 
 def _sweep(feed: Feed, until: float) -> Call[None]:
-    """Delete the records of a lost feed, up to this monotonic time. Its drop deletes the rest."""
+    """Delete the records of a lost feed, but stop at the monotonic time ``until``. Any records that
+    remain are deleted when the feed is dropped."""
     for queue in feed.queues:
         start = (yield from feed.position_of(queue)).start
         pages = RecordPages(queue.records, start, size=limits.CALLS_AT_ONCE)

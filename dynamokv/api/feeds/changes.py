@@ -17,12 +17,13 @@ class Change(Generic[V]):
     Attributes:
         key: the key, or the sort key of an ordered item.
         partition_key: what to pass to ``ordered`` for it; None for a plain key.
-        version: rises with each change of the key, also through a delete. A change may come again,
-            so ignore one whose version is not above the last that you have applied for its key.
-        inserted: the key had no value before. That also holds for a copy.
+        version: rises with each change of the key, even across a delete. A change may be delivered
+            twice, so ignore a change whose version is not above the last version that you have
+            applied for its key.
+        inserted: the key had no value before. It is also True for a copy (see ``is_copy``).
         deleted: the key has no value afterwards.
-        expires: about when the new value expires, in seconds since 1970; None for never. The feed
-            gets no further change when it does.
+        expires: about when the new value expires, in seconds since 1970; None for never. The expiry
+            itself does not appear in the feed as a change.
         is_copy: this is no write, but a copy that ``create_feed(existing=True)`` has added.
     """
 
@@ -33,7 +34,9 @@ class Change(Generic[V]):
         key, self._stored_old, self._stored_new, expires_ms, later_writes = fields
         self._scope = scope
         self._item: bytes = scope.prefix + key
-        # Writes of a key that share a commit get the numbers just below the version of its hold.
+        # One commit may contain several writes of a key. The last of them has ``held_version``, the
+        # version that the commit got when it locked the key. The earlier writes get the numbers
+        # just below that.
         self._held_version = held_version
         self._order: tuple[int, int] = held_version, -later_writes
         self.version: int = held_version - later_writes

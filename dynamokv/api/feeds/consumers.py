@@ -8,12 +8,13 @@ catalog (the definitions of its indexes and feeds) shows that.
 
 Rules:
     - The catalog is read after the records, and before they are delivered. So no change that
-      follows a gap is delivered, and no empty answer hides a gap.
+      follows a gap is delivered, and an empty batch is never returned in place of the error that
+      reports a gap.
     - A feed that was dropped and created again can be followed only by passing its id. Whatever the
       application has built from the earlier feed lacks the changes in between, and the application
       would not learn that otherwise.
     - A batch counts as delivered only at the very end of a poll. After an error or a cancellation,
-      the next acknowledgement would otherwise end a batch that nobody has seen.
+      the next acknowledgement would otherwise acknowledge a batch that nobody has seen.
     - A queue whose owners do not answer holds up no other queue for more than a timeout.
 """
 
@@ -39,14 +40,16 @@ from dynamokv.util.durations import Duration
 
 LEASE_MS_MIN: Final = 100
 LEASE_MS_MAX: Final = 86_400_000
-"""A shorter lease would end during its own renewal. The roster has 32 bits for its length."""
+"""The limits of a follower's lease on its queues. A lease below the minimum would expire while it
+is being renewed. The roster stores the length of a lease in 32 bits, and the maximum has to fit
+there."""
 
 
 class FeedConsumer:
     """One follower of a feed. The arguments are those of ``AtomicBucket.changes``.
 
     Attributes:
-        feed_id: that of its feed, once it is open.
+        feed_id: the id of the feed. If the caller has passed none, ``open`` sets it.
         feed, roster: set by ``open``.
     """
 
@@ -113,8 +116,9 @@ class FeedConsumer:
             self._readers[queue].named.add(name)
 
     def poll(self, *, is_full: bool = True) -> Call[list[Change[Any]]]:
-        """The next batch, which may be empty. A batch that was not acknowledged comes again. Unless
-        the poll ``is_full``, it looks only at the queues with news."""
+        """The next batch, which may be empty. A batch that was not acknowledged comes again. With
+        ``is_full``, all queues of this follower are listed. Otherwise only those are read that may
+        have new records, for example because a writer has announced one."""
         self.forget()
         yield from self.open()
         roster = self.roster
@@ -144,7 +148,7 @@ class FeedConsumer:
         return sorted(batch, key=attrgetter("_order"))
 
     def acknowledge(self) -> Call[bool]:
-        """End the last batch. False if some of it will be delivered again."""
+        """Acknowledge the last batch. Returns False if some of it will be delivered again."""
         return all((yield from together([it.acknowledge() for it in self._readers if it.taken])))
 
     def forget(self) -> None:
@@ -153,7 +157,7 @@ class FeedConsumer:
             reader.taken = []
 
     def leave(self) -> Call[None]:
-        """Free the queues, if the ring answers. This acknowledges nothing."""
+        """Free the queues for other followers, if the ring answers. This acknowledges nothing."""
         self.forget()
         if self.is_open:
             with suppress(errors.DynamoKVError):
@@ -163,12 +167,13 @@ class FeedConsumer:
     def _rebalance(self) -> Call[None]:
         yield from self.roster.refresh()
         for reader in self._readers:
-            reader.is_behind |= not reader.has_queue  # its last reader may be gone now
+            # The queue's previous follower may be gone now.
+            reader.is_behind |= not reader.has_queue
         others = [it for at, it in enumerate(self._readers) if at not in self.roster.assigned]
         yield from together([it.hand_over() for it in others if it.has_queue])
 
     def _stored_feed(self) -> Call[StoredFeed]:
-        """Its feed in the present catalog. Raises ``FeedGap`` if changes may be missing."""
+        """Look the feed up in the present catalog. Raises ``FeedGap`` if changes may be missing."""
         catalog = yield from catalogs.load(self._scope)
         feed = catalog.feed(self.name)
         if feed and feed.state == "ready" and feed.id > catalogs.fence_of(self._scope):

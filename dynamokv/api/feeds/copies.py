@@ -1,17 +1,18 @@
 """The initial snapshot of a feed, for ``create_feed(existing=True)``.
 
-Once the bucket's *fence* is raised, owners refuse every write that does not add its change to the
-new feed. Items that were written before then have no change in it. So this file lists them, and
-adds a copy of each to the feed, in transactions, while other writers go on.
+``create_feed`` first raises the bucket's *fence* (``atomic/fences.py``). From then on, owners
+refuse every write that does not add its change to the new feed. Items that were written earlier do
+not appear in the feed. So this file lists them, and adds a copy of each to the feed, in
+transactions, while other writers go on.
 
 Rules:
-    - An item is locked while its copy is added, and only if it is still as it was listed. Otherwise
-      an old copy could follow a newer change. An item that has changed needs no copy, since its
-      writer has added the change.
-    - The listing asks all owners (``indexes/settled_items.py``), so no write from before the fence
-      takes effect afterwards.
-    - Callers share the work by a checkpoint, as those of ``create_index`` do. Two that copy at once
-      only cause repeats.
+    - An item is locked while its copy is added, and the copy is added only if the item has not
+      changed since it was listed. Otherwise an old copy could follow a newer change. An item that
+      has changed needs no copy, since its writer has added the change.
+    - The listing asks all owners (``indexes/settled_items.py``), so that a write which began before
+      the fence was raised cannot take effect after the listing, and be missed.
+    - One caller copies at a time, and saves its progress in a checkpoint, from which another caller
+      can continue. If two callers do copy at once, the only harm is that some copies appear twice.
 """
 
 from __future__ import annotations
@@ -37,12 +38,12 @@ from dynamokv.util.backoff import Backoff
 
 COPIES_AT_ONCE: Final = limits.TRANSACTIONS_AT_ONCE
 COPY_BYTES: Final = limits.MiB
-"""The most items of one transaction, and the bytes after which it takes no more. Each lost attempt
-halves the number."""
+"""One transaction copies at most ``COPIES_AT_ONCE`` items, and takes no further item once it has
+``COPY_BYTES``. After each conflict, the next attempt takes half as many items."""
 
 
 def checkpoint_of(feed: Feed) -> SharedCheckpoint:
-    """The key that says how far the copy is."""
+    """The checkpoint that records how far the copying has come."""
     shared = SharedCheckpoint(feed.items, catalogs.FEED_MARK + feed.stored.name)
     shared.tag = [feed.stored.id]
     return shared
@@ -96,7 +97,8 @@ class FeedCopy:
                 yield from space.read_all([*group])
             attempts += 1
             unchanged = {name: it for name, it in group.items() if space.reads.get(name, it) == it}
-            # A key that is written as it was read is only held, and keeps its version.
+            # Write each item back as it was read. The transaction then only locks the item, which
+            # keeps its version.
             space.reads = unchanged
             space.writes = {**unchanged}
             space.feeds = {name: [self._feed] for name in unchanged}

@@ -1,14 +1,17 @@
 """Followers of the blocking and the asyncio API: a long poll over a ``FeedConsumer``.
 
 A follower sleeps until a writer announces new records on the feed's channel (``wakeups.py``). That
-message may be lost, so it also makes a *full poll* now and then, which lists all its queues.
+message may be lost, so the follower also makes a *full poll* now and then, which lists all its
+queues.
 
 Rules:
-    - An empty batch is returned only after a full poll within the same call. So it says that all
-      earlier changes of the follower's queues were delivered, and that the feed has no gap.
-    - A follower outlasts faults of the ring. It raises their error only at its timeout.
-    - A new loop begins with the batch that is not acknowledged. The last loop may have ended by an
-      exception in the middle of it.
+    - An empty batch is returned only after a full poll within the same call. So an empty batch
+      proves that all earlier changes of the follower's queues were delivered, and that no change is
+      missing from the feed.
+    - A follower keeps retrying while the ring has faults. It raises the ring's error only at its
+      timeout.
+    - A new ``for`` loop over a follower begins with the last batch again, unless that was
+      acknowledged. The previous loop may have ended with an exception in the middle of that batch.
 """
 
 from __future__ import annotations
@@ -45,13 +48,14 @@ POLL_SECONDS: Final = 10.0
 """Time between two full polls. It bounds the delay if a writer dies before it wakes anyone."""
 
 DEAF_POLL_SECONDS: Final = 0.25
-"""The same while the feed's channel does not work."""
+"""Time between two full polls while the feed's channel does not work."""
 
 _log = get_logger("dynamokv.feeds")
 
 
 class BaseFollower(BaseReceiver, Generic[V]):
-    """What both kinds of follower share. The base class closes its ``Wakeups``, the ``_intake``."""
+    """What both kinds of follower share. ``_intake`` is the ``Wakeups`` object that listens to the
+    feed's channel. The base class closes it together with the follower."""
 
     _NOUN = "follower"
     _intake: Wakeups | None
@@ -79,14 +83,16 @@ class BaseFollower(BaseReceiver, Generic[V]):
 
     @property
     def queues(self) -> list[int]:
-        """The numbers of the queues that this follower has read last. Empty while it stands by."""
+        """The numbers of the queues that this follower has read last. The list is empty if other
+        followers have all the queues."""
         return self._consumer.queues
 
     def _describe(self) -> str:
         return f"{self._consumer.name!r} of {self._store!r}{', closed' * self._closed}"
 
     def _alone(self, call: Call[T]) -> Call[T]:
-        """Run a call, unless another one is under way, whose batch it might acknowledge."""
+        """Run a call, or raise if another call of this follower is under way. The second call might
+        otherwise acknowledge the batch of the first."""
         self._check_open()
         if not self._in_use.acquire(blocking=False):
             raise errors.UsageError(
@@ -105,7 +111,8 @@ class BaseFollower(BaseReceiver, Generic[V]):
         return wakeups
 
     def _next(self, timeout: Duration | None) -> Call[list[Change[V]]]:
-        """``get``: repeat ``_batch_by`` through faults."""
+        """The body of ``get``: repeat ``_batch_by`` after each fault of the ring, until the
+        timeout."""
         seconds = seconds_to_wait(timeout)
         until = inf if seconds is None else self._now() + seconds
         backoff = Backoff(PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX)
@@ -166,8 +173,8 @@ class Follower(BaseFollower[V], BlockingReceiver[list[Change[V]]]):
         store._run(self._consumer.open())
 
     def get(self, timeout: Duration | None = None) -> list[Change[V]]:
-        """Acknowledge the last batch, and return the next one. It has up to a few hundred changes
-        of each queue, and those of one key in their order.
+        """Acknowledge the last batch, and return the next one. A batch has up to a few hundred
+        changes from each queue. The changes of one key are in the order in which they were made.
 
         Args:
             timeout: seconds to wait for a change; None waits without limit. Each request also has
@@ -194,7 +201,8 @@ class Follower(BaseFollower[V], BlockingReceiver[list[Change[V]]]):
         """Free the queues for other followers, and end any loop over this one. It acknowledges
         nothing. Any thread may call this."""
         super().close()
-        # A forked child leaves its parent's lease alone, and a closed store cannot end it.
+        # Give up the lease on the queues, with two exceptions: in a forked child, the lease belongs
+        # to the parent, and a closed store can send no request.
         scheduler = self._intake and self._intake.scheduler
         if scheduler and not scheduler.is_inherited and scheduler.may_wait():
             with ignoring(errors.HandleError):
@@ -220,7 +228,7 @@ class AsyncFollower(BaseFollower[V], AsyncReceiver[list[Change[V]]]):
         return is_done
 
     def close(self) -> None:
-        """``aclose`` without waiting, for any thread."""
+        """Like ``aclose``, but free the queues in the background. Any thread may call this."""
         super().close()
         if self._intake and not self._intake.scheduler.is_inherited:
             self._consumer.feed.in_background(self._consumer.leave())

@@ -10,9 +10,11 @@ writers read it again. The states of a feed in the catalog, and the steps betwee
 
 Rules:
     - Each step may be repeated, so any caller finishes the work of one that died.
-    - A creation leaves a lost feed as it is, and does not raise. Applications create their feeds at
-      each start, which must neither hide a gap nor fail because of one.
-    - A feed needs a ring whose upgrade is finished, since the previous release cannot keep it.
+    - A feed is *lost* if changes are missing from it. ``create_feed`` leaves a lost feed as it is,
+      and does not raise. Applications call it at each start, and a start must neither hide the
+      missing changes nor fail because of them.
+    - A feed needs a ring whose upgrade is finished, since writers of the previous release cannot
+      add their changes to it.
     - A drop first waits for the items that transactions have locked, because those transactions may
       still add changes to the feed.
 """
@@ -135,7 +137,8 @@ def drop_feed(
 
 class _FeedChange:
     """One call that creates or drops the feed of this name. ``_persist`` repeats a step until it
-    succeeds, or the timeout passes. The error then says that the feed is ``unfinished``."""
+    succeeds, or the timeout passes. ``unfinished`` is the text for the error at the timeout, such
+    as "is not ready"."""
 
     def __init__(
         self, session: Access, scope: Scope, name: str, unfinished: str, timeout: Duration | None
@@ -170,7 +173,9 @@ class _FeedChange:
         if stored.state == "building":
             catalog = yield from self._build(Feed(self._scope, stored))
         if (found := catalog.same_feed(stored)) is None or found.state == "dropping":
-            # That drop may have missed the keys of this call, or its fence.
+            # Another caller is dropping the feed, or has dropped it. That drop may have missed the
+            # keys that this call has added, and the fence that this call has raised, so clean up
+            # here.
             yield from self._delete_keys(catalog)
             yield from self._persist(partial(lift_if_unused, self._scope, catalog))
             raise errors.UsageError(f"{self._subject} was dropped meanwhile: repeat the call")
@@ -183,7 +188,8 @@ class _FeedChange:
         return (yield from self._persist(partial(backlogs.measure, Feed(self._scope, found))))
 
     def _add(self, wanted: StoredFeed) -> Call[tuple[BucketCatalog, StoredFeed]]:
-        """The catalog with a feed of this name, which may be an earlier one."""
+        """Add the wanted feed to the catalog, unless a feed of this name exists. Returns the
+        catalog, and the new or existing feed. A feed that is being dropped is removed first."""
         catalog = yield from self._persist(partial(load_repaired, self._scope))
         while (stored := catalog.feed(self._name)) is None or stored.state == "dropping":
             if stored is not None:
@@ -196,7 +202,8 @@ class _FeedChange:
 
     def _check_level(self) -> Call[None]:
         if not self._is_upgraded():
-            # A worker's topology may lag. Raising a fence to 0 changes nothing, and fetches it.
+            # In a worker process, the copy of the ring's topology may be out of date. A request to
+            # raise the fence to 0 changes nothing, but brings that copy up to date.
             yield from self._persist(partial(raise_fence, self._scope, catalog_version=0))
         if not self._is_upgraded():
             raise errors.UpgradeRequired(
@@ -209,8 +216,9 @@ class _FeedChange:
         return record is not None and record.level > BASE_LEVEL
 
     def _raise_fence(self, catalog: BucketCatalog, stored: StoredFeed) -> Call[None]:
-        """Raise the fence to the catalog's version. If too many buckets have one, no writer has
-        ever kept this feed. So it is taken out of the catalog, and a drop goes on."""
+        """Raise the fence to the catalog's version. That fails if too many buckets have a fence,
+        and then no writer has ever added a change to this feed. So a creation takes the feed out of
+        the catalog again and raises the error, whereas a drop simply goes on."""
         try:
             yield from self._persist(partial(raise_fence, self._scope, catalog.version))
         except errors.UsageError:
@@ -219,8 +227,12 @@ class _FeedChange:
                 raise
 
     def _build(self, feed: Feed) -> Call[BucketCatalog]:
-        """Add the floors, the positions and the roster now, because a full ring would refuse them
-        later. Then copy the existing items, and mark the feed as ready."""
+        """Add the feed's fixed keys, copy the existing items, and mark the feed as ready.
+
+        The fixed keys are those in which followers note their progress (each queue's floor and
+        position), and the list of followers (the roster). They are added now, because a full ring
+        would refuse new keys later.
+        """
         values: dict[bytes, Any] = {it.floor: 0 for it in feed.queues}
         values |= {it.position: QueuePosition().encode() for it in feed.queues}
         values[feed.roster] = encode_roster([])
@@ -233,11 +245,12 @@ class _FeedChange:
         catalog = yield from self._change(lambda it: it.with_feed_state(feed.stored, "ready"))
         yield from self._persist(checkpoint_of(feed).delete)
         if catalog.may_have_had_feed(self._name):
-            yield from self._delete_keys(catalog)  # of a feed that was lost with its catalog
+            yield from self._delete_keys(catalog)  # those of an earlier feed whose catalog was lost
         return catalog
 
     def drop(self, feed_id: int | None) -> Call[bool]:
-        """Return once the feed is gone: whether there was one. A feed with another id stays."""
+        """Drop the feed, and return whether there was one. If ``feed_id`` is given, a feed with
+        another id is not dropped."""
 
         def is_spared(catalog: BucketCatalog) -> bool:
             stored = catalog.feed(self._name)
@@ -262,7 +275,7 @@ class _FeedChange:
         feed.wake_followers()
         yield from self._raise_fence(catalog, stored)
         items = Pages(self._scope.of_any_kind())
-        while not items.over:  # a listing waits for held keys
+        while not items.over:  # listing the items waits for those that transactions have locked
             yield from self._persist(partial(items.names, self._session))
         yield from self._delete_keys(catalog)
         yield from self._persist(checkpoint_of(feed).delete)

@@ -13,18 +13,23 @@ The steps for one batch::
     take the position -> list -> read -> list again -> confirm -> (deliver) -> acknowledge -> delete
 
 Rules:
-    - After reading its records, a reader lists again up to their highest version, and adds the
-      earlier changes of their keys. A listing is no snapshot, and stamps are not in the order of
-      versions, so one listing could deliver a later change first.
+    - After reading its records, a reader lists the queue a second time, and adds any earlier
+      changes of the same keys to the batch. With only one listing, a key's later change could be
+      delivered first, because a listing is no snapshot, and stamps are not in the order of the
+      keys' versions. Versions are times too, and a record's stamp is never above the versions of
+      its changes. So the second listing can stop at the highest version that was read.
     - One compare-and-set of the position acknowledges a batch, and the deletes come afterwards.
-      Otherwise a follower that dies while deleting could leave an old change without the newer one.
+      Otherwise a follower that dies while deleting could leave a key's old change in the queue
+      without its newer one, and the next follower would apply the old change last.
     - The position's version is a fencing token. A follower that has lost its queue acknowledges
       nothing, and delivers nothing that it has read since.
-    - A listing begins at ``start``, or it would walk the tombstones of delivered records. ``start``
-      moves only up to a floor that was raised before the listing, so it passes no slow writer.
-    - Writers announce their new records on a channel. A reader that is not behind reads those
-      without the first listing; the second listing still finds all that came before them. Such a
-      reader also deletes in the background. So each poll costs few round trips.
+    - A listing begins at ``start``, so that it need not walk over the tombstones of delivered
+      records. ``start`` moves only up to a floor that was raised before the listing. So it never
+      passes a record that a slow writer may still commit.
+    - Writers announce their new records on a channel. A reader is *behind* if the queue may have
+      records of which it knows nothing. A reader that is not behind reads the announced records
+      directly, without the first listing. The second listing still finds all earlier changes of
+      their keys. Such a reader also deletes in the background. So each poll costs few round trips.
 """
 
 from __future__ import annotations
@@ -55,20 +60,23 @@ from dynamokv.wire.messages.atomic import VALUE, Action, integer, integer_in
 
 BATCH_CHANGES: Final = 256
 BATCH_BYTES: Final = limits.MiB
-"""A queue's part of a batch takes no further record once it has this much."""
+"""A batch takes no further record from a queue once it has this many changes, or this many bytes,
+from that queue."""
 
 FLOOR_LAG: Final = time_at(4000)
 FLOOR_STEP: Final = time_at(1000)
 """In a busy queue, the floor stays ``FLOOR_LAG`` behind the ring's time, and rises in steps of
-``FLOOR_STEP``. A commit that takes longer than the lag is repeated."""
+``FLOOR_STEP``. If a commit takes longer than the lag, its stamp may fall below the floor, and the
+writer then has to repeat the commit."""
 
 UNDELETED_RECORDS: Final = 16
 """A reader that is not behind deletes acknowledged records once it has this many, or is idle."""
 
 QUIET_SECONDS: Final = 0.1
 QUIET_TOMBSTONES: Final = 8
-"""Once a queue has been empty for this time after this many records, the floor passes all their
-tombstones. About 20 tombstones in each queue would double the cost of a poll."""
+"""If a queue has been empty for ``QUIET_SECONDS``, and has at least ``QUIET_TOMBSTONES`` tombstones
+of acknowledged records, the floor is raised past them all, so that listings skip them. About 20
+tombstones in each queue would double the cost of a poll."""
 
 _Records: TypeAlias = dict[RecordName, list[Change[Any]]]
 
@@ -87,7 +95,7 @@ class QueueReader:
         self._scope = feed.scope
         self._queue = queue
         self._token = token
-        self._version = 0  # of the position, while this reader has the queue
+        self._version = 0  # the position's version while this reader has the queue, else 0
         self._start = self._floor = 0
         # Acknowledged, and still to be deleted. The scheduler's thread removes names from it.
         self._undeleted: set[RecordName] = set()
@@ -95,7 +103,7 @@ class QueueReader:
         self._chosen: list[RecordName] = []  # the next batch, until it is delivered
         self._has_more = False  # the last ``read`` has left records for the next
         self._tombstones = 0  # records acknowledged since the floor last passed them all
-        self._last_stamp = 0  # the highest that was acknowledged
+        self._last_stamp = 0  # the highest stamp of an acknowledged record
         self._acknowledged_at = 0.0
         self.taken: list[RecordName] = []
         self.is_behind = True
@@ -112,15 +120,16 @@ class QueueReader:
         return self._version > 0
 
     def read(self, live: Collection[bytes]) -> Call[bool]:
-        """Choose the next batch, and return whether there is one. ``live`` are the tokens of the
-        followers that may keep the queue."""
+        """Choose the next batch, and return whether there is one. ``live`` has the tokens (ids) of
+        the followers whose leases have not ended. The queue is not taken away from such a
+        follower."""
         has_to_list = self.is_behind or not self._version
         known = sorted(self.named | self._read.keys())
         self.taken = []
         self._chosen = []
         self.named = set()
         self._has_more = False
-        self.is_behind = True  # if this call fails
+        self.is_behind = True  # stays set if this call fails
         if self._version or (yield from self._take_queue(live)):
             floor = self._floor
             if has_to_list:
@@ -131,7 +140,9 @@ class QueueReader:
             if first:
                 self._chosen = _first_in_order((yield from self._with_earlier(first)))
             if first or has_to_list:
-                # All records below ``floor`` were listed, or lie above one that was read.
+                # Move ``start`` up to the floor, but not past a record that was read and is not
+                # deleted yet. This skips nothing: a record below the floor was either listed, or
+                # has a higher stamp than a record that was read.
                 stamps = [it.stamp for it in (*self._read, *self._undeleted.copy())]
                 self._start = max(self._start, min([floor, *stamps]))
             if has_to_list and not first:
@@ -148,12 +159,13 @@ class QueueReader:
             self._read = {}
 
     def deliver(self) -> list[Change[Any]]:
-        """The changes of the confirmed batch, which the next ``acknowledge`` ends."""
+        """Return the changes of the confirmed batch. The next ``acknowledge`` applies to them."""
         self.taken = self._chosen
         return [change for name in self.taken for change in self._read[name]]
 
     def acknowledge(self) -> Call[bool]:
-        """Whether the taken records are acknowledged. If not, they are delivered again."""
+        """Acknowledge the records in ``taken``, and return whether that has worked. If not, they
+        are delivered again."""
         if len(self._undeleted) + len(self.taken) > BATCH_RECORDS_MAX:
             yield from self.tidy()
         is_saved = self.has_queue and (
@@ -168,11 +180,12 @@ class QueueReader:
         return is_saved
 
     def tidy(self) -> Call[None]:
-        """Delete the acknowledged records, and let the floor follow."""
+        """Delete the acknowledged records, and raise the floor if it has fallen too far behind."""
         if done := sorted(self._undeleted.copy()):
             yield from self._feed.delete(self._queue, done)
             self._undeleted.difference_update(done)
-            # The version of the position is the ring's time, whatever this process's clock says.
+            # Versions are timestamps. So the position's version tells the ring's time, even if this
+            # process's clock is wrong.
             if self._version - FLOOR_LAG > self._floor + FLOOR_STEP:
                 yield from self._raise_floor(self._version - FLOOR_LAG)
 
@@ -214,7 +227,8 @@ class QueueReader:
         return saved.applied
 
     def _rest(self) -> Call[None]:
-        """In an empty queue, spare later listings the tombstones that remain above the floor."""
+        """Tidy up an empty queue. If it stays quiet, raise the floor past its tombstones, so that
+        later listings can skip them."""
         yield from self.tidy()
         is_quiet = self._scope.clock.monotonic() >= self._acknowledged_at + QUIET_SECONDS
         if is_quiet and self._tombstones >= QUIET_TOMBSTONES:
@@ -245,7 +259,9 @@ class QueueReader:
         return found
 
     def _with_earlier(self, chosen: _Records) -> Call[_Records]:
-        """These records, and all with an earlier change of a key that one of them changes."""
+        """Return the ``chosen`` records, together with every record that has an earlier change of
+        one of their keys. An added record may change further keys, so the search is repeated until
+        it adds nothing."""
         latest: dict[bytes, int] = {}  # by item, the highest version among its chosen changes
         added = chosen
         while added:
@@ -267,8 +283,9 @@ class QueueReader:
         return [it for it in names if it not in self._undeleted]
 
     def _existing(self, names: list[RecordName]) -> Call[_Records]:
-        """Those of the listed records that are committed. The read of one that is held waits for
-        its transaction. A record never changes, so each is read once."""
+        """Those of the listed records that are committed. If a transaction still has a record
+        locked, the read waits for that transaction. A record never changes, so each is read
+        once."""
         names = self._unacknowledged(names)
         unread = {it: self._queue.parts_of(it) for it in names if it not in self._read}
         keys = [key for parts in unread.values() for key in parts]
@@ -283,7 +300,8 @@ class QueueReader:
             }
         for name, parts in unread.items():
             if all(it in rows for it in parts):
-                # Each key has a list of versions, which only the first fills, and some of the data.
+                # A large record is split over several keys. Each key holds a list of versions and a
+                # piece of the data, but the list is empty in all keys except the first.
                 values = [rows[it] for it in parts]
                 versions, *_ = values[0]
                 fields = cbor2.loads(b"".join([data for _, data, *_ in values]))
@@ -306,7 +324,9 @@ def _fitting(listed: list[RecordName]) -> int:
 
 
 def _first_in_order(records: _Records) -> list[RecordName]:
-    """As many records as a position can name, none without the earlier changes of its keys."""
+    """Choose at most ``BATCH_RECORDS_MAX`` records, which is as many as a position can list as
+    acknowledged. A record is chosen only together with all records that have earlier changes of its
+    keys."""
     if len(records) <= BATCH_RECORDS_MAX:
         return [*records]
     earlier: dict[RecordName, set[RecordName]] = {name: set() for name in records}
@@ -316,7 +336,8 @@ def _first_in_order(records: _Records) -> list[RecordName]:
         if item in last:
             earlier[name].add(last[item])
         last[item] = name
-    # This is a topological sort. Transactions are serial, so some record is always ready.
+    # This is a topological sort. Transactions are serializable, so there is no cycle, and some
+    # record always has all its predecessors in ``first``.
     first: set[RecordName] = set()
     while len(first) < BATCH_RECORDS_MAX:
         first.add(next(name for name, it in earlier.items() if name not in first and it <= first))
