@@ -92,12 +92,13 @@ from dynamokv.util.preloading import preload_if_private as _preload_if_private
 from dynamokv.util.resources import explained as _explained
 from dynamokv.version import VERSION as _VERSION
 
-# The package imports what a client needs, so that no import delays the first call. The core and the
-# store of a member are imported at the first use of ``join`` or another of their names, which
-# ``from dynamokv import join`` is.
+# The package imports what a client needs, so that no import delays the first call. The code that
+# only a member needs, such as its storage engine, is imported when ``join`` or another name of a
+# member is first looked up. ``from dynamokv import join`` counts as such a look-up.
 #
-# The worker processes of the store import the package without using it. There everything is
-# imported at its first use, which halves their memory and start-up time.
+# The storage engine starts worker processes, which import the package without using its API. In
+# those processes, everything is imported only at its first use, which halves their memory and
+# start-up time.
 if _typing.TYPE_CHECKING:
     from dynamokv.api.asynchronous import AsyncBucket, AsyncOrderedBucket, AsyncStore
     from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket, AsyncOrderedAtomicBucket
@@ -132,7 +133,8 @@ if _typing.TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> object:
-        # Python also asks for submodules here, and the imports below precede ``__all__``.
+        # Python also calls this function to look for a submodule. That happens during the imports
+        # below, when ``__all__`` is not defined yet.
         if name not in globals().get("__all__", ()):
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         with _explained():
@@ -145,8 +147,9 @@ else:
         return sorted({*globals(), *__all__})
 
     if "_DYNAMOKV_WORKER" not in _os.environ:
-        # The only further modules of the standard library that a member needs. A service may drop
-        # its privileges before it joins, and then cannot read a Python that belongs to root.
+        # A member needs these modules of the standard library later. They are imported now, because
+        # a service may drop its privileges before it joins, and could then no longer read a Python
+        # installation that belongs to root.
         import array as _array  # noqa: F401
         import fractions as _fractions  # noqa: F401
         import queue as _queue  # noqa: F401
@@ -168,7 +171,7 @@ else:
 
 __version__ = _VERSION
 
-__all__ = [  # noqa: RUF022  # In the order of ``sorted``, also the constant.
+__all__ = [  # noqa: RUF022  # As ``sorted`` orders them, which ruff does not expect.
     "AddressInUse",
     "AsyncAtomicBucket",
     "AsyncBucket",

@@ -6,9 +6,9 @@ from dynamokv.cli import main
 
 
 def run() -> int:
-    """Run a command as the only job of this process. The script ``dynamokv`` calls this too."""
+    """Run one command as the only job of this process. The ``dynamokv`` script also calls this."""
     # Hide the imported modules from the garbage collector. They live until the exit anyway, and to
-    # collect them there would take a tenth of a command's time.
+    # collect them at the exit would take a tenth of a command's time.
     gc.freeze()
     return main()
 

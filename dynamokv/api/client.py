@@ -60,7 +60,8 @@ class RealClient(ABC):
         self._scope = scope_of(self.config)
         if connect_timeout is None:
             self._set_up(calls.milliseconds("timeout", timeout) / 1000)
-        # ``timeout`` is the older name. It is the default object itself if it was not passed.
+        # ``timeout`` is the older name of ``connect_timeout``, and only one of the two may be
+        # given. The test with ``is`` shows whether ``timeout`` was left at its default.
         elif timeout is CONNECT_SECONDS:
             self._set_up(calls.milliseconds("connect_timeout", connect_timeout) / 1000)
         else:
@@ -87,7 +88,8 @@ class AsyncClient(RealClient, AsyncClientRole, AsyncClosing):
     def _set_up(self, seconds: float) -> None:
         self._session = _session(self.config, seconds)
         self._session.opens_at_first_call = True
-        # Remember the running loop, so that a thread's first call can have it open the connection.
+        # Remember the running event loop. If the first call comes from another thread, that thread
+        # asks this loop to open the connection.
         self._session.note_loop()
 
     @property
@@ -134,7 +136,8 @@ class Client(RealClient, BlockingClientRole, ThreadHandle):
 
     @classmethod
     def _lazy(cls, config: ClientConfig, timeout: Duration, key: Hashable) -> Self:
-        """A client that connects at its first use. Those with equal keys share a connection."""
+        """A client that connects at its first use. Such clients share one connection if they have
+        the same ``key``."""
         client = cls.__new__(cls)
         client.config, client._scope = config, scope_of(config)
         seconds = calls.milliseconds("timeout", timeout) / 1000

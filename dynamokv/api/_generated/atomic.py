@@ -85,26 +85,31 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         """Iterate over the items that have ``partition_key`` in an index, in the order of their
         sort keys. An index covers the whole bucket, with all its ordered items.
 
-        A query is no snapshot. Every value that it returns matches, and it returns every item that
-        matches for the whole time. An item whose sort key changes meanwhile may be missed, or come
-        twice. In the blocking API, the result is false if there is no match.
+        A query is not a snapshot. Every value that it returns matches, and it returns every item
+        that matches throughout the iteration. An item whose sort key changes meanwhile may be
+        missed, or be returned twice. In the blocking API, you can test the result with ``if``: it
+        is false if there is no match.
 
         Args:
             index: the name of the index.
-            partition_key: the value to look up. Like all bounds, it is a plain value, without
-                ``sort_key``. A value of another type than the index's keys raises ``UsageError``.
+            partition_key: the value to look up. Pass this and the bounds below as plain values, and
+                do not encode them with ``sort_key``. A value of another type than the index's keys
+                raises ``UsageError``.
             equals: only this sort key. It cannot be combined with the other bounds.
             prefix: only sort keys that begin with this text, or with the parts of this tuple.
             start, stop: only ``start <= sort key < stop``.
-            through: an included end, in place of ``stop``. It may be the first parts of a sort key.
+            through: like ``stop``, but this sort key is included. You may give just the first parts
+                of a sort key, to include all sort keys that begin with them.
             after: the ``cursor`` of the last match of the previous page.
             limit, reverse, timeout: as for ``keys`` of an ordered bucket.
 
         Raises:
             IndexNotReady: the index is still building after ``timeout``, or is not stored.
-            InvalidValue: a match does not fit the bucket's ``type``. All others come first.
-            UsageError: bounds contradict each other, the index is unknown, or this bucket object
-                lacks its function, or has a ``type`` that does not suit it.
+            InvalidValue: a match does not fit the bucket's ``type``. This is raised only after all
+                other matches were yielded.
+            UsageError: the bounds contradict each other, or the index is unknown. It is also raised
+                if this bucket object lacks the index's function, or has a ``type`` that does not
+                suit the index.
         """
         from dynamokv.api.indexes.index_queries import QueryPages
 
@@ -122,26 +127,27 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
     ) -> IndexReport:
         """Store an index in the ring, build it, and return once it is ready. Other processes may
         write meanwhile. From the start of this call, each write of the bucket updates the index. If
-        the index is by a function, a bucket object that lacks it in ``indexes=`` cannot write, and
-        that includes this object.
+        the index computes its keys with a function, every bucket object that writes must have the
+        index in ``indexes=``, including the object on which you call this method.
 
-        Every host may call this at its start. If an equal index is ready, the call returns an empty
-        report. Otherwise one caller builds while the others wait, and if that caller dies, another
-        continues. The call also rebuilds an index after a loss of data. Entries that the ring
-        already has under the index's name are kept.
+        Every host may call this when it starts. If an equal index is ready, the call returns an
+        empty report. Otherwise one caller builds while the others wait, and if that caller dies,
+        another continues. The call also rebuilds an index after a loss of data. Entries that the
+        ring already has under the index's name are kept.
 
-        To notice a changed function, the call compares it with a sample of the entries. If the
-        bucket's ``type`` might give items other index keys than earlier classes did, the call reads
-        every item once.
+        To notice that the index's function has changed, the call checks a sample of the stored
+        entries against the function. A change of the bucket's ``type`` can also change the index
+        keys of stored items. If that may have happened, the call reads every item once.
 
         Args:
             timeout: seconds for the whole call; by default, no limit. A build obeys rate limits,
-                outlasts faults of the ring, and waits for any owner that is down.
+                retries while the ring has faults, and waits for any owner that is down.
             progress: a plain function, which gets the report so far after each step.
 
         Raises:
-            UsageError: the bucket has another index of this name; this one was dropped; or its
-                function or the bucket's ``type`` does not agree with the index.
+            UsageError: the bucket has another index of this name, or the index was dropped during
+                the call. It is also raised if the stored index does not agree with the given
+                function, or with the bucket's ``type``.
             UniqueViolation: items have the same value in a unique index, which stays unfinished.
                 Change the items that the error lists in ``duplicates``, and call again.
             IndexNotReady: the timeout has passed, or some items cannot be indexed. The text says
@@ -159,8 +165,8 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         progress: Callable[[int], object] | None = None,
     ) -> bool:
         """Remove a stored index and its entries, and return whether there was one. Queries of the
-        index fail from the start of this call, but writes go on. It also works in a full ring. If a
-        caller dies, call it again: it deletes whatever is left under the name.
+        index fail from the start of this call, but writes go on. The call also works in a full
+        ring. If a caller dies, repeat the call, which deletes whatever is left of the index.
 
         To retire an index, first deploy code without its queries and without its ``create_index``,
         which would bring it back. Then drop the index. Remove it from ``indexes=`` last.
@@ -206,17 +212,20 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         """Store a feed of this bucket's changes, which ``changes`` follows. Once this call has
         returned, every write of any process adds its change to the feed, or is refused.
 
-        Every host may call this at its start, and if one caller dies, another continues. If the
-        feed exists but is lost, the call changes nothing: it logs a warning, and its result has the
-        ``state`` "lost".
+        Every host may call this when it starts, and if one caller dies, another continues. A feed
+        is *lost* if changes are missing from it, for example because it has exceeded
+        ``max_backlog``. If the feed exists but is lost, the call changes nothing: it logs a
+        warning, and its result has the ``state`` "lost".
 
         Args:
             existing: also add a copy of each item that the bucket has. Writers may go on meanwhile.
-            queues: the most followers that can read at once, from 1 to 16. A new feed has 4.
-            max_backlog: the most bytes of unacknowledged changes. Beyond that, the feed is lost,
-                and writers go on without it. A new feed has 1 GiB. A later call may change it.
-            timeout: seconds for the whole call; by default, no limit. It outlasts faults of the
-                ring, and with ``existing`` it waits for any owner that is down.
+            queues: the number of queues, from 1 to 16, and so the maximum number of followers that
+                can read at once. The default for a new feed is 4.
+            max_backlog: the maximum size in bytes of the unacknowledged changes. Beyond that, the
+                feed is lost, and writers go on without it. The default for a new feed is 1 GiB. A
+                later call may change the limit.
+            timeout: seconds for the whole call; by default, no limit. The call retries while the
+                ring has faults, and with ``existing`` it waits for any owner that is down.
 
         Raises:
             UsageError: the feed was created with other ``queues``, or without ``existing``.
@@ -260,16 +269,18 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         lease: Duration = 30.0,
     ) -> Follower[V]:
         """Return a follower of a feed, which gives its changes in batches. Each committed change
-        arrives at least once, and those of one key first arrive in their order. All followers of
-        a feed share its queues, so each system that needs all changes needs a feed of its own.
+        arrives at least once. Apart from repetitions, the changes of one key arrive in the order in
+        which they were made. All followers of a feed share its queues, so each system that needs
+        all changes needs a feed of its own.
 
         Args:
             feed_id: the id of the feed that you have followed so far. If the feed was dropped and
                 created again, it has another id, and the follower raises ``FeedGap``. Without an
                 id, only the first feed that has ever had this name can be followed.
-            queues: the numbers of the only queues to read, from 0. By default, any.
+            queues: read only the queues with these numbers, which start at 0. By default, the
+                follower may read any queue.
             lease: seconds after which others take the queues of this follower, if it has died.
-                Handle each batch within three quarters of it.
+                Handle each batch within three quarters of this time.
 
         Raises:
             FeedGap: the feed is lost or dropped, or was made again.
@@ -281,8 +292,8 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
 
     def estimated_count(self) -> int:
         """Return the number of keys in this bucket. The count is exact up to about 4,000 keys;
-        above that, it is an estimate within a few percent. Ordered items are added. It is slower
-        if keys have a ``ttl``, or were just deleted."""
+        above that, it is an estimate within a few percent. The keys under ``ordered`` are included.
+        Counting is slower if keys have a ``ttl``, or were just deleted."""
         return self._run(listing.estimated_count(self._session, self._scope))
 
     @overload
@@ -499,15 +510,17 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
             ttl: seconds until the value expires. Applies only when the key is created.
             renew: apply ``ttl`` at every write, as ``put`` does, instead of keeping the expiry.
             must_exist: raise ``KeyError`` for a missing key, instead of creating it.
-            timeout: seconds for the whole call, including all retries. The default does not count
-                the time in which earlier callers of this handle update the key.
+            timeout: seconds for the whole call, including all retries. The default timeout does not
+                count the time spent waiting for earlier updates of the key through the same member
+                or client.
 
         Raises:
             Overloaded: no attempt succeeded within the timeout. Nothing was written.
-            UsageError: ``fn`` changed the value in place and returned None, writes ``key`` itself
-                in a second attempt, or has an iterator or a readable file in its closure or
-                defaults; or ``default`` would be read back as another class, as a ``Counter`` is.
-                The update has written nothing.
+            UsageError: one of the following rules was broken, and the update has written nothing.
+                ``fn`` must not change the value in place and return None. It must not write ``key``
+                itself in more than one attempt. Its closure and defaults must not contain an
+                iterator or a readable file. ``default`` must keep its class when stored, unlike a
+                ``Counter``, which is read back as a dict.
             QuorumError: the read or the write failed, as for ``get`` and ``put``.
         """
         call = updates.update(
@@ -584,10 +597,10 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         return complete(self._run(call), partial)
 
     def clear(self, prefix: Key = "") -> int:
-        """Delete the keys that start with ``prefix``; without one, all keys and ordered items.
-        Return how many were deleted. Keys that are written during the call may remain. After an
-        error, call ``clear`` again. If a partition key starts with ``prefix``, this raises
-        ``UsageError``, and deletes nothing."""
+        """Delete the keys that start with ``prefix``; without a prefix, delete all keys, including
+        those under ``ordered``. Return how many were deleted. Keys that are written during the call
+        may remain. After an error, call ``clear`` again. If you pass a prefix, and a partition key
+        of ``ordered`` starts with it, the call raises ``UsageError`` and deletes nothing."""
         return self._run(batches.clear(self._session, self._scope, prefix))
 
     def rewrite(
@@ -597,10 +610,10 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         after: str | None = None,
         progress: Callable[[str], object] | None = None,
     ) -> int:
-        """Write all keys and ordered items again as this bucket's ``type`` stores them, and return
-        how many have changed. Writers may go on meanwhile. Each item keeps its expiry, and the
-        stored fields that the class lacks. After an error, call it again: an item that is done is
-        only read.
+        """Convert all stored values, including those under ``ordered``, to the format of this
+        bucket's present ``type``, and return how many have changed. Writers may go on meanwhile.
+        Each item keeps its expiry, and also keeps any stored fields that the class does not
+        declare. After an error, repeat the call: it does not write the converted items again.
 
         Args:
             drop: stored fields to remove, by name or path. A path such as ``"lines.note"`` leads
@@ -610,7 +623,7 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
 
         Raises:
             InvalidValue: an item does not fit the type. All others are rewritten first.
-            UsageError: the type still stores a field of ``drop``.
+            UsageError: ``drop`` names a field that the bucket's ``type`` still stores.
             QuorumError, Overloaded: a read or a write has failed twice.
         """
         from dynamokv.api.rewrites.passes import Rewrite  # few processes need it
@@ -659,10 +672,10 @@ class OrderedAtomicBucketMethods(AtomicBucketMethods[V]):
         reverse: bool = False,
         timeout: Duration | None = None,
     ) -> Iterator[Key]:
-        """Iterate over the keys in the order of their bytes. A range is no snapshot. A key that
-        exists for the whole time comes exactly once, and a key that was deleted before the call
-        never comes. The arguments are those of ``keys`` in an ordinary ordered bucket, and the
-        errors those of ``get``."""
+        """Iterate over the keys in the order of their bytes. The result is not a snapshot. A key
+        that exists throughout the iteration is yielded exactly once, and a key that was deleted
+        before the call is never yielded. The arguments are those of ``keys`` in an ordinary ordered
+        bucket, and the errors those of ``get``."""
         wanted = prefix, start, stop, after, limit, reverse, None, timeout, through
         return self._paged(AtomicRangePages(self._scope, *wanted), AtomicRangePages.keys)
 

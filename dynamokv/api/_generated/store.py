@@ -69,13 +69,15 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
             timeout: seconds to wait for a silent member; None waits for at most 2.
 
         Returns:
-            A dict. ``partition`` is that of the key. Each of its ``owners`` has an ``address``, a
-                ``state``, a ``vector_clock``, and ``versions``: the siblings, with their ``bytes``
-                and the Unix times ``written`` and ``expires``. ``agree`` is False if two owners
-                differ, and otherwise None if one has not answered. ``hints`` are writes that wait
-                for an owner. ``read`` says whether a ``get`` here is ``local``, and ``why``.
-                ``unanswered`` has the reason for each member without an answer. If a transaction
-                holds an atomic key, ``held_by`` names its primary: the key that decides it.
+            A dict. ``partition`` is the number of the key's partition. ``owners`` lists each owner
+                with its ``address``, ``state``, ``vector_clock`` and ``versions``. The versions are
+                the siblings that the owner stores, each with its size in ``bytes`` and the Unix
+                times ``written`` and ``expires``. ``agree`` is False if two owners differ, and
+                otherwise None if an owner has not answered. ``hints`` are the writes that wait to
+                be delivered to an owner. ``read`` says whether a ``get`` in this process is
+                ``local``, and ``why``. ``unanswered`` has the reason for each member without an
+                answer. If a transaction has locked an atomic key, ``held_by`` names the key in
+                which that transaction records whether it has committed.
 
         Raises:
             ReadFailed: no member answered.
@@ -140,8 +142,8 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
 
     def subscribe(self, *channels: Key) -> Subscription[V]:
         """Return a subscription to these channels, for use as a context manager. Inside the block,
-        iterate over it or call its ``get``: each message that is published from then on arrives,
-        or a later ``Message`` has ``missed`` set.
+        iterate over it or call its ``get``: you receive the messages that are published from then
+        on. If a message is lost, a later ``Message`` has ``missed`` set.
 
         Raises:
             Unavailable: the owners of a channel have not answered for the store's timeout.
@@ -163,10 +165,13 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         missing key is not an error. Arguments and errors are those of ``put``, but the context
         ``REPLACE_NOTHING`` raises ``InvalidContext``.
 
-        At ``SLOPPY_QUORUM`` and ``ANY``, a delete raises ``Unavailable`` if the value could come
-        back later. Without a ``context``, it needs one owner of the key, or a strict quorum if the
-        bucket's resolver is not ``latest``. With the ``context`` of a read that has reached no
-        owner, it needs one owner too.
+        Unlike a put, a delete may need owners of the key even at ``SLOPPY_QUORUM`` and ``ANY``,
+        because the value could otherwise come back later. It raises ``Unavailable`` if it cannot
+        reach enough of them:
+
+        - Without a ``context``, it needs one owner. If the bucket's resolver is not ``latest``, it
+          needs a quorum of owners.
+        - With the ``context`` of a read that has reached no owner, it needs one owner.
         """
         options = calls.writing(self._scope, None, consistency, sloppy, timeout)
         return self._run(calls.delete(options, key, context))
@@ -186,8 +191,8 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
     ) -> Receipt:
         """Read ``key``, and store ``fn(value)`` in its place. This is not atomic: a concurrent
         write is kept as a second value (a sibling), and a resolver, which you must choose, combines
-        the two. No resolver can add up ``lambda n: n + 1``: to count, use ``counters()``. To apply
-        updates one after the other, use ``atomic()``.
+        the two. No resolver can tell how many concurrent increments there were, so to count, use
+        ``counters()``. To apply updates one after the other, use ``atomic()``.
 
         Args:
             fn: takes the current value, or ``default`` if the key is missing, and returns the new
@@ -197,16 +202,17 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
                 many siblings for the write, it is read again, and ``fn`` is called again.
             resolver: as for ``bucket``, but only for this call. Required if the bucket has none.
             ttl: seconds until the new value expires. The other options are those of ``put``.
-            renew: True sets the expiry as ``put`` does, and False keeps that of an existing key. By
-                default, it is kept only if neither the call nor the bucket sets a ``ttl``.
+            renew: True sets the expiry as ``put`` does, and False keeps the expiry of an existing
+                key. By default, the expiry is kept only if neither the call nor the bucket sets a
+                ``ttl``.
 
         Returns:
             The ``Receipt`` of the write, or of the read if nothing was written.
 
         Raises:
-            UsageError: no resolver was chosen; ``fn`` changed the value in place and returned None;
-                or ``default`` would be read back as another class, as a ``Counter`` is. Nothing
-                was written.
+            UsageError: nothing was written, for one of three reasons. No resolver was chosen. Or
+                ``fn`` changed the value in place and returned None. Or ``default`` would lose its
+                class when stored, as a ``Counter`` does, which is read back as a dict.
             QuorumError, Overloaded: the read or the write failed, as for ``get`` and ``put``.
         """
         scope = updates.with_resolver(self._scope, resolver)
@@ -273,9 +279,9 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         """Read many keys, and return a dict of their values, with ``default`` for missing keys.
 
         Args:
-            partial: True returns the result even if keys have failed. Those are only in its
-                ``errors``. The other options are those of ``get``; ``timeout`` covers the whole
-                batch.
+            partial: True returns the result even if keys have failed. The failed keys then appear
+                only in the result's ``errors``. The other options are those of ``get``; ``timeout``
+                covers the whole batch.
 
         Raises:
             BatchError: a key has failed. The error's ``result`` has the others.
@@ -353,7 +359,8 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
 
         Yields ``str``, or ``bytes`` if a key is not valid UTF-8 or if ``prefix`` is bytes. To
         resume an iteration, even in another process, pass the last key that you received as
-        ``after``. For sorted keys, see ``ordered``, whose items this call leaves out.
+        ``after``. Keys that were written through ``ordered`` are not included: list those with
+        ``ordered(partition_key).keys()``, which sorts them.
 
         Raises:
             ReadFailed, Unavailable: too few owners answered. A listing needs a quorum at any level.
@@ -390,8 +397,8 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
 
     def estimated_count(self) -> int:
         """Return the number of keys in this store or bucket, excluding keys in other buckets. The
-        items of its ordered buckets are added. The count is exact up to about 4,000 keys; larger
-        counts are accurate to a few percent. It is slower if keys have a ``ttl``."""
+        keys under ``ordered`` are included. The count is exact up to about 4,000 keys; larger
+        counts are accurate to a few percent. Counting is slower if keys have a ``ttl``."""
         return self._run(listing.estimated_count(self._session, self._scope))
 
     @overload
@@ -436,10 +443,10 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
 
         In a bucket with indexes, each write is a transaction that also changes the index entries,
         and ``query`` finds items by them. An index exists only once ``create_index`` has stored it;
-        ``indexes`` just supplies its function. Until then, its queries raise ``IndexNotReady``. If
-        the index is unique or already has entries, writes raise that too, unless the index is
-        marked as ``staged``."""
-        # Imported at the first use, because every application waits for its imports.
+        ``indexes`` just supplies its function. Until then, queries of the index raise
+        ``IndexNotReady``. If the index is unique or already has entries, writes to the bucket raise
+        that error too, unless the index is marked as ``staged``."""
+        # Imported here, so that an application without atomic buckets starts sooner.
         from dynamokv.api.atomic.blocking import AtomicBucket
 
         if max_stale is not None:
@@ -473,10 +480,12 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
             Overloaded: no attempt succeeded within the timeout. Nothing was written.
             Unavailable, ReadFailed: a key lacks a majority of its owners. Nothing was written.
             Indeterminate: the commit was not confirmed. All writes may take effect, or none.
-            UsageError: it uses more than 100 keys or writes more than 4 MiB; ``fn`` has not waited
-                for a write, or has written a key without ``tx`` after reading it with ``tx``; its
-                arguments, defaults or closure have an iterator or a readable file; or the call is
-                nested in another transaction. Nothing was written through ``tx``.
+            UsageError: the transaction has broken one of the following rules, and nothing was
+                written through ``tx``. It may use at most 100 keys, and write at most 4 MiB. ``fn``
+                must wait for each of its writes. After reading a key with ``tx``, ``fn`` must not
+                write it without ``tx``. The arguments, defaults and closure of ``fn`` must not
+                contain an iterator or a readable file, which a second attempt would find empty.
+                Transactions must not be nested.
         """
         from dynamokv.api.transactions.transactions import transact
 
@@ -510,7 +519,7 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
     ) -> CounterBucket:
         """Return the counters of the bucket ``name``, with ``incr``, ``decr`` and ``get``.
         Concurrent increments add up, at every consistency level. The options are those of
-        ``bucket``, whose calls neither see nor change counters."""
+        ``bucket``. An ordinary bucket of the same name neither sees nor changes the counters."""
         from dynamokv.api.counters.blocking import CounterBucket
 
         scope = self._scope.within(name, "latest", ttl, consistency, timeout).counters()
@@ -525,9 +534,10 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
 
         Args:
             ttl: seconds after which the lock expires if its holder crashes or is cut off.
-            on_lost: called if the lock is lost while held, before another holder can acquire it,
-                unless this process is paused. A blocking store calls it on a new thread. An asyncio
-                store calls it on the event loop, and also accepts a coroutine function.
+            on_lost: a function that is called if the lock is lost while held. Unless this process
+                is paused, the call comes before another holder can acquire the lock. A blocking
+                store calls it on a new thread. An asyncio store calls it on the event loop, and
+                also accepts a coroutine function.
 
         Raises:
             InvalidKey: the name is not 1 to 1,024 bytes of ``str`` or ``bytes``.
@@ -569,7 +579,7 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
             ttl: seconds until a result expires. None uses the bucket's default; without one,
                 results never expire.
             key: takes the function's arguments, and returns what identifies the result. By default,
-                all arguments do.
+                all arguments together identify it.
             name: identifies the function in all processes. By default, its module and name do.
             lock_ttl: seconds after which another caller takes over from one that has crashed.
             max_wait: seconds after which a caller stops waiting for another one, and runs the
@@ -628,23 +638,23 @@ class OrderedBucketMethods(BlockingStoreMethods[V]):
         consistency: Level | None = None,
         timeout: Duration | None = None,
     ) -> Iterator[Key]:
-        """Iterate over the keys in the order of their bytes. A range is no snapshot. If the quorums
-        of reads and writes overlap, a key that exists for the whole time comes exactly once, and a
-        key that was deleted before the call never comes.
+        """Iterate over the keys in the order of their bytes. The result is not a snapshot. If the
+        quorums of reads and writes overlap, a key that exists throughout the iteration is yielded
+        exactly once, and a key that was deleted before the call is never yielded.
 
         Args:
             prefix: only keys that start with it. If it is bytes, all keys are yielded as bytes.
             start, stop: only keys with ``start <= key < stop``, in either direction.
-            through: an included end, in place of ``stop``. If it comes from ``sort_key``, the keys
-                that begin with its parts are included too.
+            through: like ``stop``, but this key is included. If it was made by
+                ``sort_key("a", 1)``, longer keys such as ``sort_key("a", 1, 5)`` are included too.
             after: the last key of the previous page; the range continues after it.
-            limit: the most keys. You get fewer only at the end of the range.
+            limit: the maximum number of keys. You get fewer only at the end of the range.
             reverse: begin with the greatest key.
             consistency, timeout: as for ``get``. The timeout applies to each request.
 
         Raises:
-            ReadFailed, Unavailable: too few owners answered. A range needs owners at every level:
-                a majority at ``SLOPPY_QUORUM``, and one at ``ANY``.
+            ReadFailed, Unavailable: too few owners answered. Even the sloppy levels need owners
+                here: a majority of them at ``SLOPPY_QUORUM``, and one at ``ANY``.
         """
         wanted = prefix, start, stop, after, limit, reverse, consistency, timeout, through
         return self._paged(RangePages(self._scope, *wanted), RangePages.keys)

@@ -2,11 +2,14 @@
 
 The ring decides each atomic key by itself, so a batch is no transaction. Every key fails or
 succeeds alone, and a large batch is sent in parts. Without a ``timeout``, each part has its own
-timeout. With one, keys whose part was not sent by then fail without any effect.
+timeout. If a ``timeout`` is given, it applies to the whole batch, and keys that were not sent in
+time fail without any effect.
 
-A part is one request (``plumbing/atomic_batch.py``). The keys of the later parts are reserved
-(``plumbing/pending_writes.py``), so no later write overtakes the batch. In a bucket with indexes,
-each write is a transaction, whose default timeout begins when it leaves the queue.
+A part is one request (``plumbing/atomic_batch.py``). While the first part is under way, a later
+write of this thread could overtake the other parts. So the batch reserves their keys, which makes
+such a write wait (``plumbing/pending_writes.py``). In a bucket with indexes, each write is a
+transaction that waits in a queue for its key. Its default timeout begins only when it leaves that
+queue.
 """
 
 from __future__ import annotations
@@ -56,9 +59,13 @@ def batch_get(
     expiries: dict[Key, int] | None = None,
     known: Mapping[Key, bytes] | None = None,
 ) -> Call[BatchResult[Any]]:
-    """Read many keys: from this process's copies under read leases if it has them, and otherwise
-    from the ring. ``expiries`` gets the wall-clock time at which each value expires, or 0.
-    ``known`` has the encoded outcomes of some keys that a lease holder has just read."""
+    """Read many keys. A key is read from local memory if a read lease guarantees that the copy
+    there is current, and otherwise from the ring.
+
+    The call fills ``expiries`` with the wall-clock time at which each value expires, or 0 for
+    never. ``known`` has encoded read results that the caller has already received for some of the
+    keys, so that these keys need no request.
+    """
     expiries = {} if expiries is None else expiries
     deadline = _deadline(scope, timeout)
     result: BatchResult[Any] = BatchResult()
@@ -68,7 +75,7 @@ def batch_get(
     for key, name in names.items():
         copy = (known and known.get(key)) or session.copy_of(name)
         done = None if copy is None else decode_outcome(0, copy)
-        # As in ``content_here``: the ring decides an expiry.
+        # If the copy seems to have expired, ask the ring, because only the ring decides that.
         if done is None or 0 < done.expires_ms <= scope.clock.wall_ms():
             missed[key] = name
             done = None
@@ -150,7 +157,8 @@ class _Found:
 def batch_put(
     scope: Scope, items: Items, ttl: Duration | None, timeout: Duration | None
 ) -> Call[BatchResult[int]]:
-    """Write many keys; their new versions. If a key is given twice, its last value is written."""
+    """Write many keys, and return their new versions. If a key is given twice, its last value is
+    written."""
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
     values = pairs_of(items)
 
@@ -163,7 +171,7 @@ def batch_put(
 def batch_delete(
     scope: Scope, keys: Iterable[Key], timeout: Duration | None
 ) -> Call[BatchResult[bool]]:
-    """Delete many keys; for each, whether it had a value."""
+    """Delete many keys, and return for each whether it had a value."""
     return _write(scope, keys, lambda _: PLAIN, attrgetter("applied"), timeout)
 
 
@@ -180,7 +188,8 @@ def clear(session: Access, scope: Scope, prefix: Key = "") -> Call[int]:
     count = 0
     for pages in (yield from pages_to_clear(session, scope, prefix)):
         while not pages.over:
-            # A page may have few keys, and each batch costs every coordinator a round of Paxos.
+            # Collect several pages into one batch. A page may have few keys, and even a small batch
+            # costs a round of Paxos on each member that coordinates some of its keys.
             keys: list[Key] = []
             while not pages.over and len(keys) < limits.BATCH_ITEMS_MAX // 2:
                 keys += yield from pages.keys(session)
@@ -206,8 +215,8 @@ def _write(
     deadline = _deadline(scope, timeout)
     result: BatchResult[Any] = BatchResult()
     names = batches.names_of(scope, keys, result)
-    # ``intercept`` is set within a transaction. All keys that it may use are one part, so that no
-    # later write overtakes some of them.
+    # ``intercept`` is set within a transaction. There, a part is large enough for all keys that a
+    # transaction may use, so that no later write overtakes some of them.
     most = limits.TRANSACTION_KEYS_MAX if scope.intercept else limits.BATCH_ITEMS_MAX
     latest = scope.pending.latest
     reserved: dict[bytes, PendingWrite] = {}
@@ -241,9 +250,12 @@ def _write(
 def _after_rate_limit(
     scope: Scope, name: bytes, options: Options, refusal: Answer, deadline: float
 ) -> Call[Answer]:
-    """Repeat a write that a rate limit has refused, if it is a transaction or part of one.
-    Concurrent transactions share the allowance, so they are repeated one at a time. For any other
-    write, return the refusal."""
+    """Repeat a write that a rate limit has refused, if the write is a transaction or part of one.
+    For any other write, return the refusal.
+
+    Concurrent transactions compete for the requests that the limit allows, and might all be refused
+    again. So the batch repeats them one at a time.
+    """
 
     def write() -> Call[AtomicDone]:
         seconds = _seconds_until(scope, deadline)
@@ -260,8 +272,9 @@ def _after_rate_limit(
 def _parts(
     keys: Iterable[Key], options_of: Callable[[Key], Options], result: BatchResult[Any], most: int
 ) -> Iterator[dict[Key, Options]]:
-    """The keys with what is written to them, in parts. More bytes than a process sends at once
-    would only wait, and time out."""
+    """Split the keys, with their encoded values, into parts. A part ends at ``most`` keys, or at
+    the number of bytes that a process sends at once. The rest of a larger part would only wait in
+    this process, and might time out there."""
     part: dict[Key, Options] = {}
     size = 0
     for key in keys:

@@ -1,8 +1,9 @@
 """The catalog of a bucket: the definitions of its stored indexes and feeds, in one atomic key.
 
-Writers, queries, builds and followers ``load`` it. The calls that create or drop an index or a feed
-``change`` it by compare-and-set, with the steps of ``BucketCatalog``. ``docs/formats/indexes.md``
-has the format.
+Writers, queries, builds and followers ``load`` it. To create or drop an index or a feed, a call
+passes a *step*, which is a method of ``BucketCatalog``, to ``change``. That function stores the
+step's result by compare-and-set. ``docs/formats/indexes.md`` has the format. The diagram shows the
+states of an index and of a feed, and the steps between them.
 
 ::
 
@@ -15,25 +16,29 @@ An index has three more states than the stored format has names for. The stored 
 ``was_declared`` marks them, and means nothing by itself. Use these properties instead:
 
     state       with the flag       meaning
-    building    awaits_rebuild      unique and once ready: takes no new value until it is rebuilt
+    building    awaits_rebuild      a unique index that was ready takes no new value until rebuilt
     ready       not is_complete     an earlier release has left out items, so it counts as building
     dropping    is_dropped          the drop has ended, and only the name is remembered
 
 Rules:
-    - A step that changes what writers must do raises the version. The bucket's *fence* in the ring
-      record then refuses the writes that name a lower one.
-    - A new index takes its version from the clock, so none is used twice, even in another ring.
-      That number, ``created``, is its identity: a slow caller cannot finish or remove a later index
-      of the same name.
-    - A catalog is written before its fence is raised. So a catalog can be below its fence only
-      after the ring has lost rows, which raises all fences. Entries may be lost too, so whoever
-      reads such a catalog first sends its indexes back to building.
-    - The name of a dropped index is remembered until its place is needed. So a program that still
-      declares the index can go on writing.
+    - A step that changes what writers must do raises the catalog's version. The caller then raises
+      the bucket's *fence* to that version. The fence is a number in the ring record, the ring's
+      agreed configuration. Owners refuse a write that was made with an older catalog than the fence
+      requires.
+    - When an index is added, the catalog's new version is taken from the clock, so that no version
+      is used twice, even in another ring. The index keeps that version as ``created``, which
+      identifies it. So a slow caller cannot finish or remove a later index of the same name.
+    - A catalog is written before its fence is raised. So a catalog's version can be below the fence
+      only after the ring has lost data, because such a loss raises all fences. Index entries may
+      have been lost too. So a process that reads such a catalog first sets all its indexes back to
+      building.
+    - The name of a dropped index stays in the catalog until the catalog needs room for another
+      index. So a program that still declares the index can go on writing.
     - Whenever a loss sends all indexes back to building (``renewed``), the feeds are marked as
-      lost, because changes may be missing from them. Only a drop ends that state.
-    - A dropped feed is remembered like a dropped index, under ``FEED_MARK`` and its name. So a
-      catalog without feeds keeps format 1, in which the previous release can write its bucket.
+      lost, because changes may be missing from them. A lost feed stays lost until it is dropped.
+    - A dropped feed is remembered like a dropped index, under ``FEED_MARK`` and its name. So once
+      its last feed is dropped, a catalog has format 1 again. The previous release can read that
+      format, and so can write to the bucket.
     - Each step may be repeated, so any process can finish the work of one that died.
     - A catalog is validated whenever it is read. A writer that misread a definition would hide
       items from queries.
@@ -61,28 +66,32 @@ FORMAT: Final = 2
 """The format of a catalog with a feed. Any other catalog has format 1."""
 
 INDEXES_MAX: Final = 20
-"""Stored indexes of one bucket, as in DynamoDB. An insert locks an entry in each of them."""
+"""The maximum number of stored indexes of one bucket, the same as in DynamoDB. An insert locks an
+entry in each of them."""
 
 NAME_BYTES_MAX: Final = 128
-"""The length of an index's name, which is part of the key of each entry."""
+"""The maximum length of an index's name, which is part of the key of each entry."""
 
 PATHS_BYTES_MAX: Final = 1024
-"""The total length of the field paths of one index. Each page of a query reads the catalog."""
+"""The maximum total length of the field paths of one index. The catalog has to stay small, because
+each page of a query reads it."""
 
 FEEDS_MAX: Final = 8
-"""Feeds of one bucket. A write adds a record to each."""
+"""The maximum number of feeds of one bucket. A write adds a record to each of them."""
 
 QUEUES_MAX: Final = 16
-"""The queues of one feed, and so the most followers that can read it at once."""
+"""The maximum number of queues of one feed, and so of followers that can read it at once."""
 
 FEED_MARK: Final = "dynamokv.feed:"
-"""With the name of a feed, it makes a name that no index has."""
+"""A dropped feed is remembered in the list of indexes, under this prefix and the feed's name. No
+real index has such a name."""
 
 FEED_NAME_BYTES_MAX: Final = 100
 """Short enough that ``FEED_MARK`` and the name together fit into ``NAME_BYTES_MAX``."""
 
 BACKLOG_BYTES_MIN: Final = 64 * limits.KiB
-"""The lowest bound of a feed's backlog. Below it, nearly every write would check the bound."""
+"""The smallest ``max_backlog`` of a feed. The smaller that limit is, the more often writers have to
+measure the backlog, and below this size nearly every write would do so."""
 
 _VERSION_MAX: Final = 2**63 - 1
 
@@ -122,18 +131,21 @@ class StoredIndex(NamedTuple):
 
     @property
     def awaits_rebuild(self) -> bool:
-        """Whether it is unique, and a loss or a restore has left its values without entries."""
+        """Whether this is a unique index that was ready, but may lack entries since a data loss or
+        a restore. It cannot detect duplicates, so it takes no new value until it is rebuilt."""
         return self.state == "building" and self.unique and self.was_declared
 
     def rebuilding(self, created: int) -> StoredIndex:
-        """This index as a new one, after a loss or a restore."""
+        """A copy of this index that is building again, under the new identity ``created``. It
+        replaces the index after a data loss or a restore."""
         was_ready = self.state == "ready" or self.awaits_rebuild
         mark = self.unique and was_ready
         return self._replace(state="building", created=created, was_declared=mark)
 
     @property
     def definition(self) -> Index[Any] | None:
-        """The ``Index``; None for one by a function, which is not stored."""
+        """The ``Index`` that defines this index. It is None if a function computes the index's
+        keys, because functions are not stored."""
         if self.field is None and self.each is None:
             return None
         return Index(
@@ -171,7 +183,7 @@ class BucketCatalog(NamedTuple):
 
     @property
     def needs_fence(self) -> bool:
-        """Whether it has anything but the names of what was dropped."""
+        """Whether the catalog has any index or feed. The names of dropped ones do not count."""
         return bool(self.stored or self.feeds)
 
     def named(self, name: str) -> StoredIndex | None:
@@ -197,8 +209,9 @@ class BucketCatalog(NamedTuple):
         ]
 
     def with_index(self, index: Index[Any] | StoredIndex, version: int = 0) -> BucketCatalog:
-        """With this index as building, in at least this version, unless its name is taken.
-        Raises ``UsageError`` if another definition has the name, and is not being dropped."""
+        """Add this index in the state building, unless its name is taken. The catalog's version
+        rises to at least ``version``. Raises ``UsageError`` if another definition has the name, and
+        is not being dropped."""
         definition = index.name, index.field, index.each, index.sort_by, index.unique
         if (found := self.named(index.name)) is None or found.is_dropped:
             version = max(self.version + 1, version)
@@ -212,25 +225,26 @@ class BucketCatalog(NamedTuple):
         return self
 
     def with_ready(self, index: StoredIndex) -> BucketCatalog:
-        """With this very index as ready, unless its drop has begun."""
+        """Mark this very index as ready, unless its drop has begun."""
         if self.state_of(index) in (None, "dropping"):
             return self
         return self._with(index._replace(state="ready", was_declared=False))
 
     def with_unfinished(self, index: StoredIndex) -> BucketCatalog:
-        """With this index as building, and taking new values, unless it has changed."""
+        """Mark this index as building, and clear ``awaits_rebuild``, so that it takes new values.
+        Nothing changes if the catalog's entry for the index no longer equals ``index``."""
         if index not in self.indexes:
             return self
         return self._with(index._replace(state="building", was_declared=False))
 
     def with_restored(self, index: StoredIndex) -> BucketCatalog:
-        """With an index of a backup or an export. An export has no states, so each counts as one
-        that was ready."""
+        """Add an index from a backup or an export, to be rebuilt. An export does not record the
+        states of indexes, so every restored index is treated as if it had been ready."""
         version = self.version + 1
         return self._with(index._replace(state="ready").rebuilding(version), version)
 
     def with_dropping(self, name: str) -> BucketCatalog:
-        """With the index of this name as dropping. An unknown name is noted as dropped."""
+        """Mark the index of this name as dropping. An unknown name is recorded as dropped."""
         found = self.named(name)
         version = self.version + 1
         if found and found.state != "dropping":
@@ -252,14 +266,14 @@ class BucketCatalog(NamedTuple):
         )
 
     def with_dropped(self, index: StoredIndex) -> BucketCatalog:
-        """With only the name of this very index left, if it is dropping."""
+        """Finish the drop of this very index, so that only its name is remembered."""
         if self.state_of(index) != "dropping":
             return self
         return self._with(index._replace(was_declared=True))
 
     def renewed(self, version: int) -> BucketCatalog:
-        """With all indexes as new ones that are building, and all feeds as lost, in at least this
-        version."""
+        """The catalog after a data loss: all indexes are building again under new identities, and
+        all feeds are lost. The catalog's version rises to at least ``version``."""
         version = max(self.version + 1, version)
         indexes = tuple(
             it if it.state == "dropping" else it.rebuilding(version) for it in self.indexes
@@ -277,14 +291,15 @@ class BucketCatalog(NamedTuple):
         return found if found and found.id == feed.id else None
 
     def may_have_had_feed(self, name: str) -> bool:
-        """Whether a feed of this name was dropped, or the catalog may have forgotten one: because
-        it is full, or rows were lost."""
+        """Whether a feed of this name may have existed before. That is so if the catalog remembers
+        its drop. It is also so if the catalog may have forgotten a drop, because its list of
+        indexes is full, or because the ring has lost data."""
         is_forgetful = len(self.indexes) == INDEXES_MAX or self.version >= ERA
         return is_forgetful or self.named(FEED_MARK + name) is not None
 
     def with_feed(self, feed: StoredFeed, version: int = 0) -> BucketCatalog:
-        """With this feed under a new id, which is at least this version, unless its name is
-        taken."""
+        """Add this feed, unless its name is taken. The catalog's version rises to at least
+        ``version``, and becomes the feed's id."""
         if self.feed(feed.name):
             return self
         version = max(self.version + 1, version)
@@ -292,31 +307,32 @@ class BucketCatalog(NamedTuple):
         return _within_limits(self._replace(version=version, feeds=feeds))
 
     def with_feed_state(self, feed: StoredFeed, state: FeedState) -> BucketCatalog:
-        """With this very feed as ready or lost, unless it is lost or dropping."""
+        """Give this very feed the state ready or lost. A feed that is already lost or dropping
+        keeps its state."""
         found = self.same_feed(feed)
         return self._with_feed(found._replace(state=state)) if found and found.is_kept else self
 
     def with_feed_bound(self, feed: StoredFeed, max_backlog: int) -> BucketCatalog:
-        """With another bound for this very feed. The version rises, because the bound decides how
-        often writers check the backlog."""
+        """Change the ``max_backlog`` of this very feed. The version rises, because that limit
+        decides how often writers check the backlog."""
         if (found := self.same_feed(feed)) is None or found.max_backlog == max_backlog:
             return self
         return self._with_feed(found._replace(max_backlog=max_backlog), self.version + 1)
 
     def with_feed_dropping(self, name: str) -> BucketCatalog:
-        """With the feed of this name as dropping."""
+        """Mark the feed of this name as dropping."""
         if (found := self.feed(name)) is None or found.state == "dropping":
             return self
         return self._with_feed(found._replace(state="dropping"), self.version + 1)
 
     def with_feed_dropped(self, feed: StoredFeed) -> BucketCatalog:
-        """With only the name left of this very feed, whose drop has begun."""
+        """Finish the drop of this very feed, so that only its name is remembered."""
         if self.same_feed(feed) is None:
             return self
         return self.without_feed(feed).with_dropping(FEED_MARK + feed.name)
 
     def without_feed(self, feed: StoredFeed) -> BucketCatalog:
-        """As if this very feed had never been stored."""
+        """Remove this very feed without remembering its name."""
         found = self.same_feed(feed)
         return self._replace(feeds=tuple(it for it in self.feeds if it != found))
 
@@ -325,15 +341,15 @@ class BucketCatalog(NamedTuple):
         return BucketCatalog(version or self.version, self.indexes, feeds)
 
     def _with(self, index: StoredIndex, version: int = 0) -> BucketCatalog:
-        """With this index in the place of any other of its name. A full catalog forgets the first
-        name that was dropped."""
+        """Add this index, or replace the index of the same name. If the catalog is full, it forgets
+        the first dropped index in its list."""
         indexes = [*{it.name: it for it in (*self.indexes, index)}.values()]
         if len(indexes) > INDEXES_MAX and (dropped := [it for it in indexes if it.is_dropped]):
             indexes.remove(dropped[0])
         return _within_limits(BucketCatalog(version or self.version, tuple(indexes), self.feeds))
 
     def as_value(self) -> dict[str, Any]:
-        """The value of its key."""
+        """The catalog as plain data, which is stored in its atomic key."""
         indexes = [it._asdict() | {"sort_by": [*it.sort_by]} for it in self.indexes]
         value = {"format": 1, "version": self.version, "indexes": indexes}
         feeds = [it._asdict() for it in self.feeds]
@@ -347,7 +363,8 @@ def is_feed_name(name: object) -> bool:
 
 
 def catalogs_of(scope: Scope) -> Scope:
-    """The settings of the bucket of all catalogs. They keep the clock and the timeout of these."""
+    """The settings for the internal bucket that stores all catalogs. The clock and the timeout are
+    taken from ``scope``."""
     return scope._replace(
         prefix=atomic_name(CATALOG_BUCKET, b""),
         ttl_ms=0,
@@ -361,7 +378,8 @@ def catalogs_of(scope: Scope) -> Scope:
 
 
 def catalog_key(scope: Scope) -> str:
-    """The key of a bucket's catalog. It is not the bare name, because that may be empty."""
+    """The key of a bucket's catalog: the bucket's name, encoded by ``sort_key``. The name itself
+    could not be a key, because it may be empty."""
     return sort_key(shown(split_name(scope.prefix)[0]))
 
 
@@ -377,9 +395,10 @@ def fence_of(scope: Scope) -> int:
 
 
 def new_version(scope: Scope) -> int:
-    """A version that passes the bucket's fence, and that no earlier ring has used."""
+    """A version that is above the bucket's fence, and that no earlier ring has used."""
     fence = fence_of(scope)
-    # A version is a multiple of ``ERA``, which counts the losses of rows, plus a time in ms.
+    # A version is ``ERA`` times the number of data losses that the ring has had, plus a time in
+    # milliseconds.
     return max(fence + 1, fence - fence % ERA + scope.clock.wall_ms())
 
 
@@ -391,16 +410,16 @@ def load(scope: Scope, timeout: Duration | None = None) -> Call[BucketCatalog]:
 def change(
     scope: Scope, step: Callable[[BucketCatalog], BucketCatalog], timeout: Duration | None = None
 ) -> Call[BucketCatalog]:
-    """Replace a bucket's catalog by ``step(catalog)``, and return that. The retries need no
-    bound: a compare-and-set fails only after another caller's step, and an index goes through just
-    four steps from its creation to its drop."""
+    """Replace a bucket's catalog by ``step(catalog)``, and return that. The retries need no limit:
+    a compare-and-set fails only after another caller's step, and an index goes through just four
+    steps from its creation to its drop."""
     catalogs = catalogs_of(scope)
     key = catalog_key(scope)
     while True:
         found = yield from calls.ask(catalogs, key, timeout, Action.READ)
         after = before = catalog_in(scope, found.content)
-        # A catalog below its fence means that rows were lost. It may also have been replaced since
-        # the read, but then the compare-and-set below fails.
+        # A version below the fence means that the ring has lost data. It can also mean that another
+        # caller has replaced the catalog since the read, but then the compare-and-set below fails.
         if 0 < before.version < fence_of(scope):
             after = before.renewed(new_version(scope))
         if (after := step(after)) == before:

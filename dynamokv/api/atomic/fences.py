@@ -1,9 +1,10 @@
 """Raises and lifts the fence of a bucket with stored indexes or feeds.
 
 A writer that does not know of a new index would store items without their entries. So the ring
-record has a *fence* for the bucket: the least version of the bucket's catalog (the definitions of
-its indexes and feeds) that a write has to name. Owners refuse all other writes, and the writer then
-reads the catalog. The voters agree on fences in ``protocol/membership/agreeing/fences.py``.
+record (the ring's agreed configuration) has a *fence* for the bucket: the least version of the
+bucket's catalog (the definitions of its indexes and feeds) that a write has to name. Owners refuse
+all other writes, and the writer then reads the catalog. The voters, the members that decide on
+changes of the ring record, agree on fences in ``protocol/membership/agreeing/fences.py``.
 """
 
 from __future__ import annotations
@@ -20,15 +21,16 @@ from dynamokv.wire.messages import Failed, FailedCode
 from dynamokv.wire.messages.fences import FenceReply, FenceRequest
 
 PAUSE_SECONDS: Final = 0.02
-"""Time between two questions, in which the voters usually agree."""
+"""The pause before a request for a fence is repeated. The voters usually agree within this time."""
 
 
 def raise_fence(scope: Scope, catalog_version: int) -> Call[None]:
     """Have the scope's bucket refuse writers that know only earlier versions of its catalog.
 
-    It returns once the ring record has that fence, or a higher one. An owner serves this process's
-    later requests only once it has that record too. From then on, the owner accepts no Paxos
-    proposal of an earlier ballot.
+    The call returns once the ring record has that fence, or a higher one. An owner serves this
+    process's later requests only once the owner has that ring record too. From then on, the owner
+    also refuses Paxos proposals with earlier ballots, so a write that began before the fence cannot
+    slip in.
 
     Raises:
         UsageError: too many buckets have stored indexes or feeds.
@@ -50,9 +52,12 @@ def lift_if_unused(scope: Scope, catalog: BucketCatalog) -> Call[None]:
 
 
 def load_repaired(scope: Scope) -> Call[BucketCatalog]:
-    """Load the bucket's catalog, and repair it if it does not fit its fence. A worker's copy of the
-    fences may lag. So before a repair, it fetches them by raising the fence to 0, which changes
-    nothing."""
+    """Load the bucket's catalog, and repair it if it does not fit its fence.
+
+    In a worker process, the copy of the fences may be out of date, so the mismatch may not be real.
+    Before a repair, this function therefore asks to raise the fence to 0. That request changes
+    nothing, but brings the copy up to date.
+    """
     seen = yield from catalogs.load(scope)
     if _renewed_if_damaged(scope, seen) == seen:
         return seen
@@ -65,11 +70,12 @@ def load_repaired(scope: Scope) -> Call[BucketCatalog]:
 
 
 def _renewed_if_damaged(scope: Scope, catalog: BucketCatalog) -> BucketCatalog:
-    """The catalog, with all indexes back to building and all feeds lost if it is damaged: it was
-    lost, or a ready index or feed lacks its fence."""
+    """Return a sound catalog unchanged. In a damaged one, set all indexes back to building, and
+    mark all feeds as lost."""
     fence = catalogs.fence_of(scope)
-    # A fence is raised to a version of the catalog. So the catalog was lost if it is below the
-    # fence, and an index or a feed lacks its fence if it was created in a version above it.
+    # There are two signs of damage. A fence is only raised to a version that the catalog has
+    # reached, so a catalog below the fence was lost. And if a ready index or feed was created in a
+    # version above the fence, then the fence does not make writers keep it up to date.
     created = [it.created for it in catalog.indexes if it.state == "ready"]
     created += [it.id for it in catalog.feeds if it.state == "ready"]
     if catalog.version < fence or max(created, default=0) > fence:

@@ -1,11 +1,13 @@
-"""Refuses the writes by which the function of an ``update`` would make each of its attempts lose.
+"""Stops the function of an ``update`` from making every attempt of that update fail.
 
-If the function writes the key that is being updated, as a helper ``save()`` may, the update loses
-to that write. The function would run again, and repeat its write until the timeout.
+The function might itself write the key that is being updated, for example through a helper
+``save()``. That write changes the key's version, so the update's compare-and-set fails. The
+function would run again, and repeat its write until the timeout.
 
 Rules:
-    - Such a write raises before it is sent, if an earlier attempt has made one too. The first one
-      passes, because a function may create its key, and a test may cause a conflict in this way.
+    - Such a write raises an error before it is sent, if the function has also written the key in an
+      earlier attempt. The first time, the write is allowed, because a function may create its key,
+      and a test may cause a conflict in this way.
     - Only the writes through the update's own connection count, and only while the function runs.
 """
 
@@ -28,8 +30,9 @@ T = TypeVar("T")
 
 
 class OwnWrites:
-    """The ``call_guard`` of one update. It also passes each call to the guard of the transaction or
-    update whose function has called this update."""
+    """Checks the calls that the function of one update makes. While the function runs, this object
+    is in the context variable ``call_guard``, through which every call passes. If the update runs
+    inside a transaction or another update, each call passes through that outer guard too."""
 
     _outer: Callable[[Access, Call[Any]], Call[Any]] | None = None
     _is_running = _exists = _has_written = _wrote_earlier = False
@@ -42,9 +45,11 @@ class OwnWrites:
     def apply(
         self, function: Callable[[Any], Any], found: Any, default: Any, exists: bool
     ) -> tuple[Any, Any]:
-        """``update_functions.apply`` for one attempt, which has found that the key ``exists``."""
+        """``update_functions.apply`` for one attempt. ``exists`` says whether the attempt has found
+        a value in the key."""
         outer = call_guard.get()
-        # A task keeps the guard of the function that has started it. Those must not pile up.
+        # A task inherits the guard of the function that has started it, and may outlive that
+        # function. Skip the guards of finished functions, or their chain would keep growing.
         while type(outer) is OwnWrites and not outer._is_running:
             outer = outer._outer
         self._outer = outer

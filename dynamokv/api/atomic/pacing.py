@@ -1,10 +1,11 @@
 """Retries for calls that consist of many requests or transactions, such as an index's build.
 
-Such a call runs its parts concurrently, and then repeats the refused ones one at a time. Repeated
-together, they would share the allowance of a rate limit, and none might get enough to commit.
+Such a call runs its parts concurrently, and then repeats the refused ones one at a time. If they
+were repeated together, they would compete for the requests that a rate limit allows, and perhaps no
+transaction would get enough requests to commit.
 
-A ``Call`` is a generator, and runs only once. So what may be repeated is passed as ``start``, a
-function that makes a new one.
+A ``Call`` is a generator, and runs only once. So work that may have to be repeated is passed as
+``start``, a function that makes a new ``Call`` each time.
 """
 
 from __future__ import annotations
@@ -33,13 +34,15 @@ T = TypeVar("T")
 
 PAUSE_SECONDS_MIN: Final = 0.02
 PAUSE_SECONDS_MAX: Final = 1.0
-"""The range of the pause after an error, which doubles."""
+"""The pause after an error starts at the minimum, and doubles with each error up to the maximum."""
 
 WARNING_SECONDS: Final = 30.0
-"""How often a call that makes no progress logs why. It may have no deadline."""
+"""How often a call that makes no progress logs the reason. Without these warnings, a call that has
+no deadline could hang silently."""
 
 REQUEST_MS_MIN: Final = 1000
-"""The least timeout of a request. With less, its error would blame healthy owners."""
+"""The least timeout of a request. With less, a request could time out although the owners are
+healthy, and its error would blame them."""
 
 _FAILED: Final = object()
 
@@ -62,7 +65,8 @@ def within_rate(call: Call[T], wait: Callable[[float, str], Iterable[float]]) ->
     """Run a call, and repeat each single request that a rate limit refuses, also within a batch.
 
     Repeating the whole call would not do: a compare-and-set would begin again with its read, which
-    might use up the allowance each time. ``wait`` gets the seconds and the reason, and pauses.
+    might use up the allowance each time. ``wait(seconds, reason)`` makes the pause before each
+    repetition.
     """
 
     def answered(request: Any, reply: Any) -> Call[Any]:
@@ -80,6 +84,8 @@ def within_rate(call: Call[T], wait: Callable[[float, str], Iterable[float]]) ->
                 outcomes[at] = outcome
         return reply
 
+    # Drive the call by hand. Each request that it yields is passed on, and is repeated for as long
+    # as a rate limit refuses it. Only the final reply goes back into the call.
     with closing(call):
         reply = None
         while True:
@@ -104,8 +110,9 @@ def each_of(
     at_once: int,
     persist: Callable[[Callable[[], Call[T]]], Call[T]],
 ) -> Call[list[T]]:
-    """The results of calls that may be repeated. They run ``at_once`` together, and ``persist``
-    then repeats each one that the ring has refused or failed."""
+    """Run the calls that ``starts`` make, and return their results. They run concurrently, in
+    groups of ``at_once``. Each call that fails because of the ring is then repeated alone, by
+    ``persist``."""
 
     def attempt(start: Callable[[], Call[T]]) -> Call[Any]:
         try:
@@ -123,12 +130,13 @@ def each_of(
 
 
 class Persistence:
-    """The retries of a call that creates or drops an index or a feed. Such a call outlasts faults
-    of the ring: it runs each step as ``persist(start)``, which repeats the step until it succeeds.
+    """The retries of a call that creates or drops an index or a feed. Such a call must survive
+    temporary faults of the ring. So it runs each step as ``persist(start)``, which repeats the step
+    until it succeeds.
 
     Args:
         unfinished: the text that begins its errors and warnings, such as "the index is not ready".
-        seconds: its timeout; None for no limit.
+        seconds: the timeout of the whole call; None for no limit.
         late: the class of the error that it raises at the timeout.
         patience: the seconds after which a step that keeps failing raises its own error. Unlike the
             timeout, this does not end a long call that makes progress.

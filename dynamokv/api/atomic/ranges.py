@@ -1,8 +1,10 @@
 """Range queries over atomic items, the keys of an ordered atomic bucket.
 
-Rule: every listed key is read, because only that read decides whether it exists. Owners also list
-keys that a transaction holds, and deleted ones whose delete Paxos may never choose. An owner with a
-read lease sends the outcomes of these reads along with the keys, which saves a request.
+Rule: after the owners have listed a page of keys, every key is also read, because only an atomic
+read decides whether a key exists. The list may have too many keys: it includes keys that a
+transaction has locked, and keys with a proposed delete, which Paxos may or may not choose. An owner
+with a read lease (the right to answer reads alone) sends the results of these reads along with the
+list, which saves a request.
 """
 
 from __future__ import annotations
@@ -50,8 +52,9 @@ class AtomicRangePages(RangePages):
         return count
 
     def _listed(self, session: Access) -> Call[list[Key]]:
-        """The next page of keys that may exist. With ``wall_ms=0``, none counts as expired.
-        ``_shown`` decodes them to text, unless the caller's prefix is bytes."""
+        """The next page of keys that may exist. Passing ``wall_ms=0`` keeps even the keys that seem
+        to have expired. ``_shown`` decodes the keys to text, unless the caller's prefix is
+        bytes."""
         session.running()  # raises within a transaction
         return self._shown((yield from self._list(wall_ms=0)).sort_keys)
 

@@ -1,8 +1,9 @@
 """``update`` and ``pop`` of atomic keys: read, then write if the version is still the same.
 
 Only one of several concurrent attempts could win. So the callers of one key in a process queue up,
-and take *turns* (``plumbing/turns.py``). Each may skip its read, and start from what the caller
-before it has written. Closing a call ends its turn.
+and take *turns* (``plumbing/turns.py``). A caller may skip its read, and start from the value that
+the caller before it has written. A turn also ends if the call's generator is closed, as it is after
+a cancellation.
 
 Rules:
     - One deadline covers the wait for a turn, all attempts, and the backoff between them. The
@@ -10,11 +11,13 @@ Rules:
       call time out.
     - A request that an overloaded member refuses is repeated, because these very callers may have
       caused the load.
-    - No write is begun just before the deadline. It would end as ``Indeterminate``, and so would
-      the write of each further caller in a long queue.
+    - No write is begun just before the deadline. It would time out as ``Indeterminate``, and leave
+      its caller unsure whether it took effect. In a long queue, the same would happen to each
+      further caller.
     - Callers that start from each other's writes leave no gap in which another process could read
       and write. So they pause after ``STREAK_MAX`` writes.
-    - Each attempt gets a value of its own, also of the default. The function may change it.
+    - Each attempt gets a fresh copy of the stored value or of the default, because the function may
+      change its argument.
     - The write keeps the stored fields that the bucket's class lacks (``typed/revisions.py``).
 """
 
@@ -41,20 +44,24 @@ from dynamokv.wire.messages.atomic import Action, AtomicDone
 
 STREAK_MAX: Final = 32
 PAUSE_IN_WRITES: Final = 3
-"""The pause after a streak lasts as long as this many writes. Another process needs two for an
-attempt, and the pauses cost a tenth of the rate."""
+"""After ``STREAK_MAX`` writes in a row, the callers pause for as long as this many writes take.
+Another process needs the time of two writes for its read and its write. The pauses lower the rate
+of updates by about a tenth."""
 
 BACKOFF_SECONDS_MIN: Final = 0.001
 BACKOFF_SECONDS_MAX: Final = 0.05
-"""The range of the longest random pause after a lost attempt. It starts at the duration of the
-write, and doubles three times. The default timeout leaves room for a hundred attempts and more."""
+"""After a lost attempt, a caller pauses for a random time up to a limit, which lies between these
+two values. The limit starts at the duration of the write, and doubles after each of the first three
+lost attempts. The default timeout leaves room for a hundred attempts and more."""
 
 BUDGET_STEPS: Final = 50
-"""The time that is left is rounded up to one of this many steps, because only requests with equal
-timeouts can share a message. So a request without an answer may end 2 % of the timeout late."""
+"""A request's timeout is the time that its call has left, rounded up to a multiple of 1/50 of the
+call's timeout. Rounding helps, because only requests with equal timeouts can share a message. The
+price is that a request without an answer may end late, by up to 2 % of the timeout."""
 
 RESERVE_SECONDS_MAX: Final = 0.25
-"""A request is begun only while a tenth of the timeout is left, or this much."""
+"""No request is begun in the *reserve*, the last tenth of the timeout. The reserve is at most this
+long."""
 
 
 Change: TypeAlias = Callable[[bytes], tuple[bytes | None, Any]]
@@ -119,7 +126,8 @@ def pop(
 
 
 class Attempts:
-    """The attempts of one call. ``session`` only identifies the handle, whose callers queue up."""
+    """The attempts of one call. ``session`` only identifies the member or client: callers share a
+    queue if they have the same session and the same key."""
 
     def __init__(self, session: object, scope: Scope, key: Key, timeout: Duration | None) -> None:
         self._scope = scope
@@ -174,8 +182,8 @@ class Attempts:
             turn.leave()
 
     def _ask(self, action: Action, *options: Any) -> Call[AtomicDone]:
-        """Send a request, and repeat it while a full queue sheds it and time is left. The
-        ``options`` of a write are its content, the expected version, ``ttl_ms`` and
+        """Send a request. While time is left, repeat it whenever it is refused because of overload.
+        The ``options`` of a write are its content, the expected version, ``ttl_ms`` and
         ``keeps_expiry``."""
         while True:
             budget = self._budget()
@@ -188,7 +196,8 @@ class Attempts:
             yield BACKOFF_SECONDS_MAX
 
     def _wait_for_turn(self, turn: Turn) -> Call[Seen | None]:
-        """Returns what this caller may start from; None if it has to read."""
+        """Wait for this caller's turn. Returns the state of the key that an earlier caller has
+        passed on, or None if this caller has to read the key itself."""
         is_renewed = self._timeout is None
 
         def follow_queue() -> None:
@@ -225,7 +234,8 @@ class Attempts:
         return left
 
     def _capped(self, seconds: float) -> float:
-        """The seconds of a wait, which has to end within the reserve at the latest."""
+        """Shorten a wait so that it ends at the latest in the middle of the reserve, the last part
+        of the timeout."""
         return min(seconds, self._left() - self._reserve / 2)
 
     def _backoff(self, write_seconds: float) -> float:

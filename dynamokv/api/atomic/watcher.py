@@ -1,8 +1,8 @@
 """The watcher of an atomic key.
 
 A watch reports the records that the owners hold. For an atomic key, such a record may be a proposal
-that Paxos never chooses. So a report is only the reason for an atomic read, whose result the caller
-gets.
+that Paxos never chooses. So a report only triggers an atomic read of the key, and the caller gets
+the result of that read.
 """
 
 from __future__ import annotations
@@ -27,16 +27,19 @@ class AtomicWatcher(Watcher):
     """The watcher of an atomic key. The base class follows the key, and calls ``_state``.
 
     Attributes:
-        _latest: the last report of the watch. Each report is a new object, even if it is equal.
-        _keys: the watched keys of the process while this one is followed, and None otherwise.
+        _latest: the last report of the watch. Each report is a new object, even if it equals the
+            one before, so ``is`` tells reports apart.
+        _keys: the process's registry of watched keys. It is None while this watcher does not follow
+            its key.
     """
 
     _last_read: tuple[object, WatchedState] | None = None
-    """The last report that led to a read, and the state that this found."""
+    """The last report that led to a read, and the state that this read found."""
 
     @staticmethod
     def mark_of(entry: Any, name: bytes) -> StateMark:
-        """What tells an entry's state from others. Raises ``UsageError`` if it is no entry."""
+        """The mark by which the state in ``entry`` is compared with other states of the key. Raises
+        ``UsageError`` if ``entry`` is not an ``AtomicEntry``."""
         if not isinstance(entry, calls.AtomicEntry):
             raise UsageError(not_an_entry(entry, calls.AtomicEntry))
         return StateMark(values=int(entry.exists), version=entry.version)
@@ -56,8 +59,9 @@ class AtomicWatcher(Watcher):
             try:
                 done = yield from calls.ask(scope, self._key, None, Action.READ)
                 if not _shows(done, record):
-                    # Local memory may have answered with the state before the reported write, and
-                    # no further report comes. A read that is made ``again`` asks the owners.
+                    # The read may have been answered from local memory, with the state before the
+                    # reported write. No further report would correct that, so read once more:
+                    # ``again=True`` asks the owners.
                     done = yield from calls.ask(scope, self._key, None, Action.READ, again=True)
                 break
             except (QuorumError, Overloaded):

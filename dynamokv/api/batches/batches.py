@@ -1,7 +1,8 @@
 """Batch calls: many keys in one call, in messages of a bounded size, with a result for each key.
 
 Every key fails or succeeds alone. An invalid key, an invalid value and unreachable owners each put
-an error into ``BatchResult.errors``. The public methods raise for those, with ``complete``.
+an error into ``BatchResult.errors``. The public methods then call ``complete``, which raises if
+there is such an error.
 
 A large batch is sent in parts, one after the other. Without a ``timeout``, each part has the
 default timeout, so that a batch may have any size. A ``timeout`` applies to the whole batch, and
@@ -9,10 +10,11 @@ keys that were not sent in time fail without any effect. Later writes of this pr
 the batch has written their keys (``runtime/calls/reservation.py``).
 
 The size of a read is known only from its answer. So once a read has met large values, it goes on in
-smaller parts, and repeats any request that a member has refused under the load of the first
-answers. A write with contexts has a similar problem: it keeps the siblings that it has not seen,
-and only the coordinator knows their size. If the coordinator refuses a group of keys as too large,
-they are written singly, a few at a time.
+smaller parts, and repeats any request that a member has refused because it was still busy with the
+first, large answers. A write with contexts has a similar problem. It has to store again all
+siblings that its contexts do not cover, and only the coordinator, the member that carries out the
+write, knows their size. If the coordinator refuses a group of keys as too large, they are written
+singly, a few at a time.
 """
 
 from __future__ import annotations
@@ -66,16 +68,18 @@ ValueOf: TypeAlias = Callable[[Scope, bytes, Any, bytes, Key], Any]
 """Makes the result for a key from its record, as ``calls.value_of`` does."""
 
 PAUSE_SECONDS: Final = limits.QUEUE_SECONDS
-"""Before refused requests are repeated: time for the member's queue to drain."""
+"""The pause before refused requests are repeated, which lets the member's queue drain."""
 
 STEP_BYTES: Final = 1 * limits.MiB
 LOOKUP_BYTES: Final = 1024
-"""A batch lets the event loop run after local reads of ``STEP_BYTES``. Each key counts as
-``LOOKUP_BYTES`` besides its value, so a step has about a thousand small ones."""
+"""A batch lets the event loop run each time that it has read ``STEP_BYTES`` from local memory. Each
+key counts as ``LOOKUP_BYTES`` plus the size of its value, so one such step covers about a thousand
+small keys."""
 
 
 SPLIT_AT_ONCE: Final = 16
-"""Requests in each step of a write whose groups were split. Each may rewrite several MiB."""
+"""How many requests a write sends at once, after a group of its keys was refused as too large and
+was split. Each of these requests may rewrite several MiB of siblings."""
 
 
 def batch_get(
@@ -88,9 +92,9 @@ def batch_get(
     value_of: ValueOf = calls.value_of,
     known: Mapping[Key, bytes] | None = None,
 ) -> Call[BatchResult[Any]]:
-    """Read the values of many keys: from this process's copies under read leases if it has them,
-    and otherwise from the ring. ``known`` has records that the caller has read already. They have
-    no siblings, and are only decoded."""
+    """Read the values of many keys. A key is read from local memory if a read lease guarantees that
+    the copy there is current, and otherwise from the ring. ``known`` has records that the caller
+    has read already. They have no siblings, and only need to be decoded."""
 
     def value(key: Key, reply: m.GetDone, at: int) -> Any:
         seal = reply.seals[at] if reply.seals else calls.NO_SEAL
@@ -214,6 +218,8 @@ def _read(
             # Let the event loop run. A member that can answer alone would otherwise never yield.
             yield NEXT_ROUND_SECONDS
         groups = session.group([names[key] for key in wanted], [0] * len(wanted))
+        # Each group has keys with the same owners, and is read by one request. The loop below puts
+        # the keys that remain unanswered back into ``groups``, until none is left.
         at_once = len(groups)
         # Set once an answer was cut at its size limit. Only then are refused requests repeated.
         is_large = False
@@ -245,7 +251,7 @@ def _read(
                     continue
                 count = _collect([wanted[at] for at in group], reply, decode, result)
                 if count < len(group):
-                    # The answer was cut at its size limit: request the rest in groups of this size.
+                    # The answer was cut at its size limit: request the rest in groups of ``count``.
                     at_once = limits.BATCH_BYTES_MAX // limits.ANSWER_BYTES_MAX
                     groups += [group[at : at + count] for at in range(count, len(group), count)]
             if refused:
@@ -265,10 +271,10 @@ def _collect_copies(
     level: int,
     value_of: ValueOf,
 ) -> Call[list[Key]]:
-    """Put the keys into the result that the *read table* has: the records in local memory that read
-    leases keep current. Returns the other keys."""
-    # The read table serves ``ONE`` and ``QUORUM``, and regional or sloppy levels only in some
-    # rings.
+    """Answer as many keys as possible from the *read table*, the records in local memory that read
+    leases keep current. Their values go into ``result``. Returns the keys that the table lacks."""
+    # The read table can always serve ``ONE`` and ``QUORUM``. Whether it can serve the regional and
+    # sloppy levels depends on the ring.
     if level not in calls.LEASED_LEVELS and not (
         level in calls.RING_DEPENDENT_LEVELS and session.reads_locally_at(level)
     ):
@@ -299,8 +305,8 @@ def put_in_order(keys: Iterable[Key], result: BatchResult[Any]) -> None:
 
 
 def _collect(keys: list[Key], reply: m.Message, decode: Decode, result: BatchResult[Any]) -> int:
-    """Put the keys that this reply covers into the result. Returns their number: the first ones of
-    ``keys``."""
+    """Put the keys that this reply covers into the result. A reply may cover only the first few of
+    ``keys``, so return how many it covers."""
     if type(reply) is not m.GetDone:
         assert type(reply) is m.Failed
         result.errors |= {key: error_of(reply) for key in keys}
@@ -389,8 +395,9 @@ def _contexts_of(
 def _revised(
     options: Writing, given: dict[Key, Any], tokens: dict[Key, bytes], result: BatchResult[Receipt]
 ) -> Call[dict[Key, Any]]:
-    """The values, with the stored fields that their class lacks. A key that cannot be read moves
-    from ``tokens`` to the result's errors."""
+    """Return the values to write, each completed with the stored fields that its class does not
+    declare, so that the write does not erase those fields. A key that cannot be read moves from
+    ``tokens`` to the result's errors."""
     values = {}
 
     def revise(key: Key) -> Call[None]:
@@ -409,8 +416,8 @@ def _revised(
 def _encoded(
     scope: Scope, names: Iterable[Key], given: dict[Key, Any], result: BatchResult[Receipt]
 ) -> Iterator[dict[Key, bytes]]:
-    """The values in parts. Each is encoded only when its part is sent, so that a large batch is not
-    in memory twice."""
+    """Yield the encoded values in parts. Each value is encoded only when its part is sent, so that
+    a large batch is not in memory twice."""
     part: dict[Key, bytes] = {}
     size = 0
     for key in names:
@@ -439,7 +446,8 @@ def _batch_write(
     timeout: Duration | None,
     result: BatchResult[Receipt],
 ) -> Call[BatchResult[Receipt]]:
-    """Write the keys of ``contexts``, as one call in the order of this process's writes."""
+    """Write the keys of ``contexts``. They are reserved meanwhile, so that no later write of this
+    process overtakes the batch."""
     reservation = Reservation(map(names.__getitem__, contexts))
     try:
         yield from _send_parts(
@@ -461,8 +469,8 @@ def _send_parts(
     result: BatchResult[Receipt],
     reservation: Reservation,
 ) -> Call[None]:
-    """Send the parts one after the other. A *group* has the positions of those keys of a part that
-    share their owners, and so one request."""
+    """Send the parts one after the other. Within a part, the keys with the same owners form a
+    *group*, which is sent as one request. A group is a list of positions in the part."""
     scope = options.scope
     started = scope.clock.monotonic()
     budget_ms = options.budget_ms
@@ -525,7 +533,8 @@ def _request(
     contexts: dict[Key, bytes],
     reservation: Reservation,
 ) -> m.PutRequest:
-    """The write of one group. Only one with an empty list of contexts can take the fast path."""
+    """The write of one group. If no key has a context, the request gets an empty list of contexts,
+    because only such a request can take the fast path of a put."""
     tokens = [contexts[key] for key in keys]
     if options.delete:
         options = calls.deleting(options, has_context=all(tokens))
@@ -544,7 +553,8 @@ def _is_shed(reply: m.Message) -> bool:
 
 
 def _split_by_context(groups: list[list[int]], has_context: list[bool]) -> list[list[int]]:
-    """Separate the deletes with a context from those without one, which need more owners."""
+    """Split each group into its deletes with a context and its deletes without one. A delete
+    without a context needs more owners."""
     kinds = (True, False)
     parts = [[at for at in group if has_context[at] is kind] for group in groups for kind in kinds]
     return [part for part in parts if part]
@@ -552,8 +562,9 @@ def _split_by_context(groups: list[list[int]], has_context: list[bool]) -> list[
 
 def _must_split(group: list[int], reply: m.Message) -> bool:
     """Whether nothing was done, and smaller requests may succeed. ``REGROUP`` says that the keys no
-    longer share their owners. ``NO_COPY`` says that no owner answers and the fallback members know
-    too little of some key, or that the keys keep too large siblings for one write."""
+    longer share their owners. ``NO_COPY`` has two possible causes. Either no owner answers, and the
+    members that stand in for the owners know too little about one of the keys. Or the siblings that
+    the keys keep are too large for one write."""
     return type(reply) is m.Failed and (
         reply.code == m.FailedCode.REGROUP
         or (reply.code == m.FailedCode.NO_COPY and len(group) > 1)
@@ -567,7 +578,8 @@ def _regrouped(
     why: m.Failed,
     put_level: int | None = None,
 ) -> list[list[int]]:
-    """The positions of a group, in groups that share their owners now, or each alone."""
+    """Split a refused group. After ``NO_COPY``, each key becomes a group of its own. Otherwise the
+    keys are grouped again by their present owners."""
     if why.code == m.FailedCode.NO_COPY:
         return [[at] for at in group]
     parts = session.group([names[at] for at in group], [0] * len(group), put_level)
@@ -586,7 +598,8 @@ def _left_ms(scope: Scope, deadline: float) -> int:
 
 
 def fail_unsent(names: Iterable[Key], result: BatchResult[Any]) -> None:
-    """The time is over. Put an error into the result for each key whose part was not sent."""
+    """Give a timeout error to each key that has neither a result nor an error. Such a key was not
+    sent before the batch's deadline."""
     for key in names:
         if key not in result and key not in result.errors:
             result.errors[key] = errors.Overloaded(

@@ -1,4 +1,5 @@
-"""The blocking bucket of counters. Its base class has the methods of its asyncio twin."""
+"""The blocking bucket of counters. It inherits most methods from a generated base class, which has
+copies of the methods of ``AsyncCounterBucket`` without ``await``."""
 
 from __future__ import annotations
 
