@@ -1,2 +1,2 @@
-"""Reads and writes of all keys of a ring, by client requests: what backups, restores, exports and
-imports share."""
+"""The code that backups, restores, exports and imports share. It reads or writes all keys of a ring
+through client requests."""

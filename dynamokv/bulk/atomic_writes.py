@@ -4,18 +4,19 @@ Rules:
     - A key is written as any application writes it, so its indexes are kept up to date. If the
       application writes the key between the read and the compare-and-set, the application's value
       stays.
-    - A key that has its saved value already is not written, so that watchers see no change.
-    - A key gets a version above its saved one, because ``compare_and_set`` and fencing rely on
-      versions that only grow. Versions are timestamps of a hybrid logical clock, so a lower one
-      means that this ring's clock is behind. The key is then written again when that clock has
-      caught up.
-    - A unique index may refuse an item for now. Say that Ada had an address in the backup, and Bob
-      has it today. Ada's item is then *blocked*, and Bob's is the *holder* of the value. Blocked
-      items are written after all others, each after its holder.
+    - A key that already has its *saved* value, the value in the backup or file, is not written, so
+      that watchers see no change.
+    - A key gets a higher version than it had in the backup, because ``compare_and_set`` and fencing
+      rely on versions that only grow. Versions are timestamps of a hybrid logical clock. So if a
+      write yields a version below the saved version, this ring's clock is behind. The key is then
+      written again when the clock has caught up.
+    - A unique index may refuse an item for now. Say that Ada had an email address in the backup,
+      and Bob has it today. Ada's item is then *blocked*, and Bob's is the *holder* of the value.
+      Blocked items are written after all others, each after its holder.
     - Blocked items that wait for each other in a cycle are written in one transaction, so no two
-      items ever share a value. If they are too many for that, one of them is deleted until the
-      others are written. If the restore is interrupted just then, a repeated restore adds that item
-      again.
+      items ever share a value. If the cycle is too large for a transaction, one of its items is
+      deleted until the others are written. If the restore is interrupted just then, a repeated
+      restore adds that item again.
 """
 
 from __future__ import annotations
@@ -50,14 +51,17 @@ FIRST_ATOMIC_KEYS: Final = 16
 how many of the other keys are read at once."""
 
 CATCH_UP_SECONDS: Final = 120.0
-"""How long a restore waits in all for clocks that are behind the versions of its backup. Beyond
-that it only warns: a wrong clock must not prevent a restore."""
+"""The total time that a restore waits for the ring's clocks to catch up with the versions in its
+backup. If the clocks are further behind, the restore only warns: a wrong clock must not prevent a
+restore."""
 
 CATCH_UP_MARGIN_SECONDS: Final = 0.1
-"""Added to each wait, so that a single wait also covers the versions of the following keys."""
+"""Added to each wait for the clocks, so that the following keys, whose saved versions may be a
+little higher, need no further wait."""
 
 SAME_EXPIRY_MS: Final = 1000
-"""Expiries that differ by less are equal. A write names a time to live, so its delay adds to it."""
+"""Two expiry times count as equal if they differ by less than this. A write sends a time to live,
+not a point in time, so any delay of the write makes the key expire slightly later."""
 
 PART: Final = PARTS + b"part:"
 
@@ -65,13 +69,13 @@ _log = get_logger("dynamokv.backup")
 
 
 class _AtomicBatch:
-    """Atomic keys that are written together, with what all attempts have found out.
+    """Atomic keys that are written together, and what the attempts to write them have found.
 
     Attributes:
-        rows: the saved records. One without a value deletes its key.
+        rows: the saved records, by storage name. A record without a value deletes its key.
         replaced: the keys that are written even if the ring has them.
         violations: for each key that a unique index has refused, the error.
-        largest: the size of the largest value that the ring has for any of them.
+        largest: the size of the largest value that the ring has for any of these keys.
     """
 
     def __init__(self, rows: dict[bytes, bytes], replaced: Collection[bytes]) -> None:
@@ -83,8 +87,8 @@ class _AtomicBatch:
 
 
 class AtomicWrites:
-    """The atomic keys of one restore or import. A dry run has a ``forecast``, which gets the
-    keys in place of the ring."""
+    """The atomic keys of one restore or import. A dry run writes nothing to the ring. It passes the
+    keys to ``forecast`` instead, which predicts whether an index would refuse them."""
 
     def __init__(
         self,
@@ -103,8 +107,9 @@ class AtomicWrites:
         self._has_warned = False
 
     def write(self, rows: dict[bytes, bytes], replaced: set[bytes]) -> Effects:
-        """Write these records; those of ``replaced`` even if the ring has their keys. A part of a
-        large entry replaces nothing, because it never changes, and could only lose lifetime."""
+        """Write these records. A key that the ring has is overwritten only if it is in
+        ``replaced``. The parts in which a large value is stored are never overwritten: their
+        content never changes, so a write could only make them expire earlier."""
         batch = _AtomicBatch(rows, {it for it in rows.keys() & replaced if not it.startswith(PART)})
         if self._forecast:
             self._forecast.load_indexes({split_name(it)[0] for it in rows})
@@ -123,11 +128,12 @@ class AtomicWrites:
         return batch.effects
 
     def finish(self) -> None:
-        """Write the blocked items, after all others. This is a depth-first search of who waits for
-        whom. An item is left out if its holder keeps the unique value."""
+        """Write the blocked items, after all others. A blocked item waits for the holder of its
+        unique value, which may be blocked too. So a depth-first search follows the holders. An item
+        is left out if its holder keeps the unique value."""
         if (blocked := self._blocked) is None:
             return
-        path: dict[bytes, None] = {}  # in their order, each waits for the next
+        path: dict[bytes, None] = {}  # each item on the path waits for the next item
         # Go on with the end of the path, or else begin a new path with any blocked item.
         while name := next(reversed(path), None) or blocked.first():
             path[name] = None
@@ -156,7 +162,7 @@ class AtomicWrites:
                 self._pace.run(partial(repeat_until_committed, self._handle, swap, (), None))
             except ValueTooLarge:
                 break
-            except UniqueViolation as violation:  # by a further unique value of one of them
+            except UniqueViolation as violation:  # an item needs another unique value too
                 holder = self._holder_in(violation)
                 if holder in cycle or not blocked.record_of(holder):
                     return False
@@ -187,7 +193,8 @@ class AtomicWrites:
         return scope.name(violation.key)
 
     def _write_batch(self, batch: _AtomicBatch) -> None:
-        """Write the keys, and again while their versions are behind the saved ones."""
+        """Write the keys. While their new versions are below their saved versions, wait for the
+        ring's clocks, and write the keys again."""
         lag = self._pace.run(partial(self._write_keys, batch))
         while 0 < lag <= self._catch_up_seconds:
             self._catch_up_seconds -= lag + CATCH_UP_MARGIN_SECONDS
@@ -205,7 +212,8 @@ class AtomicWrites:
             )
 
     def _write_keys(self, batch: _AtomicBatch) -> Call[float]:
-        """Returns by how many seconds the versions are still behind those of the backup."""
+        """Write each key of the batch. Returns by how many seconds the new versions are still
+        behind those of the backup."""
         batch.violations.clear()
         lags = [0.0]
         writes = (self._write_key(batch, name) for name in batch.rows)
@@ -216,8 +224,9 @@ class AtomicWrites:
         return max(lags)
 
     def _write_key(self, batch: _AtomicBatch, name: bytes) -> Call[float]:
-        """``_write_keys`` for one key. ``saved.dot.time`` is its version in the backup. For a read,
-        ``applied`` says that the key has a value."""
+        """Write one key, and return by how many seconds its version is still behind its version in
+        the backup, ``saved.dot.time``. In the reply to a read, ``applied`` means that the key has a
+        value."""
         scope = self._store.scope
         saved = records.decode(batch.rows[name]).versions[0]
         found = yield from ask_atomic(scope, name, Action.READ)

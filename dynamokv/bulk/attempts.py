@@ -1,13 +1,14 @@
-"""Retries of a backup or an export whose snapshot is lost, and the fallback to none.
+"""Retries a backup or an export whose snapshot is lost, or lets it go on without a snapshot.
 
 A snapshot shows the atomic keys at one instant. To take it, all members pause their writes briefly
-(see ``snapshot.py``). It is *lost* if it cannot be taken, or ends before all keys are read.
+(see ``snapshot.py``). A snapshot is *lost* if it cannot be taken, or ends before all keys are read.
 
 Rules:
-    - Members end a snapshot at any trouble, so the task begins again with a new one. Later attempts
-      allow a longer pause, because the first may have been too short for a distant member.
-    - If no snapshot lasts, the task fails, unless its caller accepts the keys as they are at the
-      time.
+    - A member ends a snapshot at any trouble, such as a disk error. The *task*, which is the backup
+      or the export, then begins again with a new snapshot. Later attempts allow a longer pause,
+      because the first may have been too short for a distant member.
+    - If no snapshot lasts, the task fails, unless its caller accepts that each key is read at a
+      different moment.
 """
 
 from __future__ import annotations
@@ -35,10 +36,12 @@ PAUSES_MS: Final = (250, 500, 1000, 1000, 1000, 1000, 1000, 1000)
 only if this process fails to end it."""
 
 FIRST_WAIT_SECONDS: Final = 0.25
-"""Before the second attempt. It doubles, so all waits together outlast a member's restart."""
+"""The wait before the second attempt. Each later wait is twice as long, so all waits together
+outlast a member's restart."""
 
 QUIET_ATTEMPTS: Final = 2
-"""One lost snapshot is routine. Later attempts log a warning, or the task would seem to hang."""
+"""This many attempts begin without a warning, because one lost snapshot is routine. Later attempts
+log a warning, because the task would otherwise seem to hang."""
 
 RISK: Final = "it may hold half a transaction, or an index that differs from its items"
 
@@ -53,11 +56,11 @@ def read_at_one_instant(
     task: str,
     required: bool,
 ) -> T:
-    """``read_snapshot``, or else a read without a snapshot.
+    """Call ``read`` with the rows of a snapshot or, if no snapshot lasts, with the live rows.
 
     Args:
         task: ``"backup"`` or ``"export"``, for messages.
-        required: raise ``NoSnapshot`` in place of the fallback.
+        required: raise ``NoSnapshot`` instead of reading without a snapshot.
     """
     try:
         return read_snapshot(store, pace, read, task)
@@ -71,7 +74,8 @@ def read_at_one_instant(
 
 
 def no_snapshot(task: str, reason: str, outcome: str = "") -> NoSnapshot:
-    """The error for a task without a snapshot. ``outcome`` is a sentence on what it has left."""
+    """The error for a task without a snapshot. ``outcome`` is a sentence that tells what the failed
+    task has left behind."""
     return NoSnapshot(
         f"this {task} has no snapshot ({reason}), so {RISK}: repeat it when `status --check` "
         f"passes, or accept that with --accept-no-snapshot (accept_no_snapshot=True){outcome}"

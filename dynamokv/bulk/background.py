@@ -1,4 +1,4 @@
-"""Work that goes on beside its caller: a batch of a restore, or the files of a backup."""
+"""Runs work in a background thread, such as writing a batch of a restore or a file of a backup."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 def in_background(work: Callable[[], T]) -> Future[T]:
-    """Run work on a thread of its own; here and now if the interpreter starts no more threads."""
+    """Run ``work`` in a new thread. If Python can start no more threads, run it in this thread."""
     future: Future[T] = Future()
 
     def run() -> None:
@@ -22,7 +22,8 @@ def in_background(work: Callable[[], T]) -> Future[T]:
             future.set_exception(error)
 
     try:
-        # A daemon, or an interrupted program would not end before the last retry.
+        # The thread is a daemon. Otherwise an interrupted program could not exit until the work had
+        # used up its retries.
         CallbackThread(target=run, name="dynamokv-backup", daemon=True).start()
     except RuntimeError:
         future.set_result(work())

@@ -9,7 +9,8 @@ from dynamokv.records.keys import INDEX_BUCKET
 
 
 def bucket_scope(scope: Scope, bucket: Key, atomic: bool) -> Scope:
-    """The scope of a bucket; ``""`` for the keys without one. Raises ``UsageError``."""
+    """The scope of a bucket. The bucket ``""`` stands for the keys that are in no bucket. Raises
+    ``UsageError``."""
     if atomic:
         scope = scope.atomic(bucket, None, None)
         # Index entries never use the application's serializer.

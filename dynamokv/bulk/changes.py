@@ -13,14 +13,16 @@ from dynamokv.records.part_names import PARTS_BUCKET
 from dynamokv.util.classes import NamedTuple
 
 EXAMPLES_MAX: Final = 5
-"""Keys that are shown for each kind of change."""
+"""How many keys are shown as examples of each kind of change."""
 
 PARTS: Final = atomic_name(PARTS_BUCKET.encode(), b"")
-"""What the storage names of the parts and labels of large entries begin with."""
+"""A *large entry* is a value that is too large for one key. Its parts, and a label that tells to
+which entry they belong, are stored under internal keys. The storage names of those keys begin with
+this prefix."""
 
 
 class Effect(StrEnum):
-    """How a key's saved state differs from the ring's, which it replaces."""
+    """What happens to a key when its state in the backup or file replaces its state in the ring."""
 
     ADDED = "added"
     CHANGED = "changed"
@@ -29,7 +31,8 @@ class Effect(StrEnum):
 
 
 Effects: TypeAlias = dict[bytes, Effect]
-"""By storage name, the keys that get their saved state. Those that keep the ring's are absent."""
+"""The effect on each key that gets its state from the backup or file, by storage name. A key that
+is skipped, and so keeps its state in the ring, is not listed."""
 
 
 class ChangedKey(NamedTuple):
@@ -38,7 +41,7 @@ class ChangedKey(NamedTuple):
     Attributes:
         effect: ``"added"``, ``"changed"`` or ``"deleted"``.
         key, bucket: the key, and the bucket to which it is restored.
-        partition_key: what to pass to ``ordered`` for it; None for a plain key.
+        partition_key: for an item of an ordered bucket, the argument of ``ordered``; else None.
     """
 
     effect: str
@@ -63,7 +66,8 @@ def effect_of(*, is_held: bool, is_saved: bool, is_same: bool) -> Effect:
 
 
 class Tally:
-    """The number of keys with each effect, and the first few. A large entry is one key."""
+    """Counts the keys with each effect, and keeps the first few as examples. A large entry counts
+    as one key, however many parts it has."""
 
     def __init__(self) -> None:
         self.counts = Counter[Effect]()

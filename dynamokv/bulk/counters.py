@@ -1,14 +1,15 @@
 """Counters in backups and exports.
 
-A counter is stored as several *shares*, each with the increments of one writer, and the ring folds
-old shares into one. Copying the shares could count an increment twice, so only their sum is copied.
+A counter is stored as several *shares*, each with the increments of one writer, and the ring
+*folds* old shares: it replaces them with one share that holds their sum. Copying the shares could
+count an increment twice, so only their sum is copied.
 
 Rules:
     - A restore assigns the saved count, and never adds it. So it can be repeated. The saved shares
       mean nothing in another ring, and the same ring may have folded them since.
-    - If the ring has the counter with another count, nothing tells which increments both counts
-      include, so they cannot be added. With ``overwrite``, the saved count replaces the ring's.
-      Otherwise the ring's count stays, and a warning names both.
+    - The ring may already have the counter, with another count. The two counts cannot be added,
+      because nothing tells which increments are included in both. With ``overwrite``, the saved
+      count replaces the ring's. Otherwise the ring's count stays, and a warning names both counts.
 """
 
 from __future__ import annotations
@@ -46,7 +47,8 @@ def count_in(name: bytes, record: bytes, wall_ms: int) -> Count | None:
 
 
 def imported(count: Any, expires_ms: int) -> bytes:
-    """The record for the value of an entry. Raises ``ValueError`` if that is no count."""
+    """Build the record of an imported counter. Raises ``ValueError`` if
+    the count is not an integer, or is too large."""
     if type(count) is not int:
         raise ValueError(f"the value of a counter must be an integer, not {reprlib.repr(count)}")
     if count.bit_length() > COUNT_BITS:
@@ -56,7 +58,8 @@ def imported(count: Any, expires_ms: int) -> bytes:
 
 
 class CounterWrites:
-    """The counters of one restore or import. ``overwrite``: replace those that the ring has."""
+    """The counters of one restore or import. With ``overwrite``, the saved counts replace the
+    counters that the ring already has."""
 
     def __init__(self, store: Internals, *, overwrite: bool) -> None:
         self._store = store
@@ -64,8 +67,9 @@ class CounterWrites:
         self._differing = 0
 
     def choose(self, saved: dict[bytes, Count | None], own: set[bytes]) -> Call[Effects]:
-        """The counters that get their saved count. ``saved`` has None for one that is to be
-        deleted. ``own`` are those that this import has written before, and so may replace."""
+        """Decide which counters get their saved count, and return the effect on each. In ``saved``,
+        None means that the counter is to be deleted. ``own`` names the counters that this import
+        has written earlier, which it may replace even without ``overwrite``."""
         found = yield from self._store.read_records(list(saved), Consistency.QUORUM)
         wall_ms = self._store.clock.wall_ms()
         effects = {}
@@ -79,18 +83,18 @@ class CounterWrites:
         return effects
 
     def write(self, left: dict[bytes, Count | None]) -> Call[object]:
-        """Assign these counts. Each is removed once it is written, because a retry would undo the
-        increments since."""
+        """Assign these counts. Each counter is removed from ``left`` once it is written. Otherwise
+        a retry would assign it again, and undo the increments that were made in between."""
 
         def write_one(name: bytes) -> Call[None]:
-            # A lower level could miss a share, which would then add to the count.
+            # A lower consistency level could miss a share, which would then add to the count.
             yield from self._store.set_counter(name, left[name], Consistency.QUORUM)
             del left[name]
 
         return together([*map(write_one, left)])
 
     def finish(self) -> None:
-        """Log the differences that were not named."""
+        """Log how many counters with a differing count were not named in a warning of their own."""
         if (others := self._differing - NAMED_MAX) > 0:
             _log.warning("%d more counters have another count in the ring, which is kept", others)
 

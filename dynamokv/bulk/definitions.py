@@ -1,8 +1,8 @@
 """The definitions of stored indexes, as backups and exports hold them.
 
 A bucket's *catalog* is the key that defines its indexes and its change feeds
-(``api/atomic/bucket_catalog.py``). A backup has the row of that key. An export has an entry with
-the definitions alone, which an import turns into such a row::
+(``api/atomic/bucket_catalog.py``). A backup has the row of that key. An export file has an entry
+with only the definitions, and an import turns that entry into a catalog's row::
 
     {"bucket": "users", "value": [{"name": "email", "field": "email"}], "indexes": true}
 
@@ -48,12 +48,14 @@ def living(catalog: BucketCatalog) -> list[StoredIndex]:
 
 
 def is_tracked(catalog: BucketCatalog) -> bool:
-    """Whether writers keep an index or a feed, which limits the values that the bucket takes."""
+    """Whether writers maintain an index or a feed of the bucket. Such a bucket refuses some kinds
+    of value."""
     return bool(living(catalog)) or any(it.is_kept for it in catalog.feeds)
 
 
 def definitions_in(name: bytes, record: bytes) -> tuple[Key, BucketCatalog]:
-    """The bucket of a catalog's row, and the catalog. Raises ``UsageError``."""
+    """Decode the row of a catalog. Returns the name of its bucket, and the catalog. Raises
+    ``UsageError``."""
     catalog = catalog_from(atomic_calls.decode(_SCOPE, records.decode(record).versions[0].value))
     match sort_key_parts(name.removeprefix(CATALOGS)):
         case [str() | bytes() as bucket] if not str(bucket).startswith("dynamokv."):
@@ -62,25 +64,27 @@ def definitions_in(name: bytes, record: bytes) -> tuple[Key, BucketCatalog]:
 
 
 def without_feeds(name: bytes, record: bytes) -> bytes:
-    """The record of a catalog's row for another bucket, which has never had its feeds."""
+    """The record of a catalog's row, with the feeds removed. It is for a restore into another
+    bucket, which has never had those feeds."""
     try:
         catalog = definitions_in(name, record)[1]
     except UsageError:
-        return record  # its restore says what is wrong
+        return record  # the error is reported when the row is restored
     indexes = tuple(it for it in catalog.indexes if not it.name.startswith(FEED_MARK))
     value = atomic_calls.encode(_SCOPE, BucketCatalog(catalog.version, indexes).as_value())
     return single_version(time=1, value=value, expires_ms=0)
 
 
 def exported(index: StoredIndex) -> dict[str, Any]:
-    """A definition as a part of an entry's value."""
+    """The definition of an index, in the form that it has in an export file."""
     fields = index._asdict() | {"sort_by": [*index.sort_by]}
     options = {name: fields[name] for name in _OPTIONS if fields[name]}
     return {"name": index.name} | ({} if index.definition else {"function": True}) | options
 
 
 def imported(value: Any) -> bytes:
-    """The content of a catalog with the definitions in an entry's value. Raises ``ValueError``."""
+    """Turn the list of definitions from an export file into an encoded catalog. Raises
+    ``ValueError``."""
     if type(value) is not list:
         raise ValueError(f"with 'indexes', the value must be a list, such as [{_FORM}]")
     catalog = BucketCatalog()

@@ -5,13 +5,15 @@ a unique value that another item of the ring, the *holder*, has now. Only after 
 known whether the holder gives that value up.
 
 Rules:
-    - A bucket with an index by a function takes no write from a process without that function.
+    - If a function computes the values of an index, the bucket takes no write from a process
+      without that function.
     - A bucket with an index or a feed takes no value that is evictable or stored in parts.
-    - Each index must be able to read the saved value. It may have been created after the backup.
+    - Each index must be able to read the saved value. That can fail if the index was created after
+      the backup.
     - If an index was created for a class of values, the indexed fields of the saved value must have
       the types that this class stores now.
-    - A saved item gets its unique value if no other item that is written has it too, and if its
-      present holder is written or deleted.
+    - A saved item gets its unique value on two conditions. No other saved item may need the same
+      value, and the present holder of the value must be overwritten or deleted.
 """
 
 from __future__ import annotations
@@ -47,17 +49,18 @@ class IndexForecast:
     def __init__(self, store: Internals, pace: Pacer) -> None:
         self._scope = store.scope
         self._pace = pace
-        # By bucket, its indexes by fields, and the name of an index by a function.
+        # For each bucket: its indexes on fields, and the name of one index that needs a function.
         self._by_fields: dict[bytes, list[tuple[IndexEntries, ClassRules]]] = {}
         self._by_function: dict[bytes, str] = {}
         self._tracked: set[bytes] = set()  # the buckets with an index or a feed
         self._obstacle = ""  # a refusal that no change of an item in the ring would end
-        self._refused: dict[bytes, str] = {}  # the first items, with the reasons
+        self._refused: dict[bytes, str] = {}  # the first refused items, with the reasons
 
     @cached_property
     def _written(self) -> WrittenNames:
-        """Maps each item that would be written to itself, and each entry of a unique index that
-        such an item needs to that item."""
+        """The items that would be written, and the entries that they need in unique indexes. An
+        item's name maps to the same name. An entry's name maps to the name of the item that needs
+        the entry."""
         return WrittenNames()
 
     @cached_property
@@ -81,7 +84,8 @@ class IndexForecast:
                     self._by_function[bucket] = it.name
 
     def note(self, name: bytes, before: bytes, content: bytes) -> Call[None]:
-        """Take a key that would get ``content`` in place of ``before``. Empty means no value."""
+        """Check a key whose value would change from ``before`` to ``content``. Empty bytes stand
+        for no value."""
         bucket = split_name(name)[0]
         if index := self._by_function.get(bucket):
             self._obstacle = needs_function(shown(bucket), index)
@@ -113,7 +117,7 @@ class IndexForecast:
         pointer = yield from ask_atomic(self._scope, entry, Action.READ)
         if pointer.applied and (holder := entries.item_in(pointer.content)) != name:
             held = yield from ask_atomic(self._scope, holder, Action.READ)
-            if entry in entries.present_entries(holder, held.content):  # or the entry is stale
+            if entry in entries.present_entries(holder, held.content):  # else the entry is stale
                 self._holders.update([holder], [name])
 
     def _refuse(self, name: bytes, reason: str) -> None:
@@ -121,7 +125,9 @@ class IndexForecast:
             self._refused[name] = reason
 
     def refusal(self) -> str:
-        """After the last key, why the writes would fail; else empty. Logs further reasons."""
+        """Return why the writes would fail, or an empty string if they would succeed. Call this
+        after the last key. If there are several reasons, it returns the first, and logs the
+        others."""
         if self._obstacle or not any(self._by_fields.values()):
             return self._obstacle
         reasons = [*islice(chain(self._refused.values(), self._taken()), REFUSALS_LOGGED)]

@@ -6,9 +6,10 @@ Rules:
       slowed down.
     - A request that fails for lack of a quorum, or times out, is retried with exponential backoff.
       A backup that takes hours must survive the restart of a member.
-    - A request that a rate limit refuses is sent again alone, for as long as that takes.
-    - A request that keeps failing is logged with its reason, which an operator may be able to cure
-      while it is retried.
+    - A request that a rate limit refuses is sent again, without repeating the other requests of its
+      call, until the rate limit admits it.
+    - If a request keeps failing, the reason is logged, so that an operator can remove the cause
+      while the retries go on.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class Pacer:
 
     Args:
         share: the fraction of the time that the task spends on requests; 1 for no pauses.
-        sleep: makes the pauses; by default ``wait``.
+        sleep: the function that is called to pause; by default the method ``wait``.
     """
 
     def __init__(
@@ -64,8 +65,9 @@ class Pacer:
         self._store.sleep(seconds)
 
     def begin(self, call: Callable[[], Call[T]]) -> Future[T]:
-        """``run`` on a thread of its own. A task with pauses runs it here instead, and so does one
-        of a simulated ring, which has only one thread."""
+        """Start ``run(call)`` in a new thread. It runs in the calling thread instead if the task
+        pauses between requests, or if the ring is simulated, since a simulation has only one
+        thread."""
         if not self._rest and self._store.allows_threads():
             return in_background(lambda: self.run(call))
         future: Future[T] = Future()
@@ -73,7 +75,7 @@ class Pacer:
         return future
 
     def run(self, call: Callable[[], Call[T]], *, rests: bool = True) -> T:
-        """Run the call that ``call`` makes, with retries. So it has to be repeatable.
+        """Run the call that the function ``call`` returns, with retries. It must be safe to repeat.
 
         With ``rests``, a pause follows the call, as long as ``share`` demands.
 

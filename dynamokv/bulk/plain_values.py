@@ -6,7 +6,7 @@ and sets in CBOR as well. Any other value becomes a map with one key, a *mark* t
 
     {"$bytes": "AP8="}                    base64
     {"$tuple": [1, 2]}  {"$set": [1, 2]}
-    {"$dict": [[1, "one"]]}               a map whose keys are no text, or look like these names
+    {"$dict": [[1, "one"]]}               a map whose keys are not text, or look like marks
     {"$datetime": "2026-12-20T12:00:00+00:00"}  {"$date": "2026-12-20"}
     {"$datetime": "2026-12-20T13:00:00+01:00[Europe/Berlin]"}        RFC 9557
     {"$decimal": "1.50"}  {"$uuid": "..."}  {"$float": "nan"}
@@ -15,10 +15,11 @@ and sets in CBOR as well. Any other value becomes a map with one key, a *mark* t
 
 Rules:
     - ``value_of(plain(value, ...))`` equals the value, and has the same types.
-    - So a time with a zone and an infinite ``Decimal`` get a mark in CBOR too, which has neither.
+    - So a time with a zone and an infinite ``Decimal`` get a mark in CBOR too, because CBOR would
+      lose the zone, and has no infinite decimal.
     - In files, every map with one key that begins with ``$`` is a mark, so that a misspelt one is
-      refused. On the command line (``lenient``) only those above are, so that ordinary JSON such as
-      ``{"$ref": "a"}`` stays what it is.
+      refused. On the command line (``lenient``) only the names listed above are marks, so that
+      ordinary JSON such as ``{"$ref": "a"}`` stays what it is.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ MARK: Final = "$"
 STORED: Final = "$stored"
 
 _DECIMAL_BELOW: Final = 10**4300
-"""``json`` neither writes nor reads integers from this one on."""
+"""Python's ``json`` module can neither write nor read an integer of this size or larger."""
 
 JSON_TYPES: Final = frozenset({type(None), bool, int, str})
 CBOR_TYPES: Final = JSON_TYPES | {float, bytes, set, datetime, date, Decimal, UUID}
@@ -76,7 +77,7 @@ def plain(value: Any, types: frozenset[type], *, lenient: bool = False) -> Any:
 
 
 def value_of(found: Any, *, lenient: bool = False) -> Any:
-    """The value of its plain form.
+    """Turn a plain form back into the value. This is the inverse of ``plain``.
 
     Raises:
         ValueError: a marked part is not as ``plain`` makes it.
@@ -118,7 +119,8 @@ def stored(data: bytes) -> dict[str, str]:
 
 
 def stored_in(found: Any) -> bytes | None:
-    """The bytes in such a form; None for any other form. Raises ``ValueError`` for bad base64."""
+    """The bytes in a ``$stored`` form; None for other forms. Raises ``ValueError`` for bad
+    base64."""
     if type(found) is dict and list(found) == [STORED] and type(found[STORED]) is str:
         return _bytes_of(found[STORED])
     return None
@@ -165,7 +167,8 @@ def _pairs(content: Any) -> list[list[Any]]:
 
 
 def _hashable(value: Any) -> Any:
-    """A value as a part of a set, or as a key: both are read back without lists."""
+    """Make a value fit to be an item of a set or a key of a dict: lists become tuples, and sets
+    become frozensets."""
     if type(value) in (list, tuple):
         return tuple([_hashable(item) for item in value])
     return frozenset(value) if type(value) is set else value
@@ -194,5 +197,5 @@ _MARKED: Final[dict[str, tuple[type, Callable[[Any], Any], Callable[[Any], Any]]
     "$float": (float, repr, float),
     "$int": (int, hex, partial(int, base=0)),
 }
-"""By mark: the type, what writes it, and what reads it. ``list`` writes the items in their plain
-forms."""
+"""For each mark: the type, the function that writes a value of it, and the function that reads the
+value back. If the writing function is ``list``, the items are written in their plain forms."""

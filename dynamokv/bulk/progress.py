@@ -1,5 +1,4 @@
-"""What a backup, a restore, an export and an import report, and the share of time that they
-take."""
+"""The progress reports and results of backups, restores, exports and imports."""
 
 from __future__ import annotations
 
@@ -9,7 +8,8 @@ from typing import Final
 from dynamokv.util.classes import NamedTuple
 
 SHARE: Final = 0.5
-"""Default part of the time in which a backup sends requests while the ring is busy."""
+"""While the ring is busy, a backup by default sends requests for only this fraction of the time,
+and pauses for the rest."""
 
 KEYS_A_REPORT = 1024
 """An import or a restore reports its progress each time after this many keys."""

@@ -6,7 +6,8 @@ anew, oldest first, with the causal context of a read. The functions here compar
 record with the one that the ring has, called ``held``, and choose those puts.
 
 A sibling is a ``Version``. It is a value, a tombstone, or a part of a set of ``kv.sets``. The
-siblings of a set are merged, and their items are written as a new add.
+siblings of a set are merged, and their items are written as if one call had just added them to the
+set.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ from dynamokv.records.keys import is_atomic_name
 from dynamokv.util.classes import NamedTuple
 
 IMPORTED_SET_BYTES_MAX: Final = limits.RECORD_BYTES_MAX - 64 * limits.KiB
-"""A set, encoded. The rest of a record is for the dots and contexts of its siblings."""
+"""The largest encoded set that an import takes. The remaining 64 KiB of a record are reserved for
+the dots and contexts of its siblings."""
 
 _NO_DOT: Final = Dot(NO_ACTOR, 0)
 
@@ -48,7 +50,8 @@ class SiblingWrites(NamedTuple):
 
 
 def check_limits(name: bytes, record: bytes, wall_ms: int) -> None:
-    """Check a record from outside. Members drop a request beyond their limits without an answer.
+    """Check that a record from a file is within the ring's limits. A member would drop a request
+    that exceeds them, and send no answer that explains why.
 
     Raises:
         ValueError: no ring would take it.
@@ -79,7 +82,8 @@ def check_limits(name: bytes, record: bytes, wall_ms: int) -> None:
 
 
 def simple_value(record: bytes) -> bytes | None:
-    """The value of the usual record: one version, which does not expire and is no set."""
+    """The value of a record that has a single version, which does not expire and is not a set. Most
+    records are like that. Returns None for any other record."""
     value = records.lasting_value(record)
     return None if value is None or is_set(value) else value
 
@@ -101,7 +105,8 @@ def versions_over(held: bytes, saved: bytes, wall_ms: int) -> list[Version]:
     value. So if a set is older than the first ordinary value, that value is moved to the front.
     """
     if saved == DELETED and sets.set_of(held, wall_ms):
-        # A tombstone would leave the set. As in ``kv.sets``, an empty one that has expired ends it.
+        # A tombstone would not remove the set. So delete the set as ``kv.sets`` does, by writing an
+        # empty set that has already expired.
         value = sets.emptied(records.context_of(held))
         return [Version(_NO_DOT, value, tombstone=False, expires_ms=records.LONG_AGO_MS)]
     found = sets.set_of(saved, wall_ms)
@@ -123,7 +128,8 @@ def versions_over(held: bytes, saved: bytes, wall_ms: int) -> list[Version]:
 
 def copied_versions(record: bytes, merged: StoredSet | None, wall_ms: int) -> list[Version]:
     """The siblings that a copy of a record needs to give the same reads, oldest first. If the
-    record has a set, ``merged``, the newest sibling of that set stands for all of them."""
+    record holds a set, ``merged`` is that set after merging. Of the siblings that make up the set,
+    only the newest is returned, as a placeholder for the whole set."""
     versions = versions_to_write(record, wall_ms)
     if merged is None:
         return versions
@@ -134,8 +140,8 @@ def copied_versions(record: bytes, merged: StoredSet | None, wall_ms: int) -> li
 
 
 def versions_to_write(record: bytes, wall_ms: int) -> list[Version]:
-    """The versions to write, oldest first. Expired ones are left out, but an expired newest one
-    becomes a tombstone, because it hides the older ones."""
+    """The versions to write, oldest first. Expired versions are left out. But if the newest version
+    has expired, it becomes a tombstone, because it must still hide the older versions."""
     newest, *older = [
         version if version.alive(wall_ms) else version._replace(value=b"", tombstone=True)
         for version in records.newest_first(record)
@@ -150,15 +156,18 @@ def versions_to_write(record: bytes, wall_ms: int) -> list[Version]:
 def plan_writes(
     held: bytes, seal: bytes, saved: list[Version], wall_ms: int, *, replaces: bool
 ) -> SiblingWrites | None:
-    """How to write the versions ``saved`` over the ring's record; None if that stays.
+    """Plan how to write the versions ``saved`` over the ring's record ``held``. Returns None if the
+    ring's record is to stay as it is.
 
     Without ``replaces``, a key is written in three cases:
 
     - The ring has no value.
-    - An interrupted run has written only its first siblings. These alone prove nothing, because the
-      application may have chosen one of them. So ``_UNFINISHED`` stays beside them until the last.
-    - It reads as missing, because a delete is newer than its other siblings. A bucket with a
-      resolver shows those, so they stay beside the saved ones.
+    - An interrupted run has written only the key's first siblings. Finding only some of the saved
+      siblings does not prove that, because the application may have resolved the conflict by
+      keeping one of them. So a run writes the marker ``_UNFINISHED`` first, and removes it with the
+      last sibling.
+    - The key reads as missing, because a delete is newer than its other siblings. A bucket with a
+      resolver still shows those older siblings, so they are kept beside the saved siblings.
     """
     context = token_of(held, seal)
     is_held = bool(held) and has_value(held, wall_ms)
@@ -177,7 +186,8 @@ def plan_writes(
 
 
 def _state_of(versions: list[Version]) -> list[tuple[object, bool, int]]:
-    """What is equal for two keys that read alike, now and later."""
+    """A form of these versions that can be compared. Two keys for which it is equal give the same
+    reads, now and later."""
     return [(sets.content_of(it.value), it.tombstone, it.expires_ms) for it in versions]
 
 

@@ -8,9 +8,9 @@ Rules:
     - A bucket's name stands for all its kinds of key: ordinary and atomic keys, sets, counters and
       ordered items. A key also matches any kind, so the operator need not know how it is stored.
     - With a partition key, only ordered items are selected, and a key or a prefix means their sort
-      key. Without one, a key or a prefix selects no ordered item.
-    - A key, a prefix or a partition key without a bucket means the keys without a bucket, as in
-      ``get``.
+      key. Without a partition key, a key or a prefix selects no ordered item.
+    - If a key, a prefix or a partition key is given but no bucket, it is looked up among the keys
+      that are in no bucket, as the command ``get`` does.
     - Each word must match a key. Otherwise a typo in one of two buckets would pass for a success.
 """
 
@@ -34,12 +34,14 @@ Word: TypeAlias = tuple[str, bytes]
 """What a word names, such as ``"bucket"``, and the word itself."""
 
 PREFIXES_MAX: Final = 64
-"""Each prefix costs a listing of the ring. Beyond this many, wider prefixes take their place."""
+"""Each prefix costs a listing of the ring. If a selection needs more prefixes than this, whole
+buckets are listed instead, or even the whole ring."""
 
 
 @dataclass(frozen=True)
 class Selection:
-    """A set of storage names. An empty field restricts nothing, so ``Selection()`` has all."""
+    """A set of storage names. An empty field restricts nothing, so ``Selection()`` contains every
+    name."""
 
     buckets: frozenset[bytes] = frozenset()
     partition_keys: frozenset[bytes] = frozenset()
@@ -69,11 +71,11 @@ class Selection:
 
     @property
     def has_whole_buckets(self) -> bool:
-        """Whether it has all keys of each bucket of which it has any."""
+        """Whether the selection takes whole buckets, and not just some of their keys."""
         return not (self.partition_keys or self.keys or self.key_prefixes)
 
     def in_buckets(self, buckets: Iterable[bytes]) -> Selection:
-        """The same keys of other buckets, of which there must be at least one."""
+        """A selection of the same keys in other buckets. ``buckets`` must not be empty."""
         return replace(self, buckets=frozenset(buckets))
 
     @cached_property
@@ -119,7 +121,8 @@ class Selection:
         }
 
     def words_matching(self, name: bytes) -> Iterator[Word]:
-        """The words that a selected name matches; perhaps with others that nobody has given."""
+        """The words that a selected name matches. The result may include words that the caller has
+        not given."""
         yield "bucket", split_name(name)[0]
         if not self.has_whole_buckets:
             key = own_key(name)
@@ -128,8 +131,9 @@ class Selection:
             yield from (("prefix", it) for it in self.key_prefixes if key.startswith(it))
 
     def check(self, names: Iterable[bytes], source: str) -> None:
-        """Raise ``UsageError`` unless each word matches one of these selected names. They are read
-        only as far as necessary. ``source`` is where they are from, such as ``"the ring"``."""
+        """Raise ``UsageError`` unless each word matches one of these selected names. ``names`` is
+        consumed only until every word has matched. ``source`` says where the names are from, such
+        as ``"the ring"``."""
         if not (unmatched := self.words()):
             return
         is_empty = True
@@ -158,7 +162,8 @@ _MAKERS = (name_of, atomic_name)  # make the storage name of an ordinary and of 
 
 
 def bucket_name(bucket: Key) -> bytes:
-    """The stored name of a bucket; ``""`` is that of keys without one. Raises ``UsageError``."""
+    """The stored name of a bucket. The bucket ``""`` stands for the keys that are in no bucket.
+    Raises ``UsageError``."""
     if bucket in ("", b""):
         return b""
     return split_name(Scope().within(bucket, None, None, None, None).prefix)[0]

@@ -5,7 +5,8 @@ the adds whose dots it has seen.
 
 Rules:
     - A restore merges the saved siblings, and writes their items as a new add. The saved dots mean
-      nothing in another ring. In the same ring, a later discard would remove those adds again.
+      nothing in another ring. In the same ring, a discard that was made after the backup has seen
+      those dots, and would remove the restored items again.
     - Concurrent adds may have made a set larger than a value can be. It is then written as several
       siblings.
 """
@@ -26,14 +27,15 @@ from dynamokv.ports import Serializer
 from dynamokv.records import record as records
 
 EMPTY: Final[tuple[object, ...]] = ([], set(), {"$set": []})
-"""The plain forms of a set without items."""
+"""The ways in which an imported file can write a set without items."""
 
 _ITEM_HEAD_BYTES: Final = 5
-"""At most this much precedes an item in CBOR."""
+"""CBOR puts a header of at most this many bytes before each item."""
 
 
 def set_of(record: bytes, wall_ms: int) -> stored.StoredSet | None:
-    """The set in a record. None if no live sibling is one; a malformed one is kept as it is."""
+    """The set in a record. Returns None if no live sibling is a set. It also returns None for a
+    malformed set, so that callers copy its bytes like an ordinary value."""
     if not record or not any(map(stored.is_set, records.live_values(record, wall_ms))):
         return None
     try:
@@ -80,10 +82,11 @@ def content_of(value: bytes) -> bytes | frozenset[bytes]:
 
 
 def imported(found: Any, serializer: Serializer) -> bytes:
-    """The value that stores the plain form of a set, or of a list of items.
+    """Encode a set from an imported file for storage. ``found`` is a set or a list of items, in the
+    file's notation (see ``plain_values.py``).
 
     Raises:
-        ValueError: it is neither, or an item cannot be in a set.
+        ValueError: ``found`` is neither a set nor a list, or an item cannot be in a set.
     """
     if type(found) is dict and list(found) == ["$set"]:
         found = found["$set"]
@@ -95,7 +98,8 @@ def imported(found: Any, serializer: Serializer) -> bytes:
     items += encode_items(others, serializer).values()
     if any(len(item) > SET_BYTES_MAX for item in items):
         raise ValueError(f"an item of a set may have at most {SET_BYTES_MAX:,} bytes encoded")
-    # A repeated import has to split the items as before, and Python's sets have no fixed order.
+    # Sort a Python set, which has no fixed order. A large set is split into several siblings, and a
+    # repeated import has to split it in the same way.
     return _value_of(sorted(items) if type(found) is set else items, {})
 
 

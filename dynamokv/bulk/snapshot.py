@@ -15,20 +15,23 @@ This is the client's side. It sends each member these steps:
 
 Rules:
     - No member is resumed before all have answered or timed out, and a member counts only if it was
-      still paused when it was resumed. So all that count were paused at one instant, whatever the
-      clocks say. Otherwise the snapshot could have a write without an earlier one.
-    - Each partition is read from one fixed majority of its owners, its *sources*. It takes a
-      majority because a single owner may be stale. It is fixed because two majorities may differ
-      about a write that was under way. The copy with the highest Paxos ballot wins. If all sources
-      have listed the same head, only one sends values.
-    - A source must have the same ring version as this process, so that both agree on the owners.
-      A partition that is moving needs a majority of its old owners, and a majority of its next
-      owners.
-    - Members that have failed earlier snapshots of the task are chosen last. Otherwise one full or
-      faulty disk would end every attempt, though the other owners are a majority. Among equals, a
-      member that is leaving the ring is chosen last, because it may be gone before the end.
-    - Members end a snapshot that nobody asks about. So a thread renews it while a slow target or
-      callback holds the reader up. A simulated ring allows no thread, and needs ``keep_alive``.
+      still paused when it was resumed. So there was an instant at which all members that count were
+      paused, whatever the clocks say. Otherwise the snapshot could contain a write, but lack an
+      earlier write.
+    - Each partition is read from one fixed majority of its owners, its *sources*. A majority is
+      needed because a single owner may be stale. The majority is fixed because two majorities may
+      differ about a write that was under way. The copy with the highest Paxos ballot wins. If all
+      sources have listed the same head, only one sends values.
+    - A source must have the same version of the ring's topology as this process, so that both agree
+      on the owners. A partition that is moving needs a majority of its old owners, and a majority
+      of its next owners.
+    - Members that have failed earlier snapshots of this backup or export are chosen last as
+      sources. Otherwise one full or faulty disk would end every attempt, though the other owners
+      are a majority. Among members with equally many failures, a member that is leaving the ring is
+      chosen last, because it may be gone before the end.
+    - Members end a snapshot that nobody asks about. So a thread renews it while the reader is
+      delayed, for example by slow backup storage. A simulated ring allows no thread, so there the
+      reader must call ``keep_alive``.
 """
 
 from __future__ import annotations
@@ -67,16 +70,20 @@ from dynamokv.wire.messages.snapshots import (
 )
 
 RENEW_SECONDS: Final = IDLE_SECONDS / 10
-"""Between two renewals, so that several may fail."""
+"""The time between two renewals. Members end a snapshot after ``IDLE_SECONDS`` without a request,
+so several renewals in a row may fail without harm."""
 
 ANSWER_MS: Final = 2000
-"""The wait for a step that reads nothing. A member that hangs costs all of it."""
+"""How long to wait for the answer to a step that reads no rows. If one member hangs, the step takes
+this long."""
 
 RETRY_PAUSES: Final = (0.5, 2.0, 5.0)
-"""Seconds before each repetition of a read that got no answer. A broken link is back by then."""
+"""Seconds before each repetition of a read that got no answer. Together they give a broken
+connection time to recover."""
 
 AGREED_MAX: Final = 16_384
-"""The most listed keys that are remembered as having equal heads on all their sources."""
+"""If all sources list the same head for a key, the key is remembered, so that its value is fetched
+from only one source. At most this many keys are remembered."""
 
 _LOSSES: Final[dict[int, str]] = {
     SnapshotLoss.NOT_OPEN: "has restarted, or has ended it",
@@ -103,7 +110,8 @@ class RingSnapshot:
     may raise ``SnapshotLost``.
 
     Args:
-        losses: how many snapshots each member has failed as a source. This one adds to them.
+        losses: how many snapshots each member has failed as a source. The failures during this
+            snapshot are added to these counts.
 
     Attributes:
         fingerprints: for each partition, the hash of its state if all its sources report the same,
@@ -116,19 +124,21 @@ class RingSnapshot:
         self._pace = pace
         self._losses = losses
         self._ring = self._store.topology()
-        self._ids: dict[NodeId, bytes] = {}  # under which each member knows the snapshot
+        self._ids: dict[NodeId, bytes] = {}  # each member's id for this snapshot
         self._failures: dict[NodeId, str] = {}  # why a member cannot be a source
         self._sources: list[frozenset[NodeId]] = []  # by partition
-        self._agreed: set[bytes] = set()  # keys of which all sources have listed one head
-        # A source has reported that its gets and puts are slow. Only then is the next read paced.
+        self._agreed: set[bytes] = set()  # keys whose head is the same on all sources
+        # Whether a source has reported that its gets and puts are slow. Only then does a pause
+        # follow the next read.
         self._is_busy = False
         self._renewed = self._store.clock.monotonic()
         self._closed = threading.Event()
 
     def take(self, pause_ms: int) -> None:
-        """Pause and resume all members. None pauses for longer than ``pause_ms``."""
+        """Pause and resume all members. No member pauses for longer than ``pause_ms``."""
         members = {it.node_id for it in self._ring.members if it.state is not MemberState.LOST}
-        # The other half of the time is for the answers, and for the next step to reach the members.
+        # Wait for the answers for only half of the pause. The other half is left for ``RESUME`` to
+        # reach the members.
         paused = self._tell(members, SnapshotStep.PAUSE, pause_ms // 2, pause_ms)
         self._ids = {member: it.snapshot for member, it in paused.items()}
         resumed = self._tell(paused, SnapshotStep.RESUME)
@@ -166,8 +176,8 @@ class RingSnapshot:
                 self._store.run(_send(requests))
 
     def heads(self, prefix: bytes, without: Container[int]) -> Iterator[tuple[bytes, set[bytes]]]:
-        """The keys of the atomic rows whose names have this prefix, in order, with the sources'
-        records, which are without values. The partitions ``without`` are left out."""
+        """Yield, in order, the key of each atomic row whose name has this prefix, together with the
+        distinct heads that its sources have for it. The partitions ``without`` are left out."""
         # The names of atomic keys sort after all others, so a lower prefix matches none of them.
         if prefix and prefix < atomic_name(b"", b""):
             return
@@ -182,7 +192,7 @@ class RingSnapshot:
 
     def registers(self, keys: list[bytes]) -> dict[bytes, list[Register]]:
         """For each of these atomic rows that a source has, its Paxos registers: first the one with
-        the highest ballot, and then those of the sources that differ."""
+        the highest ballot, and then any different registers that other sources have."""
         copies = defaultdict[bytes, list[bytes]](list)
         left = defaultdict[NodeId, list[bytes]](list)  # the keys that each member has yet to send
         for key in keys:
@@ -204,8 +214,8 @@ class RingSnapshot:
     def _heads_of(
         self, member: NodeId, prefix: bytes, without: Container[int]
     ) -> Iterator[tuple[bytes, bytes]]:
-        """One member's row keys and heads, in the partitions for which it is a source. A page
-        says in ``following`` where the next one begins; that is empty after the last."""
+        """One member's row keys and heads, in the partitions for which it is a source. A page's
+        field ``following`` says where the next page begins, and is empty on the last page."""
         own = [
             partition
             for partition, sources in enumerate(self._sources)
@@ -239,7 +249,8 @@ class RingSnapshot:
 
         found = []
         for owners in map(self._ring.owners_of, range(self._ring.partitions)):
-            # The slice makes a plain tuple of the present owners, also of ``JointOwners``.
+            # A moving partition has ``JointOwners``. The slice turns either kind of ``owners`` into
+            # a plain tuple of the present owners.
             old = majority(owners[:])
             new = majority(owners.next_owners) if type(owners) is JointOwners else old
             found.append(old | new if old and new else frozenset())
@@ -328,8 +339,10 @@ def _send(requests: list[SnapshotRequest]) -> Call[dict[NodeId, Any]]:
 def _send_rest(
     requests: list[SnapshotRequest], replies: dict[NodeId, Any]
 ) -> Call[dict[NodeId, Any]]:
-    """``_send`` for a ``Pacer``, which repeats it after a refusal for load. The other
-    ``replies`` are kept, because the members may never have time all at once."""
+    """Send the requests that have no entry in ``replies`` yet, and add their answers to it. If a
+    member refuses for overload, this raises ``Overloaded``, and the ``Pacer`` calls it again. The
+    answers so far are kept, because there may never be a moment at which no member is
+    overloaded."""
     refusal = None
     unanswered = [it for it in requests if it.member not in replies]
     for member, reply in (yield from _send(unanswered)).items():
@@ -343,7 +356,8 @@ def _send_rest(
 
 
 def _registers_in(copies: list[bytes]) -> list[Register]:
-    """The register of the merged copies, if any, followed by the other ones."""
+    """The Paxos registers in these copies of a row. The register that wins when the copies are
+    merged comes first, followed by the registers that differ from it."""
     distinct = sorted({*copies} - {records.ABSENT})
     if not distinct or (first := latest(reduce(records.join_records, distinct))) is None:
         return []

@@ -1,9 +1,9 @@
-"""The rows of a ring with its atomic keys at one instant: ``RingRows`` that takes those keys from a
-``RingSnapshot``. Ordinary keys are read as they are at the time.
+"""Reads the rows of a ring so that all atomic keys are from one instant. ``SnapshotRows`` takes the
+atomic keys from a ``RingSnapshot``, and the ordinary keys from the live ring.
 
 The snapshot reads each partition from a majority of its owners, the *sources*. A *head* is a record
 without its values. A *fingerprint* is a hash of a partition's state: if the next backup finds the
-same one, it reuses the partition without reading it.
+same fingerprint, it reuses the partition without reading it.
 
 A transaction *holds* each of its keys by writing an *intent* there, with the old and the new value.
 It commits by marking the intent of one key, its *primary*.
@@ -12,10 +12,11 @@ Rules:
     - A key that a transaction holds has its new value if the transaction's primary key shows the
       commit in the same snapshot. Reading the primary in the live ring would not do, because its
       intent may be gone by then.
-    - So a held key can change while its row stays the same. The next backup takes over neither its
-      record nor its partition.
-    - A write that only some sources have may have failed. So it is left out if the ring still has
-      the value that it was to replace. Otherwise the backup could lack a key that was never gone.
+    - So a held key can change while its row stays the same. The next backup must therefore reuse
+      neither the key's record nor its partition.
+    - A write that only some sources have may have failed. So the write is ignored if the live ring
+      still has the value that the write was to replace. Otherwise a failed delete, for example,
+      would keep a key out of the backup although the key was never gone.
     - A partition gets a fingerprint only if it has not changed between the snapshot and the reading
       of its ordinary keys. Otherwise the copied rows mix two states, and no fingerprint describes
       them.
@@ -42,14 +43,15 @@ from dynamokv.wire.messages.pages import UNKNOWN
 
 
 class SnapshotRows(RingRows):
-    """Its methods raise ``SnapshotLost`` when the snapshot has ended.
+    """The rows of a ring, with the atomic keys taken from a snapshot. The methods raise
+    ``SnapshotLost`` when the snapshot has ended.
 
     Attributes:
         is_consistent: the atomic keys are of one instant.
         skips_atomic: the base class lists only the ordinary keys.
         position: the row key at which the base class begins its next page.
         fingerprints: for each partition, its fingerprint while the base class listed it;
-            ``UNKNOWN`` if the rows show no single state.
+            ``UNKNOWN`` if the copied rows do not all come from one state of the partition.
     """
 
     is_consistent = True
@@ -80,6 +82,8 @@ class SnapshotRows(RingRows):
                 yield ahead
                 ahead = next(heads, None)
 
+        # Merge each page of ordinary rows with the atomic rows in the same range of keys. There
+        # may be very many of those, so the result is cut into pages of a limited size.
         for ordinary in super().pages(without):
             rows = heapq.merge(ordinary, heads_before(self.position))
             size = len(ordinary) + ring_rows.READ_AT_ONCE
@@ -133,9 +137,9 @@ class SnapshotRows(RingRows):
         for key, heads in self._snapshot.heads(self.scope.prefix, without):
             if is_transient_row(key) or not any(is_shown(self.scope, it) for it in heads):
                 continue
-            # ``heads`` is a set, so it has several only if the sources differ. Then, or if the key
-            # is held, no head tells the value. ``UNSETTLED_HEAD`` equals no real head, so no backup
-            # reuses the record.
+            # ``heads`` is a set, so it has several elements only if the sources differ. In that
+            # case, and also if a transaction holds the key, no head identifies the value.
+            # ``UNSETTLED_HEAD`` equals no real head, so no later backup reuses the record.
             if len(heads) > 1 or _is_held(*heads):
                 self._unsettled.add(partition_of(key))
                 yield key, UNSETTLED_HEAD
