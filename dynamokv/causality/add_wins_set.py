@@ -1,24 +1,28 @@
 """An add-wins set (observed-remove set) whose replicas are the siblings of one key.
 
 Each sibling holds the whole set as its writer left it, and says which adds that writer had seen. An
-item of an add stays unless some sibling has seen that add, and lacks the item. So removed items
-leave no marks, and an add that a removal has not seen wins over it.
+*add* is one write that adds one or more items. An added item stays in the set unless some sibling
+has seen its add but lacks the item. So removed items leave no marks, and an add that a removal has
+not seen wins over it.
 
 For example, two writers read {a}. One removes a, and the other adds b. Their siblings {} and {a, b}
-merge to {b}: the first has seen the add of a, and lacks it, but has not seen the add of b.
+merge to {b}: the sibling {} has seen the add of a but lacks a, so a is removed. It has not seen the
+add of b, so b stays.
 
 ``vector_clock.py`` defines the terms: a *dot* identifies one write, a *context* is a version
 vector, and its *floor* is a time up to which it covers the writes of all actors.
 
 Rules:
-    - An add is known by the dot of the version that first stored it. A sibling has seen the adds
-      that the vector clock of its writer's read covers. So a set needs no actor ids for clients.
+    - An add is known by the dot of the version that first stored it. A writer reads the set before
+      it writes. Its sibling has seen every add that the vector clock of that read covers. So a set
+      needs no actor ids for clients.
     - An add also has an id, which its writer chooses. A write that is sent again while its first
       copy is under way gets two dots, and a removal may have seen only one of them. So a sibling
       also lists the ids of the latest adds that it has seen.
     - An expired sibling contributes no items, but its removals still count. Otherwise they would be
       undone by a sibling that lives longer.
-    - A sibling forgets the actors below the floor of its context (``_without_old_actors``).
+    - A merge keeps the context small, by dropping the entries that its floor makes
+      redundant (``_without_old_actors``).
     - Items are opaque bytes here. So a tool can merge sets without the application's serializer.
 
 Sources: Bieniusa et al., "An optimized conflict-free replicated set" (arXiv 1210.3368).
@@ -34,8 +38,9 @@ from dynamokv.causality.vector_clock import FLOOR, Context, Dot, covers, join_co
 from dynamokv.util.classes import NamedTuple
 
 RECENT_ADDS_MAX: Final = 32
-"""How many ids of adds a sibling lists in ``recent``. The two copies of a repeated write meet
-within a few later writes, and each id costs every write of the set 9 bytes."""
+"""How many ids of adds a sibling lists in ``recent``. A short list is enough, because few other
+writes come between the two copies of a repeated write. Each id in the list adds 9 bytes to every
+write of the set."""
 
 
 class Add(NamedTuple):
@@ -60,7 +65,8 @@ class SetState(NamedTuple):
 
     @property
     def items(self) -> list[bytes]:
-        """All items, oldest first. One that was added concurrently may appear several times."""
+        """All items, oldest first. An item that several writers added concurrently may appear
+        several times."""
         items: list[bytes] = []
         for add in self.adds.values():
             items += add.items
@@ -87,7 +93,8 @@ class SetState(NamedTuple):
 
 
 def merge(live: Sequence[SetState], expired: Sequence[SetState], context: Context) -> SetState:
-    """The set that the siblings of a record with this context stand for."""
+    """Merge the live and the expired siblings of a record into one set. ``context`` is the record's
+    version vector."""
     siblings = [*live, *expired]
     adds: dict[bytes, Add] = {}
     for sibling in live:

@@ -10,19 +10,23 @@ So it orders causally related events, and makes times of different machines comp
 al. 2014). This module reads no clock itself: the caller passes the wall time.
 
 The time must not go back after a restart either, but storing each tick would cost too much. So the
-member stores a *ceiling*, an upper bound of the clock, and resumes there.
+member stores a *ceiling*, an upper bound of the clock, and after a restart its clock resumes at the
+ceiling.
 
 Rules:
     - ``tick`` returns a time above all earlier results and all observed times. Otherwise a new
       write could look older than one that it has seen.
     - If the time advances while the wall clock is past ``ceiling``, the clock sets
-      ``needs_ceiling``. The caller clears it, and stores a new ceiling with the write that has the
-      time. So the time does not go back after a restart, and an unused clock costs no write.
-    - A ceiling is only a little ahead of the wall clock. After a crash the clock resumes there, and
-      its writes would otherwise win against those that other nodes make later.
-    - A time too far ahead of the wall clock is not adopted. So one wrong clock does not advance all
-      others. If the wall clock was set back, the limit counts from the latest time that it had
-      shown. Otherwise members whose clocks go back together would refuse each other's writes.
+      ``needs_ceiling``. The caller clears this flag, and stores a new ceiling in the same disk
+      write that stores the new time. So the time does not go back after a restart, and an unused
+      clock costs no write.
+    - A ceiling is only a little ahead of the wall clock. After a crash the clock resumes at the
+      ceiling. If that were far in the future, this member's writes would win against writes that
+      other nodes make later.
+    - A time from another node is not adopted if it is too far ahead of the local wall clock. So one
+      wrong clock does not advance all others. If the wall clock was set back, the limit counts from
+      the latest time that the wall clock had shown before. Otherwise members whose clocks go back
+      together would refuse each other's writes.
 """
 
 from __future__ import annotations
@@ -49,8 +53,8 @@ class HybridClock:
 
     Attributes:
         last: the latest time that it has returned or observed.
-        ceiling: an upper bound of the clock that is stored on disk, where it resumes after a
-            restart.
+        ceiling: an upper bound of the clock, which is stored on disk. After a restart, the clock
+            resumes at this time.
         needs_ceiling: the wall clock has passed ``ceiling``, so a higher one has to be stored.
         drift_max_ms: how far ahead of the wall clock an observed time may be.
     """
@@ -64,7 +68,8 @@ class HybridClock:
         self.needs_ceiling = False
         self.drift_max_ms = drift_max_ms
         # Returns the latest time that the wall clock is known to have shown, even if it was set
-        # back since. A member's runtime replaces the default, ``int``, which returns 0.
+        # back since. The default is ``int``, because ``int()`` returns 0. A member's runtime sets a
+        # real function here.
         self.reached_ms: Callable[[], int] = int
 
     def tick(self, wall_ms: int, above: int = 0) -> int:
@@ -101,5 +106,5 @@ class HybridClock:
         self.last = max(self.last, time)
 
     def raise_ceiling(self, ceiling: int) -> None:
-        """This ceiling is durable now."""
+        """Record that this ceiling has been stored on disk."""
         self.ceiling = max(self.ceiling, ceiling)

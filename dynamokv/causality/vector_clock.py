@@ -11,8 +11,8 @@ writes to this key are known. The state of a key consists of the versions that n
 replaced, and a context of all writes ever seen.
 
 Each crash and each new host brings a new actor. So that a context does not grow with them, it may
-have a *floor*: a time up to which it knows the key's writes of all actors. Entries at or below the
-floor say nothing more, and are pruned.
+have a *floor*: a time up to which the context covers every write to the key, whichever actor made
+it. Entries at or below the floor say nothing more, and are pruned.
 
 The entry {a: 7} covers the write (a, 7), but also (a, 5), which may be a sibling that has to stay.
 To cover one write alone, a context gets a *dot entry*: an entry under a made-up actor, which is
@@ -21,21 +21,25 @@ derived from the dot and never writes.
 Rules:
     - If the context of one state covers a dot, but the state lacks that version, the version was
       replaced there. ``join`` drops it; otherwise replaced values would reappear.
-    - Each version has its own explicit dot. The compact lists of DVVSet assume counters without
-      gaps, and hybrid times have gaps. With them, replaced values would stay forever.
+    - Each version has its own explicit dot. The more compact form known as dotted version vector
+      sets (DVVSet) assumes counters without gaps, and hybrid times have gaps. In that form,
+      replaced values would stay forever.
     - ``join`` is commutative, associative and idempotent, and the only way to merge two states.
       Replication, repair, transfer and restore all use it, so their results cannot differ.
-    - An actor creates a dot only over a state that has all its earlier dots of the key.
+    - An actor writes a key only on top of a state that knows all of the actor's earlier writes to
+      that key. The new entry in the context covers those writes, so an unknown one would be lost.
     - The expiry of a version may be extended without a new dot, because the write stays the same.
       Of two expiry times of one dot, ``join`` keeps the later one.
-    - A write that replaces a single dot which its state does not know adds a dot entry. Otherwise
-      the replaced version would stay as a sibling when the two states meet.
+    - A write may name a single dot to replace. If the local state does not know that dot yet, the
+      write adds a dot entry for it. Otherwise the replaced version would become a sibling when it
+      arrives from another replica.
     - An eviction turns a version into a tombstone with the same dot.
     - Versions are sorted by dot, so that equal states have equal encodings.
     - A context is never cut by count or age, because replaced versions would return as siblings.
       Only an owner that is known to hold all writes up to a time may raise the floor to it.
-    - The actor of a version keeps its entry, also below the floor. The encoding of records requires
-      that, and refuses a version that only the floor covers.
+    - An actor whose version is still in the state keeps its entry in the context, even below the
+      floor. The encoding of records requires that, and refuses a version that only the floor
+      covers.
 
 Sources: Preguica, Baquero, Almeida, Fonte, Goncalves, "Dotted Version Vectors" (arXiv 1011.5808).
 """
@@ -79,8 +83,8 @@ class Version(NamedTuple):
         return not self.tombstone and (self.expires_ms == 0 or wall_ms < self.expires_ms)
 
     def lasting(self, other: Version) -> Version:
-        """Of two copies of this write, the one that expires later. If they expire at the same time,
-        and an eviction has turned one into a tombstone, that one."""
+        """Choose between two copies of the same write: return the copy that expires later. If both
+        expire at the same time, prefer a copy that an eviction has turned into a tombstone."""
         if self.expires_ms == other.expires_ms:
             return other if other.tombstone else self
         if self.expires_ms == 0 or 0 < other.expires_ms < self.expires_ms:
@@ -120,7 +124,8 @@ def covers(context: Context, dot: Dot) -> bool:
 
 
 def dominates(a: Context, b: Context) -> bool:
-    """Whether ``a`` covers every write that ``b`` covers. A dot entry counts as an actor's."""
+    """Whether ``a`` covers every write that ``b`` covers. Dot entries are compared like the entries
+    of real actors."""
     # A loop, because ``all`` with a generator takes twice as long.
     for actor, time in b.items():  # noqa: SIM110
         if a.get(actor, 0) < time and a.get(FLOOR, 0) < time:
@@ -155,10 +160,12 @@ def raise_floor(state: KeyState, time: int) -> KeyState:
 def update(
     state: KeyState, seen: Context | None, version: Version, own: Dot | None = None
 ) -> KeyState:
-    """The state after a write that replaces the versions covered by ``seen``; ``None`` replaces
-    all. ``own`` is one more write to replace, without the earlier ones of its actor.
+    """The state after a write that replaces the versions covered by ``seen``; if ``seen`` is None,
+    it replaces all versions. ``own`` is the dot of one more version to replace. Unlike an entry in
+    ``seen``, it does not also replace the earlier writes of the same actor.
 
-    The caller creates the version's dot above all that the state and ``seen`` know of its actor.
+    The caller must give the new version a later time than any that ``state`` and ``seen`` know for
+    the version's actor.
     """
     actor, time = version.dot
     if seen is None:
