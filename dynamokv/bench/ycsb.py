@@ -4,8 +4,9 @@ Proportions and key distributions are YCSB's. A record is one value instead of t
 update writes all of it. Each value ends with a checksum of its key and its other bytes. So every
 read detects a missing, damaged or misplaced value, whoever wrote it, but not a stale one.
 
-Workload E models threaded conversations, and has records of its own. Each conversation is one
-partition key, so a scan ends with its conversation. Inserts land between the initial records.
+Workload E models threaded conversations, and has records of its own. Each conversation is stored
+under one partition key, so a scan stops at the end of its conversation. Inserts land between the
+initial records.
 """
 
 from __future__ import annotations
@@ -51,7 +52,8 @@ SCAN_RECORDS_MAX: Final = 100
 """As in YCSB, the length of a scan is uniform from 1 to this."""
 
 CONVERSATION_RECORDS: Final = 1000
-"""Enough that only one scan in twenty is cut short by the end of its conversation."""
+"""The records in one conversation. They are so many that only one scan in twenty is cut short by
+the end of its conversation."""
 
 INSERTED: Final = "+"
 """Workload E inserts under the key of an initial record, followed by this mark and a number."""
@@ -61,8 +63,8 @@ ZETA_OF_SKEW: Final = -99.423513
 """Riemann's zeta function at ``SKEW``."""
 
 RANKS: Final = 10**10
-"""YCSB draws from this many ranks, and hashes them to the records. So the most popular record gets
-about 4 % of the calls, however many records there are."""
+"""YCSB draws one of this many popularity ranks, and hashes the rank to choose a record. So the most
+popular record gets about 4 % of the calls, however many records there are."""
 
 
 class WrongValue(Exception):
@@ -89,7 +91,7 @@ class Binding(Protocol):
 
 
 class RingBinding:
-    """The binding of an asyncio store or bucket of dynamokv. All its writes have this ``ttl``."""
+    """A ``Binding`` for an asyncio store or bucket of dynamokv. Every write gets this ``ttl``."""
 
     def __init__(self, store: Any, ttl: float | None = None) -> None:
         self.get = store.get
@@ -117,8 +119,9 @@ class RingBinding:
 class YcsbLoad(Load):
     """One process's load of a workload.
 
-    The store must have ``initial_records(range(records))``, or for E, those of ``load_posts``.
-    With ``may_miss``, its reads need not see every write, so a missing record is only counted.
+    The store must already contain ``initial_records(range(records))``. For workload E, it must
+    contain the records that ``load_posts`` writes instead. ``may_miss`` says that the store's reads
+    need not see every write. A missing record is then counted, and is not an error.
     """
 
     def __init__(
@@ -157,7 +160,8 @@ class YcsbLoad(Load):
         return zlib.crc32(self._rank().to_bytes(8)) % self._records
 
     def _recent_key(self) -> str:
-        """YCSB's distribution "latest". A process knows only its own acknowledged inserts."""
+        """Choose a key by YCSB's distribution "latest", which prefers the newest records. Of the
+        inserted records, a process knows only those that it has inserted itself."""
         index = len(self._inserted) - 1 - self._rank()
         return self._inserted[index] if index >= 0 else _key(self._records + index)
 
@@ -266,8 +270,9 @@ def _check(key: str, value: object) -> None:
 
 
 def _scan_fault(numbers: range, limit: int, keys: list[str]) -> str:
-    """What is wrong with the keys of a scan; empty if nothing is. They have to be the initial
-    records ``numbers`` and any inserts among them, in order, up to the limit."""
+    """Describe what is wrong with the keys of a scan, or return an empty string. The scan must
+    return the initial records with these ``numbers``, and may return records that were inserted
+    between them. The keys must be in order, and stop at ``limit``."""
     initial = set(map(_post_key, numbers[:limit]))
     expected = sorted(initial.union(key for key in keys if key.partition(INSERTED)[0] in initial))
     for key, due in itertools.zip_longest(keys, expected[:limit]):

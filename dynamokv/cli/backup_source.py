@@ -15,7 +15,7 @@ from dynamokv.errors import UsageError
 
 
 def add_backup_name(parser: argparse.ArgumentParser) -> None:
-    """The option that goes with a backup target in place of RING."""
+    """Add ``--name``, which chooses a backup when RING is a backup target."""
     parser.add_argument(
         "--name",
         metavar="BACKUP",
@@ -25,8 +25,8 @@ def add_backup_name(parser: argparse.ArgumentParser) -> None:
 
 
 def names_backup(arguments: argparse.Namespace) -> bool:
-    """Whether RING is a backup target. Raises ``UsageError`` if a backup is given an option for
-    rings, or a ring is given ``--name``."""
+    """Whether RING is a backup target. Raises ``UsageError`` if an option does not fit: ``--name``
+    with a ring, or an option of the connection with a backup target."""
     word = arguments.ring
     if not (word.lower().startswith("s3://") or _has_backup(word)):
         if arguments.name is not None:
@@ -46,6 +46,7 @@ def _has_backup(word: str) -> bool:
     from dynamokv.backup.catalog import MANIFEST  # a command for a ring does not load the backups
     from dynamokv.backup.folders import BACKUP_NAME
 
-    # The folder of one backup counts too, so that ``open_backup`` explains that mistake.
+    # A user may name the folder of one backup instead of the target that contains it. That counts
+    # as a target here, so that ``open_backup`` can explain the mistake.
     manifests = [*Path(word).glob(f"*/{MANIFEST}"), *Path(word).glob(MANIFEST)]
     return any(BACKUP_NAME.fullmatch(it.parent.name) for it in manifests)

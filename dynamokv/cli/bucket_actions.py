@@ -1,7 +1,8 @@
 """What the commands ``index`` and ``feed`` share: ``RING ACTION NAME --bucket BUCKET``.
 
 Rules:
-    - ``--bucket`` has no default. A forgotten one would act on the unnamed bucket, and succeed.
+    - ``--bucket`` has no default. Otherwise a command in which it was forgotten would act on the
+      unnamed bucket, and succeed.
     - An option of another action is refused. Otherwise ``check --unique`` would ignore
       ``--unique``, and its user would believe that uniqueness was tested.
     - Indexes and feeds cover only atomic keys. So a command warns if the bucket has ordinary ones.
@@ -46,7 +47,8 @@ class BucketActions(NamedTuple):
         connection.add_ring(parser)
         add = parser.add_argument
         actions = f"{self._in_words} (default: list)"
-        # With nargs="?", Python 3.11 would refuse these two after an option.
+        # These two positional arguments are made optional by hand. With nargs="?", Python 3.11
+        # would refuse them when they follow an option.
         add("action", default="list", metavar="[ACTION]", help=actions).required = False
         add("name", metavar="[NAME]", help=f"the name of the {self.noun}").required = False
         add_bucket(parser, required=False)
@@ -73,7 +75,7 @@ class BucketActions(NamedTuple):
 
 
 def add_bucket(parser: argparse.ArgumentParser, *, required: bool) -> None:
-    """The option that names a bucket. ``--atomic`` is implied, but is accepted and ignored."""
+    """Add ``--bucket``. The bucket is always atomic, so ``--atomic`` is accepted but ignored."""
     parser.add_argument(
         "--bucket", required=required, metavar="NAME", help="the atomic bucket; '' has no name"
     )
@@ -83,7 +85,8 @@ def add_bucket(parser: argparse.ArgumentParser, *, required: bool) -> None:
 def warn_of_ordinary_keys(
     client: connection.Store, arguments: argparse.Namespace, subject: str
 ) -> None:
-    """Warn if a sample of the keys shows ordinary ones in the bucket of the arguments."""
+    """Warn if a sample of the ring's keys shows that the bucket of ``--bucket`` has ordinary
+    keys."""
     ring = Internals(client)
     name = fsencode(arguments.bucket)
     with suppress(QuorumError, Overloaded):

@@ -8,9 +8,9 @@ Rules:
       time.
     - Results go to stdout, which may be a pipe that the reader closes early.
     - Most commands act on a ring through the library's public methods, so that an application can
-      do the same. They use ``Internals`` for what those methods do not offer, as ``buckets``,
-      ``top`` and ``put`` do. ``inspect``, ``abandon`` and ``rescue`` open a member's files, and
-      ``drain`` does what closing the member would do.
+      do the same. Some, such as ``buckets``, ``top`` and ``put``, use ``Internals`` for what those
+      methods do not offer. ``inspect``, ``abandon`` and ``rescue`` open a member's files. ``drain``
+      makes a member hand over its work, as the member does when it is closed.
 """
 
 from __future__ import annotations
@@ -44,7 +44,8 @@ class Command(NamedTuple):
     """A subcommand.
 
     Attributes:
-        module: in this folder. It is imported only if the command is used.
+        module: the name of the command's module in this folder. It is imported only if the command
+            is used.
         add_arguments, run: the names of two functions of that module. The first takes the command's
             parser. The second takes the parsed arguments, and returns the exit status.
         add_json: False if the command prints no result, or defines ``--json`` itself.
@@ -155,9 +156,10 @@ class _Parser(argparse.ArgumentParser):
     """Prints errors in one line, with a hint to the help."""
 
     def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
-        """Each word of each argument passes here, before it is converted."""
-        # Refuse a secret or a password in an argument that might print it. ``PARSER`` marks the
-        # subcommand, whose words pass here again in its own parser.
+        """Check a word of the command line. argparse calls this to convert each word."""
+        # Refuse a secret or a password in an argument whose value might be printed. The action with
+        # ``PARSER`` holds all words of the subcommand. They are skipped here, because the
+        # subcommand's own parser checks them.
         if action.nargs != argparse.PARSER and (why := why_misplaced(action, arg_string)):
             raise argparse.ArgumentError(action, why)
         return super()._get_value(action, arg_string)
@@ -177,7 +179,7 @@ class _Parser(argparse.ArgumentParser):
         if (spelled := f"--{name.replace('_', '-')}") in options:
             return f"write {spelled}"
         # Only a command with ``--cluster`` reads a ring's settings. A serializer is an object,
-        # which no text can give.
+        # so it cannot be set in a variable, a URL or a file.
         if "--cluster" not in options or name == "serializer":
             return None
         # Only ``member`` has ``--seeds``.
@@ -264,6 +266,6 @@ def _one_line(message: str) -> str:
 
 
 def _close_stdout() -> None:
-    """Send stdout to the null device, after the reader of its pipe has closed that. Otherwise the
+    """Send stdout to the null device, after the reader has closed the pipe. Otherwise the
     interpreter would print an error when it flushes stdout at its exit."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

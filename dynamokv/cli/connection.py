@@ -1,4 +1,4 @@
-"""The client of a command: the arguments that name a ring, and the connection to it.
+"""Connects a command to its ring, and defines the arguments that name the ring.
 
 A *shared member* is run by one process of a host. The host's other processes *attach* to it through
 its data directory, and use it as their own.
@@ -45,7 +45,8 @@ RING: Final = (
 _OPTIONS: Final = ("config", "cluster", "region", "consistency", "secret_file")
 
 _AFTER_THE_RING: Final = ("key", "value", "prefix", "target", "file", "member")
-"""Positional arguments in which a ring may stand by mistake."""
+"""The positional arguments that follow RING. If a user swaps the arguments, one of these gets the
+ring's address, and the error message then points that out."""
 
 
 def add_ring(parser: argparse.ArgumentParser) -> None:
@@ -110,14 +111,16 @@ def connected(
     any_site: bool = False,
     **settings: Any,
 ) -> Store:
-    """An open handle of the ring that these words name.
+    """Connect to the ring that the command-line words in ``ring`` name.
 
     Args:
-        waits: wait for a member of this host that is starting. Otherwise its seeds are asked.
-        any_site: the command changes nothing and reads no key, so it may also run in a *second
-            site*: a deployment that has copied the URL of another, as staging may from production.
-            It is recognised by a member that already serves at its address from another data
-            directory (``runtime/startup/other_site.py``).
+        waits: what to do if this host's shared member is still starting. If true, the command waits
+            for the member. If false, it connects to the member's seeds instead.
+        any_site: allow the command in a *second site*. That is a deployment which has copied the
+            URL of another deployment, as staging may copy the URL of production. Only a command
+            that changes nothing and reads no key passes true. A second site is recognised when the
+            address of its member is already in use by a member with another data directory
+            (``runtime/startup/other_site.py``).
     """
     for name in _OPTIONS:
         if getattr(arguments, name) is not None:
@@ -158,8 +161,9 @@ def directory_in(ring: Sequence[str]) -> Path | None:
 
 
 def with_ring(text: str, arguments: argparse.Namespace, ring: Sequence[str]) -> str:
-    """Rewrite the commands ``recover`` and ``drop-region`` that a text advises, so that they name
-    the ring as the user just did. The text stays as it is if that would show a secret."""
+    """A message may advise the user to run ``recover`` or ``drop-region``. Rewrite those command
+    lines in ``text``, so that they name the ring with the arguments that the user has just given.
+    The text stays as it is if that would show a secret."""
     if "site" in arguments:
         return text
     words = [",".join(ring) or FROM_SETTINGS]
@@ -176,7 +180,8 @@ def with_ring(text: str, arguments: argparse.Namespace, ring: Sequence[str]) -> 
 
 
 def _are_addresses(words: Sequence[str]) -> bool:
-    """A plain word without a port is more likely a key or a directory than a host."""
+    """Whether these words look like addresses: they have ports, or are IP addresses. Any other word
+    is more likely a key or a directory than a host."""
     return parsing.have_ports(words) or all(re.match(r"\d+\.\d|\[", word) for word in words)
 
 
@@ -230,20 +235,20 @@ def _of_seeds(member: dynamokv.NodeConfig, timeout: float, *, waits: bool, any_s
 
 
 def _is_running(member: dynamokv.NodeConfig, *, or_starting: bool) -> bool:
-    """Whether a process of this host runs this shared member. With ``or_starting``, it also counts
-    if the member is not ready yet."""
+    """Whether a process of this host runs this shared member. A member that is still starting
+    counts as running only with ``or_starting``."""
     from dynamokv.runtime.shared.directory import SharedDirectory  # few commands need it
 
     directory = SharedDirectory(member)
-    # ``start()`` returns the progress of a start that is under way, and None after it.
+    # ``start()`` starts nothing. It returns the progress of a member that is starting, or None.
     return directory.is_taken() and (or_starting or directory.start() is None)
 
 
 def _own_client(
     member: dynamokv.NodeConfig, timeout: float, *, waits: bool
 ) -> dynamokv.ClientConfig:
-    """The settings of a client of this member's ring. Raises ``AddressInUse`` for the URL of a
-    second site."""
+    """The settings of a client of this member's ring. Raises ``AddressInUse`` if these settings
+    were copied from another deployment (see ``any_site`` in ``connected``)."""
     from dynamokv.runtime.startup.other_site import check_command  # few commands need it
 
     is_taken = partial(_is_running, member, or_starting=True)
@@ -252,7 +257,8 @@ def _own_client(
     client = client_of(member)
     if waits or not own or own in client.nodes:
         return client
-    return replace(client, nodes=(*client.nodes, own))  # it may be the last member, and no seed
+    # Also ask this host's member: it may be the only member left, and it is not among the seeds.
+    return replace(client, nodes=(*client.nodes, own))
 
 
 def _from_settings(file: str | None) -> Sequence[str]:
@@ -267,7 +273,7 @@ def _from_settings(file: str | None) -> Sequence[str]:
 
 
 def _url_of(ring: Sequence[str]) -> str | None:
-    """The URL of a ring that is named by one, or by a directory. None for addresses."""
+    """The ring's URL, if the words are a URL or a directory. None if they are addresses."""
     if len(ring) != 1 or addresses_in(ring):
         return None
     [word] = ring
@@ -281,7 +287,7 @@ def _url_of(ring: Sequence[str]) -> str | None:
 
 
 def _misplaced_ring(arguments: argparse.Namespace, ring: Sequence[str]) -> str | None:
-    """A later argument that looks more like a ring than the first one does."""
+    """A later argument that looks more like a ring than the argument RING does; else None."""
     if len(ring) != 1 or ring[0] == FROM_SETTINGS:
         return None
     later = [getattr(arguments, name, None) for name in _AFTER_THE_RING]

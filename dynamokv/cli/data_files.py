@@ -72,11 +72,13 @@ def add_engine(parser: argparse.ArgumentParser) -> None:
 
 
 def open_store(directory: Path, setting: str | None) -> StorageEngine:
-    """Open the store of a stopped member with its engine. ``setting`` is that of ``--engine``."""
+    """Open the store of a stopped member with its engine. ``setting`` is the value of the option
+    ``--engine``."""
     if (marked := read_mark(directory)) in (None, LSM):
         return _open_default(directory)
     if setting is None and marked not in BUILT_IN:
-        # A file must not choose what code runs.
+        # The directory names its engine, but importing that name would let a data file choose what
+        # code runs. So the user has to name the engine.
         raise UsageError(
             f"{directory} belongs to the engine {marked!r}: name its class with --engine"
         )
@@ -84,7 +86,8 @@ def open_store(directory: Path, setting: str | None) -> StorageEngine:
 
 
 def _open_default(directory: Path) -> LSMEngine:
-    """Open a store of the default engine. A directory without one is refused, not initialised."""
+    """Open a store of the default engine. A directory that contains no store is refused, so that no
+    empty store is created there."""
     try:
         ours = any(parse_name(path.name) for path in directory.iterdir())
     except OSError as error:
@@ -102,7 +105,8 @@ def abandon(arguments: argparse.Namespace) -> int:
 
     A store *quarantines* the key ranges in which it has found damage, until other owners have
     repaired them. This lifts the quarantine of the partitions that have no other owner. With
-    ``--accept-loss``, it lifts that of all partitions, and gives up the writes of a damaged log.
+    ``--accept-loss``, it lifts the quarantine of all partitions, and gives up the writes of a
+    damaged log.
     """
     with closing(open_store(arguments.directory, arguments.engine)) as engine:
         lines = _abandon(engine, accept_loss=arguments.accept_loss)
@@ -111,9 +115,10 @@ def abandon(arguments: argparse.Namespace) -> int:
 
 
 def _abandon(engine: StorageEngine, *, accept_loss: bool) -> list[str]:
-    """The result for each partition with quarantined ranges, and for lost writes, a line each."""
+    """Give up what is damaged, and return the lines to print: one for each partition that has
+    quarantined ranges, and one more if the member has lost writes."""
     # What the member has stored about itself and its ring. ``remembered`` needs a random source to
-    # draw ids for the member's next run, but this command does not store those.
+    # draw ids for the member's next run, but this command does not store those ids.
     known = remembered(engine, SystemRng())
     if known.topology is None:
         raise UsageError(
@@ -126,8 +131,9 @@ def _abandon(engine: StorageEngine, *, accept_loss: bool) -> list[str]:
         me = known.identity.node_id
         lines += _abandon_ranges(engine, me, known.topology, accept_loss=accept_loss)
     if has_lost_writes and accept_loss:
-        # Only leave a note. The member stays *in doubt* about its lost writes until it has fetched
-        # what the other owners still have, and then ends that state itself.
+        # Only store a note for the member's next start. The member remains *in doubt*, which means
+        # that it knows that it may lack writes, until it has fetched what the other owners still
+        # have. The note then lets it end that state.
         engine.apply([(row_keys.ABANDONED_ROW, row_keys.ABANDONED_WRITES.encode())], sync=True)
         lines.append("the writes that this member has lost are given up, unless another has them")
     elif has_lost_writes:

@@ -1,12 +1,13 @@
 """The command ``drain``: it tells the member of this host that the host is about to stop.
 
-The member then *hands over*: it steps aside, so that the ring serves without it, or under
-``leave_on_exit`` it leaves the ring permanently. Without this command, the member tries the same
-when its application exits. But then it has to guess whether the host stops, and exit handlers may
-not run. During and after the hand-over, the member still serves the calls of its host.
+The member then *hands over*: it steps aside, so that the ring keeps serving without it. With the
+setting ``leave_on_exit``, it leaves the ring permanently instead. Without this command, the member
+tries the same when its application exits. But then it has to guess whether the host stops, and exit
+handlers may not run. During and after the hand-over, the member still serves the calls of its host.
 
-The command reaches the member in one of two ways. It attaches to a shared member as a worker. A
-member that has no socket for workers gets a ``DrainRequest`` through its data directory.
+The command reaches the member in one of two ways. A *shared member* serves all processes of its
+host, its *workers*, through a socket, and the command connects to it as one more worker. A member
+that has no such socket gets a ``DrainRequest`` through its data directory.
 """
 
 from __future__ import annotations
@@ -21,10 +22,12 @@ from dynamokv.cli.text import show
 from dynamokv.config.url import load_member
 
 ATTACH_SECONDS: Final = 10.0
-"""Default wait for a member whose only worker is just being replaced."""
+"""How long the command waits for the member by default. The member may be briefly absent, while the
+application's only worker process is being replaced."""
 
 UNSEEN_SECONDS: Final = 1.5
-"""Wait for a member whose lock cannot be seen, as from another container."""
+"""How long to wait for an answer if no member seems to run in the data directory. A member may run
+there all the same, because its file lock may be invisible from another container."""
 
 _TEXTS: Final = {
     "left": "the member has left the ring, and forwards the calls of this host until that stops",
@@ -61,11 +64,12 @@ async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
     """Let the member hand over. Returns a key of ``_TEXTS``."""
     from dynamokv.runtime.shared.directory import SharedDirectory
     from dynamokv.runtime.shared.worker import open_shared
-    from dynamokv.runtime.shutdown.drain_request import DrainRequest  # these load the store
+    from dynamokv.runtime.shutdown.drain_request import DrainRequest  # slow imports, so done late
 
     directory = SharedDirectory(config)
-    # ``is_taken``: a process has the lock of a shared member; ``was_used``: one has ever had it.
-    # ``is_open``: some member runs at this path. One that is not shared runs without that lock.
+    # Find out what kind of member runs here. A shared member holds a lock: ``is_taken`` says that
+    # the lock is held now, and ``was_used`` that it has ever been held. ``is_open`` says that any
+    # member runs at this path, including a member that is not shared and so has no such lock.
     # ``start()`` starts nothing: it returns the progress of a member that is starting, or None.
     is_unshared = not directory.is_taken() and (directory.is_open() or not directory.was_used())
     is_starting = directory.is_taken() and directory.start()
@@ -73,7 +77,8 @@ async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
         patience = timeout if directory.is_open() else min(timeout, UNSEEN_SECONDS)
         if result := await DrainRequest(config.data_dir).ask(patience):
             return result
-    # systemd runs ExecStop also after a crash, and restarts the service only when that has ended.
+    # If the member's process has died, fail at once instead of waiting. systemd also runs this
+    # command (as ExecStop) after a crash, and restarts the service only when the command has ended.
     if directory.is_abandoned():
         raise dynamokv.JoinError(f"no process runs the member {directory}: nothing is handed over")
     worker = await open_shared(config, timeout)
@@ -88,7 +93,8 @@ async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
             return "left" if permanently else "stepped_aside"
         await worker.catch_up()  # fetches the latest topology
         if not worker.state.ring.is_member(worker.node_id):
-            return "left"  # a worker that was replaced took the answer with it
+            # The member has left, but the process that ran it was replaced before it answered.
+            return "left"
         return "not_needed" if len(worker.state.ring.member_ids) == 1 else "failed"
     finally:
         await worker.close()

@@ -1,4 +1,5 @@
-"""The file that an export writes. It is private by default, and appears only when complete.
+"""The file that an export writes. By default only its owner can read it, and it appears only when
+it is complete.
 
 Rules:
     - A new file is readable by its owner only, as the files of a data directory are.
@@ -7,7 +8,7 @@ Rules:
       That file is synced and renamed when it is complete. So an export that fails or is killed
       overwrites nothing, and leaves no file that could be taken for a whole export.
     - A name such as ``/dev/stdout`` is a file that the shell has opened, perhaps to append to it.
-      It is written as it is, and never replaced.
+      The export writes to that open file directly, and never replaces it.
 """
 
 from __future__ import annotations
@@ -78,9 +79,10 @@ def _replaced(path: Path) -> Iterator[BinaryIO]:
 
 
 def _copy_permissions(old: os.stat_result, descriptor: int) -> None:
-    """Give a file the owner, group and mode of another, as far as this user and the file system
-    allow. A group that differs from the old one gets no rights."""
-    # One by one, because a user may be allowed to set only the group. -1 leaves an id unchanged.
+    """Give the new file the owner, group and mode of the old file, as far as this user and the file
+    system allow. If the group cannot be kept, the new file's group gets no rights."""
+    # Set the group and the owner separately, because a user may be allowed to set only the group.
+    # -1 leaves an id unchanged.
     for owner, group in ((-1, old.st_gid), (old.st_uid, -1)):
         with suppress(OSError):
             os.fchown(descriptor, owner, group)

@@ -1,8 +1,8 @@
 """The commands ``export`` and ``import``.
 
 Rules:
-    - The ending of a file's name gives its format, also before ``.gz``. Any other file is imported
-      as ``json``, which includes JSON Lines.
+    - The ending of a file's name gives its format. A final ``.gz`` is skipped, so ``a.csv.gz`` is
+      CSV. A file with an unknown ending is imported as ``json``, which includes JSON Lines.
     - An option that does not apply to the source is refused, not ignored.
 """
 
@@ -40,13 +40,15 @@ from dynamokv.import_export.imports import preview_by_key
 from dynamokv.import_export.redis.redis_server import is_redis_url
 
 GZIP_LEVEL: Final = 6
-"""The default of the program gzip. That of the module, 9, is slower for little gain."""
+"""The default level of the program gzip. Python's ``gzip`` module defaults to 9, which is slower
+for little gain."""
 
 PREVIEW_ENTRIES: Final = 10
-"""What ``--dry-run`` shows: enough to judge the keys, on one screen."""
+"""How many entries ``--dry-run`` shows: enough to judge the keys, on one screen."""
 
 FIRST_CHARACTERS_MAX: Final = 1000
-"""What an import shows of its first item, which may have a megabyte."""
+"""An import prints its first item, cut to this many characters, because an item may be a megabyte
+long."""
 
 _OF_TABLES: Final = (
     "key_column",
@@ -116,8 +118,8 @@ def export(arguments: argparse.Namespace) -> int:
         reporting(sys.stderr) as report,
     ):
         # If the ring cannot be reached, the output must not look like the export of an empty ring.
-        # So an ``EntryWriter`` surrounds the connecting. It is given no entries, but after an error
-        # it writes an incomplete one, which any parser refuses.
+        # So the command connects inside the block of an ``EntryWriter``. This writer gets no
+        # entries, but if its block fails, it writes half an entry, which any parser refuses.
         with EntryWriter(file, format):
             write_to = stack.enter_context(_exporter(arguments))
         count = write_to(file, format=format, progress=report, **options)
@@ -127,7 +129,7 @@ def export(arguments: argparse.Namespace) -> int:
 
 @contextmanager
 def _exporter(arguments: argparse.Namespace) -> Iterator[Callable[..., int]]:
-    """The function that writes the ring or the backup of the arguments to a file."""
+    """Yield a function that exports to a file, from the ring or the backup that RING names."""
     if not names_backup(arguments):
         with connection.connected(arguments, [arguments.ring]) as client:
             yield partial(backup.export_to, client, share=arguments.share)
@@ -308,14 +310,15 @@ def import_(arguments: argparse.Namespace) -> int:
 
 
 def _show_first(entry: dict[str, Any]) -> None:
-    """Print to standard error, because scripts read the result from standard output."""
+    """Print the first imported item. It goes to standard error, because scripts read the result
+    from standard output."""
     if len(text := _as_json(entry, sys.stderr)) > FIRST_CHARACTERS_MAX:
         text = f"{text[:FIRST_CHARACTERS_MAX]}..."
     print(f"first item: {text}", file=sys.stderr)
 
 
 def _as_json(entry: dict[str, Any], stream: TextIO) -> str:
-    """One line, with JSON's escapes for what the stream would not show."""
+    """The entry as one line of JSON. Characters that the stream cannot show are escaped."""
     text = json.dumps(entry, ensure_ascii=not (stream.encoding or "").lower().startswith("utf"))
     return "".join(it if it.isprintable() else json.dumps(it)[1:-1] for it in text)
 
@@ -421,7 +424,8 @@ def _not_copied(unsupported: dict[str, int]) -> list[str]:
 
 
 def _check_redis_arguments(arguments: argparse.Namespace, command: str) -> None:
-    """Refuse options that conflict. With a Redis URL alone, the settings name the ring."""
+    """Refuse options that conflict. If the only argument is a Redis URL, argparse has taken it for
+    RING. It is then moved to ``file``, and the ring is taken from the settings."""
     if is_redis_url(arguments.ring):
         if arguments.file != STANDARD:
             raise UsageError(f"the ring comes first: dynamokv {command} RING redis://HOST:PORT")

@@ -1,12 +1,15 @@
 """The command ``feed``: lists, creates, follows and drops the change feeds of atomic buckets.
 
+A *follower* reads a feed's changes in batches. It acknowledges each batch, which removes the batch
+from the feed's queues. The action ``follow`` is a follower that prints the changes.
+
 Rules:
-    - A batch is acknowledged only after it is flushed, and synced if it goes to a file. So a
-      command that is killed, cannot write or loses power leaves its batch to the next follower.
-    - Keys and values have the JSON form of ``export``. A value of another serializer is printed as
-      its stored bytes, so that it cannot block its queue.
+    - A batch is acknowledged only after standard output is flushed, and synced if it is a file. So
+      if the command is killed, cannot write or loses power, the next follower gets the batch again.
+    - Keys and values have the JSON form of ``export``. A value that the default serializer cannot
+      decode is printed as its stored bytes. An error would block the changes behind it.
     - An outage is reported on stderr, once, and the command keeps trying.
-    - The exit status tells a feed that lacks changes from a command that has failed.
+    - If a feed lacks changes, the exit status is 4, so that a script can tell that from an error.
 """
 
 from __future__ import annotations
@@ -47,7 +50,8 @@ from dynamokv.import_export.entries import expiry_field
 from dynamokv.storage.files import sync_data
 
 IDLE_SECONDS: Final = 2.0
-"""Time between two checks for a closed pipe. Each also costs a poll of all queues."""
+"""While no change arrives, ``follow`` checks at this interval whether the reader of its output has
+closed the pipe. Each check also makes it poll all queues of the feed again."""
 
 _ACTIONS: Final = BucketActions(
     noun="feed",
@@ -180,7 +184,8 @@ def _sync_stdout() -> None:
 def _batches(
     bucket: AtomicBucket[Any], follower: Follower[Any], *, until_empty: bool
 ) -> Iterator[list[Change[Any]]]:
-    """The batches of a follower, through outages. Asking for one acknowledges the one before."""
+    """Yield the batches of a follower, and keep trying during outages. Asking for the next batch
+    acknowledges the previous batch."""
     has_failed = False
     is_draining = until_empty
     while not reader_is_gone():
@@ -225,7 +230,8 @@ def _plain_change(change: Change[Any]) -> dict[str, Any]:
 
 
 def _plain_value(content: bytes) -> Any:
-    """The store's serializer is not used, so that no pickle is loaded."""
+    """The JSON form of a stored value. It is decoded with the default serializer, never with the
+    store's own, so that no pickle is loaded."""
     try:
         return plain(decode(Scope(), content), JSON_TYPES)
     except (SerializationError, TypeError):

@@ -46,4 +46,4 @@ class _Server6(_Server):
 
 class _Quiet(WSGIRequestHandler):
     def log_message(self, format: str, *arguments: object) -> None:
-        """Nothing: probes come every few seconds."""
+        """Log nothing, because health probes arrive every few seconds."""

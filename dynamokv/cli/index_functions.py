@@ -18,7 +18,7 @@ from dynamokv.cli.other_buckets import PAGE_MS
 
 @contextmanager
 def advice_on_functions(client: connection.Store, arguments: argparse.Namespace) -> Iterator[None]:
-    """If a write is refused, and the bucket has an index by a function, add advice to the error.
+    """Add advice to the error of a refused write, if an index of the bucket needs a function.
     The error itself says to declare that function, which no command can do."""
     try:
         yield

@@ -1,8 +1,9 @@
 """The command ``index``: lists, creates, checks and drops the stored indexes of atomic buckets.
 
 Rules:
-    - Items are named by the arguments that ``get`` and ``put`` take for them.
-    - The exit status tells an index that lacks items from a command that has failed.
+    - The output names each item by the arguments that ``get`` and ``put`` take for it, so that they
+      can be pasted into those commands.
+    - If an index lacks items, the exit status is 4, so that a script can tell that from an error.
 """
 
 from __future__ import annotations
@@ -164,7 +165,8 @@ def _drop(client: connection.Store, arguments: argparse.Namespace) -> int:
 
 
 def bucket_with_index(client: connection.Store, arguments: argparse.Namespace) -> AtomicBucket[Any]:
-    """The bucket of the arguments. Raises ``UsageError`` unless a command can use their index."""
+    """The bucket that ``--bucket`` names. Raises ``UsageError`` if the named index is not stored in
+    the ring, or needs a function that only the application has."""
     bucket = _bucket(client, arguments)
     stored = {it.name: it for it in bucket.indexes()}
     if arguments.name not in stored:
@@ -185,8 +187,9 @@ def _bucket(client: connection.Store, arguments: argparse.Namespace) -> AtomicBu
 
 
 def index_named(stem: str | bytes) -> str:
-    """An index in words. ``stem`` is what the partition keys of its entries begin with: a sort key
-    of the bucket and the index's name."""
+    """Describe an index for the user. ``stem`` is the common prefix of the partition keys under
+    which the index stores its entries. It encodes two names, the bucket's and the index's, in the
+    format of ``sort_key``."""
     if not is_sort_key(stem) or len(parts := sort_key_parts(stem)) != 2:
         return "an index"
     bucket, name = parts
@@ -204,11 +207,11 @@ def _subject(arguments: argparse.Namespace) -> str:
 
 @contextmanager
 def _progress(bucket: AtomicBucket[Any], unit: str) -> Iterator[Callable[[int], None]]:
-    """Yields a function that draws a count as a progress bar. The bucket's size, which fills the
-    bar, costs requests, so it is asked for only on a terminal."""
+    """Yields a function that draws a count as a progress bar. The bar's total is the number of
+    items in the bucket. Estimating that number costs requests, so it is done only on a terminal."""
     total = 0
     if sys.stderr.isatty():
-        with suppress(QuorumError, Overloaded):  # the work itself outlasts these
+        with suppress(QuorumError, Overloaded):  # the work itself retries after these errors
             total = bucket.estimated_count()
     with ProgressBar(sys.stderr) as bar:
         yield lambda count: bar.show(min(1, count / total) if total else 0, f"{count:,} {unit}")

@@ -1,14 +1,14 @@
 """Commands that look inside a ring: ``buckets``, ``top`` and ``explain``.
 
-Each command gets a dict from the library, here called ``found``. It prints that as it is with
-``--json``, and otherwise as the tables that the ``_..._lines`` functions make of it.
+Each command gets a dict from the library, here called ``found``. With ``--json``, it prints the
+dict as it is. Otherwise the ``_..._lines`` functions turn the dict into tables.
 
 Rules:
     - These commands show keys. So they connect as ``get`` does, and are refused in a deployment
       that has copied the URL of another (see ``any_site`` in ``connection.py``).
     - A key is printed as the arguments that name it, ready to be pasted after ``explain``. For an
       entry of an index, only the index is named, because the entry's key contains an indexed value.
-    - A member that has not answered is named.
+    - The output names each member that has not answered.
 """
 
 from __future__ import annotations
@@ -211,20 +211,22 @@ def _explain_lines(found: dict[str, Any]) -> list[str]:
 
 
 def _copy_rows(owner: dict[str, Any]) -> list[Sequence[str]]:
-    """The table rows of one owner's copy: the first with its address, and an indented one for each
-    further sibling."""
+    """The table rows for one owner's copy of a key. The first row has the owner's address. Each
+    further sibling gets an indented row."""
     clock = " ".join(f"{actor[:6]}:{time}" for actor, time in owner["vector_clock"].items())
     versions = owner["versions"]
     if versions and "part" in versions[0]:
-        # Only the versions of a counter have a ``part``, such as share, base or reset. The owner's
-        # row then sums up the whole counter, and all parts follow.
+        # A counter is stored as several versions, and the field ``part`` names the role of each,
+        # such as "share" for one writer's increments or "reset" for a delete. For a counter, the
+        # owner's row sums up all parts, and a row for each part follows.
         ends = [it["expires"] for it in versions if it["part"] != "reset"]
         whole = {
             "state": owner["state"],
             "bytes": sum(it["bytes"] for it in versions),
             "expires": None if None in ends else max(ends, default=None),
         }
-        resets = {"state": "-", "expires": None}  # A reset also counts after its expiry.
+        # A reset stays in effect after it has expired, so its state and expiry are not shown.
+        resets = {"state": "-", "expires": None}
         parts = [it | resets if it["part"] == "reset" else it for it in versions]
         versions = [versions[0] | whole, *parts]
     rows: list[Sequence[str]] = [

@@ -1,8 +1,8 @@
 """The arguments that name a key and its bucket, and what they stand for.
 
 ``get``, ``put``, ``delete``, ``keys``, ``watch`` and ``explain`` share them. The ``add`` functions
-declare the arguments. ``key_in`` and ``bucket_in`` turn the parsed ones into the key's bytes, and
-into a handle of its bucket.
+declare the arguments. ``key_in`` and ``bucket_in`` turn the parsed arguments into the key's bytes,
+and into a handle of its bucket.
 """
 
 from __future__ import annotations
@@ -32,7 +32,8 @@ def add_key_arguments(parser: argparse.ArgumentParser, *, counters: bool = True)
 
 
 def add_any_key_arguments(parser: argparse.ArgumentParser, *, counters: bool = True) -> None:
-    """The arguments that name one key, for a command that finds the key's kind."""
+    """The arguments that name one key, for a command that finds out by itself whether the key is
+    ordinary, atomic or a counter."""
     add_key_arguments(parser, counters=counters)
     parser.add_argument(
         "--ordinary",
@@ -44,7 +45,8 @@ def add_any_key_arguments(parser: argparse.ArgumentParser, *, counters: bool = T
 def add_bucket_options(
     parser: argparse.ArgumentParser, *, counters: bool
 ) -> argparse._MutuallyExclusiveGroup:
-    """The options that name a bucket. Returns the group of those for the kind of its keys."""
+    """The options that name a bucket. Returns the mutually exclusive group that holds ``--ordered``
+    and ``--counters``, so that a command can add to it."""
     parser.set_defaults(ordinary=False, counters=False, partition_keys=False)
     parser.add_argument(
         "--bucket",

@@ -4,14 +4,16 @@ These kinds have separate keys, even within one bucket. A write to the wrong kin
 second key of the same name, which the application never reads.
 
 Rules:
-    - Without an option for the kind, a command uses the one kind that has the key. If several have
-      it, the command is refused.
-    - Each kind of a key has its own owners. If the key is found in no kind, but some kind cannot be
-      read, the command fails. But if ``--consistency`` was given, the key counts as an ordinary
-      one, because that option does not apply to atomic keys.
-    - A write with an option for the kind is refused if only another kind has the key.
-    - Without such an option, a new key is ordinary. It is refused if its bucket has keys of another
-      kind, which the application probably reads instead.
+    - Without an option for the kind, a command uses the one kind that has the key. If several kinds
+      have it, the command is refused.
+    - Keys of the same name but of different kinds may have different owners, so an outage may hide
+      just one of the kinds. If no kind is found to have the key, but some kind cannot be read, the
+      command fails. The exception is a command with ``--consistency``: it treats the key as
+      ordinary, because that option does not apply to atomic keys.
+    - If an option such as ``--atomic`` names the kind, a write is refused if the key does not exist
+      in that kind but does exist in another.
+    - Without such an option, a new key is ordinary. But creating it is refused if its bucket has
+      keys of another kind, which the application probably reads instead.
 """
 
 from __future__ import annotations
@@ -36,8 +38,9 @@ from dynamokv.records.record import dots_of, live_values
 
 
 class KindOption(Enum):
-    """A kind of key, and the option that names it. A set is an ordinary key, a large entry is an
-    atomic one, and an ordered item may be either."""
+    """A kind of key, and the option that names it. Sets count as ordinary keys. Large entries,
+    whose values are stored in parts, count as atomic keys. An ordered item may be of either
+    kind."""
 
     ORDINARY = "--ordinary"
     ATOMIC = "--atomic"
@@ -64,8 +67,8 @@ def choose_kind(arguments: argparse.Namespace, key: bytes, kinds: list[KindOptio
 
 
 class KeyKinds:
-    """One key in each kind that the bucket of the arguments can have. The ``choose`` methods set
-    the option of the right kind in the arguments, as if the user had passed it."""
+    """Looks for a command's key in each kind of key that its bucket can have. The ``choose``
+    methods set the option of the right kind in the arguments, as if the user had passed it."""
 
     def __init__(self, client: Store, arguments: argparse.Namespace, key: bytes) -> None:
         self._arguments = arguments
@@ -84,8 +87,8 @@ class KeyKinds:
             self._choose(self._search())
 
     def choose_for_explain(self) -> None:
-        """Asks the owners as ``explain`` does, which needs no quorum and repairs nothing. A deleted
-        key counts if no kind has a value."""
+        """Choose the kind by asking each owner, as ``explain`` does, which needs no quorum and
+        repairs nothing. If no kind has a value, a kind in which the key was deleted is chosen."""
         if self._named:
             return
         states = {
@@ -97,7 +100,8 @@ class KeyKinds:
         self._choose(alive or known[:1])
 
     def choose_for_write(self, *, creates: bool) -> None:
-        """``creates``: the write would create a missing key."""
+        """Choose the kind for a write. ``creates`` says that the write would create the key if it
+        is missing, as ``put`` does."""
         if self._named:
             self._refuse_wrong_option(self._named)
             return
@@ -165,7 +169,8 @@ class KeyKinds:
         return bucket if partition_key is None else bucket.ordered(partition_key)
 
     def _has_value(self, kind: KindOption) -> bool:
-        """Decodes nothing, because the value may be of an application's own serializer."""
+        """Whether the key has a value in this kind. The value is not decoded, because the
+        application may have written it with a serializer of its own."""
         if kind is KindOption.COUNTER:
             return self._key in self._handle(kind)
         bucket = Internals(self._handle(kind))

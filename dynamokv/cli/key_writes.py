@@ -1,11 +1,12 @@
-"""The writes of ``put`` and ``delete``, which respect what the key holds.
+"""The writes of the commands ``put`` and ``delete``.
 
-An operator who corrects a value does not know the options with which the application wrote it.
+An operator who corrects a value does not know the options with which the application wrote it. So
+these writes first read the key, and keep the options of its old value.
 
 Rules:
-    - The new value keeps the old one's expiry, unless ``ttl_ms`` sets one (0 for none). Otherwise a
-      repaired session would never end. Only a new key gets the ``ttl`` of the settings.
-    - A cache entry stays evictable, or a full ring could never drop it.
+    - The new value keeps the old value's expiry, unless ``ttl_ms`` is given (0 means no expiry).
+      Otherwise a repaired session would never end. Only a new key gets the ``ttl`` of the settings.
+    - A cache entry stays evictable. Otherwise a full ring could never drop it.
     - A value over 1 MiB has to be stored in parts, as a *large entry*. That is done only if the key
       held a large entry before, because only then is the application known to read parts. The
       parts of the old value are deleted.
@@ -74,7 +75,7 @@ def put_atomic(bucket: AtomicBucket[Any], key: bytes, value: object, ttl_ms: int
 
 
 def delete_atomic(bucket: AtomicBucket[Any], key: bytes) -> bool:
-    """Whether the key had a value."""
+    """Delete an atomic key, and the parts of a large entry. Returns whether the key had a value."""
     is_large = head_in(_read(Internals(bucket), key).content) is not None
     existed = bucket.delete(key)
     if is_large:

@@ -1,6 +1,6 @@
-"""``dynamokv keygen``: print a new secret, or the public key of one.
+"""``dynamokv keygen``: print a new secret, or the public key of an existing secret.
 
-Only this command makes secrets, because one that a person chose could be guessed.
+Secrets are generated, because a secret that a person chose could be guessed.
 """
 
 from __future__ import annotations

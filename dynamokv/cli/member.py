@@ -1,9 +1,9 @@
 """``dynamokv member``: run a member of the ring in a process of its own.
 
 It serves until SIGINT or SIGTERM, and then stops cleanly and stays a member of the ring. With
-``--leave`` it leaves the ring first, which a second signal interrupts. SIGHUP makes it read its
-rate limits again. It uses the asyncio API, because there a signal can also interrupt a join that
-waits for its ring.
+``--leave`` it leaves the ring before it stops, and a second signal interrupts the leaving. SIGHUP
+makes it read its rate limits again. The command uses the asyncio API, so that a signal can also
+interrupt the member while it is still waiting to join its ring.
 """
 
 from __future__ import annotations
@@ -40,13 +40,14 @@ ENV_LOG_LEVEL = "DYNAMOKV_LOG_LEVEL"
 
 WITHOUT_OPTION = frozenset({"secret", "serializer"})
 """The settings that get no option. Other users could see a secret on the command line, and a
-serializer is an object, which no text can give."""
+serializer is an object, which cannot be given as text."""
 
 OTHER_SETTINGS = "other settings"
 """The title of the options that are made from the fields of ``NodeConfig``."""
 
 HTTP_SECONDS = 5.0
-"""How long an HTTP request waits for the event loop. A probe fails sooner."""
+"""How long an HTTP request waits for an answer from the member's event loop. The caller of a health
+probe usually gives up sooner."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -126,7 +127,8 @@ def _add_address(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_other_settings(parser: argparse.ArgumentParser) -> None:
-    """An option for each setting that has none yet. The setting's own parser checks the value."""
+    """Add an option for each setting that has no option yet. The setting's own parser checks the
+    value."""
     group = parser.add_argument_group(
         OTHER_SETTINGS, "as in the settings file: --read-lease 1s sets read_lease"
     )
@@ -247,12 +249,14 @@ async def _serve(arguments: argparse.Namespace) -> int:
     on_signal(stop)
     farewell = "stopped before the member had joined a ring"
     config, timeout = _settings(arguments)
-    # This class can report its status while it joins. With ``startup_wait=None``, entering it still
-    # waits for the whole join. The address is in ``config``.
+    # ``BackgroundAsyncNode`` is used because it can report its status while it joins. With
+    # ``startup_wait=None``, entering it as a context manager still waits for the whole join. The
+    # address is in ``config``.
     node = BackgroundAsyncNode(address=None, startup_wait=None, config=config, timeout=timeout)
     try:
         async with AsyncExitStack() as stack:
-            # First the probes, which have to answer during a long join.
+            # Start the HTTP server first, because the health probes have to answer during a long
+            # join.
             stack.enter_context(_http(node, arguments.http, details=arguments.http_details))
             await stack.enter_async_context(node)
             print(printable(_greeting(node)), flush=True)
@@ -332,8 +336,8 @@ async def _leave(node: dynamokv.AsyncNode) -> None:
 
 
 def _settings(arguments: argparse.Namespace) -> tuple[dynamokv.NodeConfig, float]:
-    """The member's settings, and the timeout of its join. What no argument gives comes from the
-    URL, the environment, the file and the defaults."""
+    """The member's settings, and the timeout of its join. A setting that is not on the command line
+    comes from the URL, the environment, the file and the defaults."""
     names = {"config", "timeout", *(field.name for field in fields(NodeConfig))} - WITHOUT_OPTION
     given = {name: value for name in names if (value := getattr(arguments, name)) is not None}
     where = given.pop("address", None) if arguments.url is None else arguments.url

@@ -29,8 +29,8 @@ POLL_SECONDS: Final = 0.5
 """Interval at which the progress bar polls the status."""
 
 WATCH_SECONDS: Final = 10.0
-"""How long ``recover`` watches members that are down, so that it does not give up one that is only
-restarting."""
+"""How long ``recover`` watches the members that are down before it gives them up, because a member
+may only be restarting."""
 
 
 def plan_arguments(parser: argparse.ArgumentParser) -> None:
@@ -143,7 +143,9 @@ def _change_member(arguments: argparse.Namespace, verb: str, done: str) -> int:
     member = arguments.member or arguments.address
 
     def request(store: connection.Store) -> None:
-        if arguments.member:  # a member's own method takes no name
+        # A client's method takes the name of a member, but a member's method acts only on that
+        # member itself. ``Internals`` takes a name for either kind of store.
+        if arguments.member:
             getattr(Internals(store), verb)(member, arguments.timeout)
         elif not isinstance(store, dynamokv.Client):
             getattr(store, verb)(timeout=arguments.timeout)
@@ -207,8 +209,9 @@ def recover(arguments: argparse.Namespace) -> int:
 
 
 def drop_region_arguments(parser: argparse.ArgumentParser) -> None:
-    # The ring is optional, but cannot have nargs="?": if an option followed it, argparse would take
-    # it for NAME. So NAME is the optional one, and ``drop_region`` sorts the two out.
+    # To the user, ADDRESS is optional. But with nargs="?", argparse would take an address that is
+    # followed by an option for NAME. So NAME is declared optional instead, and if there is only one
+    # argument, ``drop_region`` uses it as the name.
     _add_change(parser, metavar="[ADDRESS]")
     parser.add_argument("name", metavar="NAME", help="name of the region").required = False
     parser.add_argument(
@@ -228,7 +231,9 @@ def drop_region(arguments: argparse.Namespace) -> int:
         arguments.address, arguments.name = connection.FROM_SETTINGS, arguments.address
     name = arguments.name
     accept_loss = arguments.accept_loss
-    # Another command may give the region up while this one waits.
+    # Even without --accept-loss, advise keeping the directories. While this command waits, another
+    # command may drop the region with --accept-loss, and the directories may then hold the only
+    # copy of some writes.
     rest = "stop its members, move their data directories aside, and keep them"
     if accept_loss:
         rest = (
@@ -308,8 +313,9 @@ def finish_upgrade(arguments: argparse.Namespace) -> int:
 
 
 def _lost_members(store: connection.Store) -> dict[str, str]:
-    """The addresses, by id, of the members that are down for all of ``WATCH_SECONDS``. Empty as
-    soon as no majority is missing."""
+    """Watch the ring for ``WATCH_SECONDS``, and return the members that were down all that time, as
+    a dict from id to address. Returns an empty dict as soon as the ring has all the majorities that
+    it needs, because there is then nothing to recover."""
     until = time.monotonic() + WATCH_SECONDS
     answered = set[str]()  # the members that were up at any time during the watch
     while _may_lack_majority(status := _settled_status(store)):
@@ -339,8 +345,8 @@ def _lost_members(store: connection.Store) -> dict[str, str]:
 
 def _settled_status(store: connection.Store) -> Status:
     """The ring's status. If no majority seems to be missing, the status is read again after a
-    pause: a new process at the address of a lost member is taken for that member until it has said
-    who it is."""
+    pause, because the first reading may be too optimistic: a new process at the address of a lost
+    member is mistaken for that member until it has said who it is."""
     if _may_lack_majority(status := store.status()):
         return status
     time.sleep(POLL_SECONDS)
@@ -348,7 +354,8 @@ def _settled_status(store: connection.Store) -> Status:
 
 
 def _may_lack_majority(status: Status) -> bool:
-    """Whether a majority is missing, or may soon be: a member is slow before it is down."""
+    """Whether the ring lacks a majority, or may soon lack one. A slow member counts, because a
+    failed member is listed as slow before it is listed as down."""
     has_slow = any(member["state"] == "slow" for member in status["members"].values())
     is_lost = bool(status["majority_lost"])
     return has_slow or is_lost or _has_silent_region(status)
@@ -409,7 +416,8 @@ def showing_changes(status: Callable[[], Status], stream: TextIO) -> Iterator[No
 
 
 class ChangeProgress:
-    """Progress of membership changes, relative to the most partitions that were left to move."""
+    """The progress of membership changes. The status tells only how many partitions are left to
+    move, so the highest number seen so far serves as the total."""
 
     def __init__(self) -> None:
         self._most = 0
@@ -425,7 +433,7 @@ class ChangeProgress:
 
 
 def _bar_text(name: str, change: StatusOfChange) -> str:
-    """The shortest description, because it shares a line with the bar."""
+    """Describe a change briefly, because the text shares a line with the progress bar."""
     if not change["blocked_by"] and (pace := pace_text(change)):
         return f"{name}: {pace}"
     return change_text(name, change)

@@ -1,7 +1,7 @@
 """``dynamokv bench``: YCSB's workloads, on a temporary ring or on a running one.
 
-The load comes from *instances*: child processes that stand for those of an application. On a
-running ring, they write only to a bucket with a random name. That bucket is cleared after the
+The load comes from *instances*: child processes that play the role of an application's processes.
+On a running ring, they write only to a bucket with a random name. That bucket is cleared after the
 instances have exited, so that none of them can write to it again. Its records also expire, in case
 the command is killed.
 """
@@ -29,7 +29,7 @@ from dynamokv.cli.demo.process import cpu_count, exit_on_sigterm
 from dynamokv.cli.text import ProgressBar, show
 
 CLEAR_ATTEMPTS: Final = 3
-"""Attempts to clear the bucket. An error or a Ctrl-C ends only one attempt."""
+"""How often the command tries to clear its bucket. After an error or a Ctrl-C, it tries again."""
 
 _COUNTS: Final = (
     ("records", 1, 10_000, "records to load"),

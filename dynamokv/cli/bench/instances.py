@@ -1,9 +1,10 @@
-"""The processes that stand for an application's instances, and the order of their runs.
+"""The child processes of ``dynamokv bench``, and the order of their runs. Each child, called an
+*instance*, puts load on the ring as a process of an application would.
 
 The command controls an instance by sending it *jobs*, which are methods of ``Instance``. No job
-lasts for a whole run: one starts the load in the background, and another stops it. So an instance
-is free to notice at once that the command has ended. It then finishes its calls in flight, and
-exits.
+lasts for a whole run: one job starts the load in the background, and another job stops it. So an
+instance is free to notice at once that the command has ended. It then finishes its calls in flight,
+and exits.
 """
 
 from __future__ import annotations
@@ -29,7 +30,8 @@ RingConfig: TypeAlias = ClientConfig | NodeConfig
 T = TypeVar("T")
 
 SHARES: Final = (0.75, 0.5, 0.25)
-"""The fixed rates that follow an unlimited run, as shares of its rate."""
+"""After a run at an unlimited rate, further runs use these fractions of the rate that it
+reached."""
 
 BATCH_RECORDS: Final = 500
 BATCH_BYTES: Final = 500_000
@@ -101,7 +103,7 @@ class Benchmark:
         runs: the figures of each run.
         total: the outcomes of all calls, including those of the warm-ups.
         ring: the result of ``Instance.describe``.
-        ttl: of the records, in seconds. A temporary ring needs none.
+        ttl: the time to live of the records, in seconds. It is None on a temporary ring.
     """
 
     def __init__(self, options: argparse.Namespace, bar: ProgressBar) -> None:
@@ -116,7 +118,8 @@ class Benchmark:
         self._children: list[Child] = []
 
     async def run(self, ring: RingConfig | None, bucket: str, level: str | int) -> None:
-        """Without ``ring``, the instances form a ring with the default settings."""
+        """Run the benchmark. If ``ring`` is None, the instances themselves form a ring with the
+        default settings."""
         self.ttl = self._lifetime() if ring else None
         imports = {"PYTHONPATH": os.pathsep.join(sys.path), "PYTHONSAFEPATH": "1"}
         # Each instance has a POSIX session of its own, so Ctrl-C does not hit it during a write.
@@ -146,7 +149,7 @@ class Benchmark:
     def _lifetime(self) -> int:
         """The ``ttl`` of the records, in seconds."""
         options = self._options
-        # Each workload has a warm-up, and a run for each rate, of which None is the unlimited one.
+        # Each workload has a warm-up, and a run for each rate. None stands for the unlimited rate.
         runs = len(options.workloads) * (1 + len(options.rate or (None, *SHARES)))
         loading = options.records / self._batch * BATCH_SECONDS
         seconds: float = 2 * runs * options.duration + loading + SPARE_SECONDS

@@ -1,7 +1,7 @@
 """The results of ``dynamokv bench``: as JSON, as a table, and as a page that needs no network.
 
 Text from outside, such as a ring's name or an error, reaches the page only through ``escape``.
-It never reaches the plots, because Plotly interprets markup in labels.
+Such text is never put into the plots, because Plotly interprets markup in labels.
 """
 
 from __future__ import annotations
@@ -68,7 +68,8 @@ def _percentiles(outcomes: Outcomes, kind: str) -> dict[str, float | None]:
 
 
 def summary(result: dict[str, Any]) -> str:
-    """The settings, and a table of the unlimited runs, or else of the runs at fixed rates."""
+    """The text report: the settings, and a table of the runs at an unlimited rate. If there were no
+    such runs, the table shows the runs at fixed rates."""
     runs = result["runs"]
     shown = [run for run in runs if run["offered"] is None] or runs
     head = ["", "calls/s", "errors", "operation", *PERCENTILES, "target", "met at"]
@@ -129,7 +130,7 @@ def write(result: dict[str, Any], folder: Path) -> None:
 
 
 def _plots(runs: list[dict[str, Any]]) -> Iterator[str]:
-    from plotly.graph_objects import Figure  # an extra
+    from plotly.graph_objects import Figure  # an optional dependency
 
     for number, workload in enumerate(dict.fromkeys(run["workload"] for run in runs)):
         figure = Figure()

@@ -1,8 +1,9 @@
 """``dynamokv demo``: a ring of three processes on this machine, and its behaviour when one of them
-dies. A fourth one joins at the end, to show a sloppy quorum.
+dies. A fourth process joins at the end, to show a sloppy quorum.
 
-Every statement is verified before it is printed. The first one that does not hold ends the demo
-with status 1. All files are in one temporary folder, which is removed at the end.
+The demo prints statements about the ring, such as "no write failed", and verifies each before
+printing it. The first statement that does not hold ends the demo with status 1. All files are in
+one temporary folder, which is removed at the end.
 """
 
 from __future__ import annotations
@@ -42,7 +43,8 @@ MEASURING_SECONDS = 0.7
 
 @dataclass
 class DemoRing:
-    """Three ``members``, of which ``a`` is the founder, and ``d``, which joins late."""
+    """The demo's processes. ``a`` founds the ring, ``b`` and ``c`` join it, and ``d`` joins near
+    the end."""
 
     a: MemberProcess
     b: MemberProcess
@@ -56,7 +58,7 @@ class DemoRing:
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The command has none."""
+    """The command has no arguments."""
 
 
 def run(_: argparse.Namespace) -> int:
@@ -121,7 +123,7 @@ def _ownership(story: Story, ring: DemoRing) -> None:
     story.step("Who owns what")
     partitions = ring.b.call("ring")["partitions"]
     # Members that join at the same time are ready once they have their first share of the
-    # partitions. So wait until each has them all.
+    # partitions. So wait until each member owns all partitions.
     _soon(
         story,
         lambda: ring.b.call("ring")["owned"],

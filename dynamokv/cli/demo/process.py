@@ -23,11 +23,13 @@ from pathlib import Path
 from typing import IO, Any
 
 ANSWER_SECONDS = 60.0
-"""A member's call ends within its own 10 s. A start on a busy machine takes longer, and one that
-replaces a lost member first waits for 10 s."""
+"""How long the parent waits for any answer of a child. A call times out in the member after 10 s,
+but a start can take longer: the machine may be busy, and a member that replaces a lost member first
+waits for 10 s."""
 
 STOP_SECONDS = 10.0
-"""A member stops within 2 s, and its interpreter needs some time as well."""
+"""How long the parent waits for a child to exit. A member stops within 2 s, and its interpreter
+needs some time as well."""
 
 
 class MemberFailed(Exception):
@@ -157,8 +159,8 @@ class MemberProcess:
             _close(process.stdout)
 
     def _answer(self, process: subprocess.Popen[str]) -> dict[str, Any]:
-        """The next line of output. There is never a second one, because each call has one
-        answer."""
+        """Read the child's answer, which is one line. Each call has exactly one answer, so no
+        further line can wait in the buffer, where ``select`` would not see it."""
         assert process.stdout is not None
         if not select.select([process.stdout], [], [], ANSWER_SECONDS)[0]:
             raise MemberFailed(f"member {self.name} did not answer in {ANSWER_SECONDS} s")
@@ -187,8 +189,8 @@ def _close(pipe: IO[str] | None) -> None:
 
 @contextlib.contextmanager
 def exit_on_sigterm() -> Iterator[None]:
-    """Within it, SIGTERM and SIGHUP end this process as ``sys.exit`` does, so that it cleans up.
-    Only the main thread can handle signals; in other threads this has no effect."""
+    """Within this block, SIGTERM and SIGHUP end this process as ``sys.exit`` does, so that it
+    cleans up. Only the main thread can handle signals; in other threads this has no effect."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return

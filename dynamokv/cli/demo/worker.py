@@ -86,7 +86,7 @@ class DemoWorker:
         )
 
     def hints(self) -> Result:
-        """The number of hints that this member keeps for each other one."""
+        """The number of hints that this member keeps for each other member."""
         kept = self.node.status()["hints"]
         return {"counts": {target: entry["keys"] for target, entry in kept.items()}}
 
@@ -142,7 +142,8 @@ def _answer(document: Result) -> None:
 def main(arguments: Sequence[str]) -> int:
     """Join, answer calls until stdin ends, and stop cleanly."""
     address, data_dir, *seeds = arguments
-    # A complete configuration, because settings in the environment are for the user's own members.
+    # Pass a complete configuration, so that the demo ignores settings in the environment, which are
+    # meant for the user's own members.
     config = NodeConfig(address=address, data_dir=Path(data_dir), seeds=tuple(seeds))
     try:
         node = Node(config=config)

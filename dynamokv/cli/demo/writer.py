@@ -31,7 +31,7 @@ class Writer(threading.Thread):
         return len(self.values)
 
     def run(self) -> None:
-        """Write."""
+        """Write numbered keys until ``finish`` is called or a write fails."""
         number = 0
         while not self._over:
             key = f"written:{number}"
