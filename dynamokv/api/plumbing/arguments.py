@@ -1,4 +1,4 @@
-"""Guards for arguments that Python would accept with another meaning than their caller's."""
+"""Refuses arguments that Python would accept, but with a meaning that the caller did not intend."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _TAKES: Final = "batch_put takes a mapping, or pairs of a key and a value"
 
 
 def pairs_of(items: Any) -> dict[Any, Any]:
-    """The items of a ``batch_put`` as a dict. Raises ``UsageError`` if they are no pairs. An
+    """The items of a ``batch_put`` as a dict. Raises ``UsageError`` if they are not pairs. An
     exception of the caller's own generator passes unchanged."""
     if hasattr(items, "keys"):
         return dict(items)
@@ -23,7 +23,8 @@ def pairs_of(items: Any) -> dict[Any, Any]:
         raise UsageError(f"{_TAKES}: {error}") from error
     pairs = {}
     for item in items:
-        # Anything of length two could be unpacked, also the field names of a record.
+        # Anything of length two could be unpacked as a pair. A dict with two fields would store the
+        # name of its second field under the name of its first.
         if type(item) is not tuple and isinstance(item, (str, bytes, bytearray, Mapping, Set)):
             raise UsageError(
                 f"{_TAKES}: a {type(item).__name__} is no pair. Name the key of each record, as in "

@@ -1,11 +1,11 @@
-"""One request for many atomic keys: ``ask_all`` is to a batch what ``ask`` is to a key.
+"""One request for many atomic keys: ``ask_all`` is the batch version of ``atomic_request.ask``.
 
 The calls travel as one ``AtomicBatch``, which the runtime splits by owners and retries
-(``runtime/calls/atomic_batches.py``). A call that has failed there goes on in ``ask``, with the
-same token. ``ask`` then waits for a transaction that has locked the key, loads the bucket's
-indexes, or raises. A write to a bucket with indexes is a transaction, which no ``AtomicBatch`` can
-carry, so each such write goes through ``ask`` from its start. Within a transaction, the batch goes
-to ``scope.intercept`` and not to the ring.
+(``runtime/calls/atomic_batches.py``). If the call for one key fails in the batch, ``ask`` continues
+it alone, with the same idempotency token. ``ask`` then waits for a transaction that has locked the
+key, loads the bucket's indexes, or raises. A write to a bucket with indexes is a transaction, which
+no ``AtomicBatch`` can carry, so each such write goes through ``ask`` from its start. Within a
+transaction, the batch goes to ``scope.intercept`` and not to the ring.
 """
 
 from __future__ import annotations
@@ -54,8 +54,8 @@ def ask_all(
 
     Args:
         ask: ``atomic_request.ask``, which is passed in because its module uses this one.
-        seconds: the timeout. Without one, each ``CALLS_AT_ONCE`` keys add a default timeout, so
-            that a batch succeeds wherever that many single calls would.
+        seconds: the timeout. With None, the batch gets one default timeout for every
+            ``CALLS_AT_ONCE`` keys, so that it has as much time as single calls would.
         waits: as for ``ask``.
         reserved: the ``PendingWrite`` of each key, if the caller has made them already.
     """
@@ -94,6 +94,7 @@ def ask_all(
             found = yield from _outcomes_of(_reads([names[at] for at in rest], budget_ms))
             for at, outcome in zip(rest, found, strict=True):
                 outcomes[at] = outcome
+        # Decode the outcomes. Each call that has failed in the batch continues alone, in ``ask``.
         failed = {}
         for at, (name, outcome) in enumerate(zip(names, outcomes, strict=True)):
             if type(outcome) is bytes:
@@ -139,7 +140,8 @@ def has_indexes(scope: Scope, names: Sequence[bytes]) -> bool:
 def _must_queue(
     scope: Scope, names: list[bytes], reserved: dict[bytes, PendingWrite] | None
 ) -> bool:
-    """Whether one of these keys has an earlier write under way that takes turns."""
+    """Whether one of these keys has an earlier write that waits in the key's queue, and that a
+    batch would overtake."""
     latest = scope.pending.latest
     earlier = [it.ahead for it in reserved.values()] if reserved else map(latest.get, names)
     return any(it.is_indexed for it in filter(None, earlier))

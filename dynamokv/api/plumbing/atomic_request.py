@@ -1,11 +1,12 @@
 """One request for an atomic key, with its retries and its idempotency token.
 
-What ``ask`` does depends on the key, and on why the ring refuses:
+``ask`` sends the request. A transaction *holds* (locks) its keys while it commits. What ``ask``
+does depends on the key, and on why the ring refuses:
 
     within a transaction            ``scope.intercept`` answers, and nothing is sent
     a write, if indexes are known   ``scope.indexed_write`` makes it a transaction
-    a write with a ``request`` id   the same: the transaction also stores a receipt
-    refused as ``INDEXED``          the same: the bucket has indexes that were not known
+    a write with a ``request`` id   also a transaction, which stores a receipt for that id
+    refused as ``INDEXED``          also a transaction: the bucket has indexes that were not known
     refused as ``HELD``             waits for the transaction that holds the key, and goes on
     ``REGROUP`` or ``REPEAT``       sends it again, with the same token
 
@@ -15,10 +16,11 @@ Writes with indexes wait in a queue of their key, and a later write must not ove
 write has a ``PendingWrite``, which links it to the ``earlier`` write of its key that is under way.
 If the earlier write has gone through ``indexed_write``, this one does too. The bucket may turn out
 to have no indexes. Then ``IndexedWrite.run`` returns None, and the write is sent as a plain one,
-with the deadline that its wait in the queue may have moved.
+using the deadline of the ``IndexedWrite``, which may have been extended during the wait in the
+queue.
 
-The requests of a transaction's commit have no ``PendingWrite``. If one is refused as ``INDEXED``,
-it raises ``FenceRefusal``.
+The requests of a transaction's commit have no ``PendingWrite``. If such a request is refused as
+``INDEXED``, ``ask`` raises ``FenceRefusal``.
 
 Most arguments of ``ask`` are fields of the request, except:
 
@@ -51,11 +53,12 @@ _REPEAT: Final = m.FailedCode.REPEAT
 
 TO_PREFIX_BYTES: Final = 127
 """``name[: name[0] - TO_PREFIX_BYTES]`` is the bucket's prefix of an atomic storage name. The first
-byte is 128 plus the length of the bucket's name, and belongs to the prefix itself."""
+byte of the name is 128 plus the length of the bucket's name. Subtracting 127 gives that length plus
+one, because the first byte is part of the prefix too."""
 
 _UNCERTAIN: Final = (m.FailedCode.REPEAT, m.FailedCode.INDETERMINATE)
-"""The failures after which a write may have been applied. A read gets them if it has shared a batch
-with writes."""
+"""The failures after which a write may have been applied. A read can get these codes too, if it was
+sent in one batch with writes."""
 
 
 class FenceRefusal(errors.UsageError):
@@ -67,8 +70,10 @@ class FenceRefusal(errors.UsageError):
 
 
 class RetryToken(bytes):
-    """A ``request`` for the retries of an adapter. The write costs no more than a plain one, but
-    its key remembers it only for a minute, and among its last ``REQUESTS_KEPT`` writes."""
+    """A value for the ``request`` argument, with which an adapter can safely retry a write. An
+    application's request id makes the write a transaction, but this token costs nothing extra. In
+    return, the key remembers the token only for a minute, and only for its last ``REQUESTS_KEPT``
+    writes."""
 
 
 def ask(
@@ -127,7 +132,7 @@ def ask(
                 if pending is None:
                     raise _refusal_of(name, reply)
                 indexed = indexed or scope.indexed_write(scope, name, pending, timeout, until)
-                was_refused, again = True, False  # the refusal rules out the earlier attempts too
+                was_refused, again = True, False  # the refusal shows that no attempt was applied
                 continue
             if m.Cause.HELD in reply.cause and waits:
                 again = again or reply.code in _UNCERTAIN
@@ -155,7 +160,8 @@ def _wait_for_holder(
     try:
         found = yield from keys.wait_for(request.names[0], until_free=is_write)
     except errors.Overloaded as error:
-        # The wait has timed out. Of the causes, keep only that a member is full.
+        # The wait has timed out. Drop all flags of the refusal's cause except ``NO_ROOM``, which
+        # says that a member is full.
         return refusal._replace(detail=str(error), cause=refusal.cause & m.NO_ROOM)
     return refusal._replace(code=m.FailedCode.REGROUP) if is_write else found
 

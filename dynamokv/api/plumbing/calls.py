@@ -3,12 +3,14 @@ replies to results.
 
 A call is a generator, which ``drivers`` runs. It yields requests, and receives the replies. Its
 return value is the result. So the blocking and the asyncio API differ only in how they wait.
-``get`` and ``put`` are also available as two halves, one before the request and one after the
-reply, because a generator would cost these frequent calls as much as a message.
+``get`` and ``put`` are also available as two plain functions each: one builds the request, and the
+other reads the reply. For these frequent calls, a generator would cost as much time as a message
+does.
 
-Every call takes a ``Scope``, the settings of its bucket. A *name* is a key behind the prefix of its
-bucket, and a *record* is the encoded siblings of a key. A *seal* is the keyed checksum by which the
-ring recognises a context as its own; a read returns one only if it asks with ``sealed=True``.
+Every call takes a ``Scope``, the settings of its bucket. A *name* is the prefix of a bucket
+followed by a key, and a *record* is the encoded siblings of a key. A *seal* is the keyed checksum
+by which the ring recognises a context as its own; a read returns one only if it asks with
+``sealed=True``.
 """
 
 from __future__ import annotations
@@ -80,10 +82,12 @@ ONE: Final = Consistency.ONE
 ORDINARY: Final = KeyKind.ORDINARY
 ITEM: Final = KeyKind.ITEM
 LEASED_LEVELS: Final = frozenset({ONE, Consistency.QUORUM})
-"""The levels that a copy under read leases serves in a ring of any size."""
+"""The consistency levels at which a local copy may answer a read in any ring, provided that read
+leases guarantee that the copy is current."""
 
 RING_DEPENDENT_LEVELS: Final = REGIONAL | SLOPPY
-"""The levels that such a copy serves only in some rings (``CallingProcess.reads_locally_at``)."""
+"""The levels at which a leased copy may answer only in some rings
+(``CallingProcess.reads_locally_at``)."""
 
 
 NO_ATOMIC_COPIES: Final = (
@@ -113,7 +117,7 @@ class CallingProcess(Protocol):
         not own the key."""
 
     def copy_of(self, name: bytes) -> bytes | None:
-        """The copy of a key under read leases, if this process has one."""
+        """This process's copy of a key, if read leases guarantee that it is current."""
 
     def reads_locally_at(self, level: int) -> bool:
         """Whether this regional or sloppy level is known to allow local reads in this ring."""
@@ -159,20 +163,23 @@ class Scope(NamedTuple):
     Attributes:
         evict: its writes are marked as values that the ring may evict.
         chose_resolver: the application has named its resolver, even if that is ``latest``.
-        kind: of its keys; None for tools that take the stored keys of all kinds.
-        key_bytes_max: what the prefix leaves of a key's length.
+        kind: the kind of its keys; None for tools that take the stored keys of all kinds.
+        key_bytes_max: the longest key, in bytes. It is lower for ordered items and counters, whose
+            prefix takes up part of the limit.
         copies: the ``max_stale`` caches of all handles of the process, which must learn of each
-            write. Empty until such a bucket is read. It is no ``WeakSet``, whose test for emptiness
-            would cost every put a function call.
+            write. Empty until such a bucket is read. It is a dict of weak references, because
+            testing a ``WeakSet`` for emptiness would cost every put a function call.
         copy_limits: how many copies, and how many bytes, the cache of one handle may hold.
-        lookups: shared by all handles of the process, because adapters open handles of their own.
+        lookups: the counts of cache hits and misses. They are shared by all handles of the process,
+            because adapters open handles of their own.
         cluster: the name of the ring in the settings, which is known before the handle is open.
-        intercept: within a transaction, returns the call that answers an atomic request, or a
-            batch of them.
+        intercept: set only within a transaction. It takes an atomic request or a batch, and returns
+            a call that answers it, so that the request is not sent to the ring.
         indexes: the ``DeclaredIndexes`` of the bucket object, if it has any.
         catalogs: what the handle knows of stored indexes.
         pending: the handle's atomic writes that are under way.
-        indexed_write: makes an ``IndexedWrite``. It is passed in, because its module imports this.
+        indexed_write: makes an ``IndexedWrite``. It is passed in, because the module of that class
+            imports this module.
     """
 
     prefix: bytes = row_keys.name_of(b"", b"")
@@ -274,12 +281,13 @@ class Scope(NamedTuple):
         consistency: Level | None,
         timeout: Duration | None,
     ) -> Scope:
-        """The settings of a bucket. Values that are None are inherited; a type and ``evict``
-        never are."""
+        """The settings of a bucket. An argument that is None is inherited from this scope. The
+        options ``type`` and ``evict`` are never inherited."""
         if self.kind is ITEM:
             raise errors.UsageError(_NOT_UNDER_ITEMS)
         serializer = self.serializer
-        # The first fields, without ``_replace``: that would cost more than a hit of a local copy.
+        # Build the tuple by hand from its changed first fields, because ``_replace`` would take
+        # longer than a whole ``get`` from a local copy.
         changed = (
             row_keys.name_of(_bucket_bytes(name), b""),
             self.resolver if resolver is None else resolver_of(resolver),
@@ -293,7 +301,7 @@ class Scope(NamedTuple):
         return tuple.__new__(Scope, changed + self[len(changed) :])
 
     def atomic(self, name: Key, ttl: Duration | None, timeout: Duration | None) -> Scope:
-        """The settings of an atomic bucket; the one without a name is ``""``."""
+        """The settings of an atomic bucket. The name ``""`` means the unnamed atomic bucket."""
         if self.kind is ITEM:
             raise errors.UsageError(_NOT_UNDER_ITEMS)
         return self.untyped()._replace(
@@ -339,8 +347,8 @@ class Scope(NamedTuple):
         return self._replace(kind=None)
 
     def of_all_buckets(self) -> Scope:
-        """These settings, for whole storage names. Their requests go straight to the ring, past a
-        transaction's workspace (``intercept``) and declared indexes."""
+        """These settings, for whole storage names. Their requests go straight to the ring: they
+        bypass a running transaction (``intercept``) and the declared indexes."""
         longest = 1 + limits.BUCKET_NAME_BYTES_MAX + limits.KEY_BYTES_MAX
         return self._replace(
             prefix=b"", kind=None, key_bytes_max=longest, intercept=None, indexes=()
@@ -375,15 +383,16 @@ class Scope(NamedTuple):
 def get(
     scope: Scope, key: Key, default: Any, consistency: Level | None, timeout: Duration | None
 ) -> Call[Any]:
-    """The value, siblings resolved, if ``read_here`` has not found it."""
+    """Ask the ring for a key's value, with its siblings resolved. Callers try ``read_here``
+    first."""
     return value_in(scope, (yield get_request(scope, key, consistency, timeout)), default, key)
 
 
 def get_request(
     scope: Scope, key: Key, consistency: Level | None, timeout: Duration | None
 ) -> m.GetRequest:
-    """The request of ``get``. Only ``keep_all`` returns a context to the caller, so only it asks
-    for one."""
+    """The request of ``get``. It asks for a context only if the resolver is ``keep_all``, because
+    no other resolver gives a context to the caller."""
     level = scope.level if consistency is None else scope.level_of(consistency)
     budget_ms = scope.budget_ms if timeout is None else scope.budget_of(timeout)
     sealed = scope.resolver is keep_all
@@ -400,8 +409,9 @@ def read_here(
     consistency: Level | None,
     timeout: Duration | None,
 ) -> bytes | None:
-    """The record in this process's own replica or in its copies under read leases, ``b""`` for
-    none, if that is enough for this ``get``. ``None`` otherwise. It comes without a context."""
+    """Try to answer a ``get`` from this process's own replica, or from its copies under read
+    leases. Returns the record, without a context, or ``b""`` if the key has no record. Returns
+    ``None`` if this ``get`` needs a request."""
     if timeout is not None:
         scope.budget_of(timeout)  # raises for an invalid timeout, even if no request follows
     level = consistency
@@ -524,7 +534,8 @@ def value_of(scope: Scope, record: bytes, default: Any, seal: bytes, key: Key = 
         return decode_value(value, scope.serializer)
     if record[records.VERSION_COUNT] > records.ONE_VERSION:
         scope.lookups.with_siblings += 1
-        # The error of ``keep_all`` has a context, with which a put would replace the sets.
+        # Hide the siblings that are sets (``kv.sets``), except from ``keep_all``. Its error carries
+        # a context, and a put with that context would replace the sets unseen.
         if scope.resolver is not keep_all:
             record = without_sets(record, scope.clock.wall_ms())
     if scope.resolver is latest:
@@ -549,8 +560,8 @@ def _decoded(scope: Scope, name: bytes, stored: list[bytes]) -> list[Any]:
 
 
 def is_shown(scope: Scope, record: bytes) -> bool:
-    """Whether ``get`` would return a value for this record. The record may be one whose values were
-    left out."""
+    """Whether ``get`` would return a value for this record. This also works for a record whose
+    values were stripped."""
     if not record or records.lasting_value(record) is not None:
         return bool(record)
     return is_shown_at(scope, record, scope.clock.wall_ms())
@@ -572,7 +583,8 @@ class Writing(NamedTuple):
     Attributes:
         expires_ms: an absolute expiry time, in place of ``ttl_ms``. With it, an update keeps the
             expiry of the value that it replaces.
-        keeps_expiry: if that value has been extended meanwhile, the later expiry is kept.
+        keeps_expiry: if ``extend`` has meanwhile given the replaced value a later expiry, keep that
+            later expiry.
     """
 
     scope: Scope
@@ -678,8 +690,9 @@ def delete(options: Writing, key: Key, context: bytes | None) -> Call[Receipt]:
 
 
 def deleting(options: Writing, *, has_context: bool) -> Writing:
-    """The options of a delete. One without a context has to remove every value. A sloppy quorum may
-    miss some, so the sloppy levels allow it only where the tombstone hides its siblings."""
+    """The options of a delete. A delete without a context has to remove every value, but a sloppy
+    quorum may miss some values. That is harmless under the resolver ``latest``, where the tombstone
+    hides older siblings. Under any other resolver, such a delete needs a strict quorum."""
     is_strict = options.level in SLOPPY and not has_context and shows_siblings(options.scope)
     return options._replace(delete=True, ttl_ms=0, sloppy=options.sloppy and not is_strict)
 
@@ -696,8 +709,9 @@ def shown_resolver(scope: Scope) -> str:
 
 
 def write(scope: Scope, names: list[bytes], request: Any) -> Call[Any]:
-    """The reply to a request that changes these keys, or to a list of such. The local copies are
-    told afterwards, also if the call is interrupted. ``put`` has this inlined."""
+    """Send a request that changes these keys, or a list of such requests, and return the reply. The
+    local copies are told of the write afterwards, even if the call is interrupted. ``put`` repeats
+    this code inline."""
     try:
         return (yield request)
     finally:
@@ -707,7 +721,7 @@ def write(scope: Scope, names: list[bytes], request: Any) -> Call[Any]:
 
 def checked_context(context: object, *, delete: bool = False) -> bytes:
     """The token that is sent for a context from the caller. Raises ``InvalidContext`` if it is
-    empty or not bytes, or if a delete is to replace nothing."""
+    empty or not bytes, or if a delete was given ``REPLACE_NOTHING``."""
     if not isinstance(context, bytes):
         raise errors.InvalidContext(
             f"context must be the bytes of read(key).context, not {type(context).__name__}"
@@ -731,7 +745,7 @@ def checked_context(context: object, *, delete: bool = False) -> bytes:
 
 
 def publish(scope: Scope, channel: Key, value: Any, timeout: Duration | None) -> Call[None]:
-    """Pass a value to the subscribers of a channel. The core numbers the message."""
+    """Pass a value to the subscribers of a channel. The protocol code numbers the message later."""
     names = [scope.name(channel)]
     encoded = encode_value(value, scope.serializer, is_upgrading=scope.catalogs.is_upgrading)
     reply = yield m.Publish(
@@ -749,7 +763,7 @@ def publish(scope: Scope, channel: Key, value: Any, timeout: Duration | None) ->
 
 
 def nothing() -> Call[None]:
-    """A call without a request. Like any other, it opens a store that is not open yet."""
+    """A call without a request. Like any other call, it opens a store that is not open yet."""
     yield from ()
 
 

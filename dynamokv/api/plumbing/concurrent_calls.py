@@ -1,9 +1,9 @@
 """Runs many calls as one, so that their requests are sent together.
 
 A call is a generator. It yields a request, a list of requests, seconds to pause, ``IN_GROUPS``, or
-its wait for a turn at a key. It receives the replies to its requests. A driver runs only one call
-at a time, so 100 calls would take 100 round trips. ``together`` is a single call that advances them
-all by one step, and yields their requests as one list.
+its wait for a turn at a key. It receives the replies to its requests. A driver (``drivers.py``)
+runs only one call at a time, so 100 calls would take 100 round trips. ``together`` is a single call
+that advances them all by one step, and yields their requests as one list.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from dynamokv.api.plumbing.calls import Call
 T = TypeVar("T")
 
 NEXT_ROUND_SECONDS: Final = 1e-6
-"""The pause between two steps, which is over as soon as the loop has run."""
+"""A pause so short that it only lets the event loop run once."""
 
 
 IN_GROUPS: Final = 0
@@ -29,14 +29,19 @@ def together(calls: Sequence[Call[T]]) -> Call[list[T]]:
     """Run calls concurrently: the next request of each, then the next, until all have ended.
     Returns their results in order, or raises the first error.
 
-    A call that pauses goes on when all others have ended or paused too. They may hold the very keys
-    that it waits for. Earlier calls go first, so that some end even under a rate limit. Calls that
-    wait for their turn go on after those, and calls that have yielded ``IN_GROUPS`` last.
+    Calls that wait are resumed in this order, each kind only when no call of an earlier kind is
+    left:
+
+    - Calls that have a reply.
+    - Calls that have paused. They wait for the other calls, which may hold the very keys that they
+      need. They resume in the order of ``calls``, so that under a rate limit the first ones finish.
+    - Calls that wait for their turn at a key.
+    - Calls that have yielded ``IN_GROUPS``.
     """
     results: dict[int, T] = {}
     failures: list[errors.DynamoKVError] = []
-    # Each call that has not ended is in one of these four, by its position.
-    replies: dict[int, Any] = dict.fromkeys(range(len(calls)))  # it goes on, and gets this
+    # Each call that has not ended is in one of these four collections, by its position.
+    replies: dict[int, Any] = dict.fromkeys(range(len(calls)))  # what each ready call gets next
     pauses: dict[int, float] = {}
     turns: dict[int, Any] = {}
     grouped: list[int] = []
@@ -44,7 +49,8 @@ def together(calls: Sequence[Call[T]]) -> Call[list[T]]:
         if not replies and not pauses and not turns:
             replies = dict.fromkeys(grouped[: limits.TRANSACTIONS_AT_ONCE])
             del grouped[: limits.TRANSACTIONS_AT_ONCE]
-            # A lone member answers without any wait, so only this pause lets the event loop run.
+            # The only member of a ring answers without any wait, so only this pause lets the event
+            # loop run.
             yield NEXT_ROUND_SECONDS
         elif not replies and not pauses:
             yield from turns.values()
@@ -55,7 +61,7 @@ def together(calls: Sequence[Call[T]]) -> Call[list[T]]:
             replies = dict.fromkeys(sorted(pauses))
             pauses = {}
         requests: list[Any] = []
-        places: dict[int, int | slice] = {}  # where in ``requests`` those of each call are
+        places: dict[int, int | slice] = {}  # each call's positions in ``requests``
         for at, reply in replies.items():
             try:
                 step = calls[at].send(reply)

@@ -12,11 +12,11 @@ class _Text(str):
 
 
 class _Number(int):
-    """The same for a number."""
+    """An integer that equals its value, but is never the same object as a caller's integer."""
 
 
 class _Addresses(tuple[str, ...]):
-    """The same for a list of addresses."""
+    """A tuple of addresses that is never the same object as a caller's tuple."""
 
 
 DEFAULT_CLUSTER: Final[str] = _Text("dynamokv")

@@ -9,9 +9,9 @@ what it has to wait for, and receives the outcome:
 - a ``Wait``, such as ``Until``, and receives its result.
 
 Rules:
-    - An exception of a wait is not thrown into the call, whose ``except`` clauses could take a
-      cancellation or an interrupt for a failure of the ring. The call is closed instead, at once,
-      so that it cleans up before the caller sees the exception.
+    - An exception that is raised during a wait is not thrown into the call, because the call's
+      ``except`` clauses could take a cancellation or an interrupt for a failure of the ring. The
+      call is closed instead, at once, so that it cleans up before the caller sees the exception.
     - Nothing runs between the end of a call and the return of its result. A signal handler could
       raise there, and a lock or a message that the call has taken would be lost.
 """
@@ -80,7 +80,7 @@ async def run_async(session: Access, call: Call[T], *, has_turn: bool = False) -
     """The result of a call, in this task. The session is opened first, with its own timeout.
 
     Tasks wait for the opening in the session's ``turnstile``, a queue that keeps their order. A
-    caller that has a place in that queue, or has passed it already, sets ``has_turn``.
+    caller that is in that queue already, or has passed through it, sets ``has_turn``.
     """
     # A turnstile is true while tasks wait in it, and this call must not overtake them.
     if not has_turn and (not session.opened or session.turnstile):
@@ -124,8 +124,8 @@ def settle(future: Future, result: object) -> None:
 
 
 class Wait:
-    """A wait for something other than a reply. Subclasses define both methods. This is no ``ABC``,
-    because that would slow the drivers' ``isinstance``."""
+    """A wait for something other than a reply. Subclasses define both methods. This class is not an
+    ``ABC``, because that would slow the drivers' ``isinstance``."""
 
     def wait(self) -> Any:
         """The result, on this thread."""

@@ -1,8 +1,9 @@
-"""Shows a guard each atomic write of a call, before that write is sent.
+"""Lets a check inspect each atomic write of a call, and refuse it before it is sent.
 
-The function of a transaction or of an ``update`` runs again if its keys have changed. If it changes
-them itself, it repeats that write until the timeout. Its ``call_guard`` (``drivers.py``) prevents
-that by raising ``UsageError``. The guard sees neither the retry of a request, nor a write with a
+The function of a transaction or of an ``update`` runs again if its keys have changed. If the
+function writes one of those keys directly, each run causes the next, and the write is repeated
+until the timeout. So while the function runs, a ``call_guard`` (``drivers.py``) refuses such writes
+by raising ``UsageError``. The guard sees neither the retry of a request, nor a write with a
 ``request`` id, because those are applied only once.
 """
 
@@ -19,8 +20,8 @@ T = TypeVar("T")
 
 
 def guarded(call: Call[T], check: Callable[[AtomicRequest], None]) -> Call[T]:
-    """The same call. A refusal of ``check`` is raised within it, so that a write with indexes
-    releases the keys that it holds."""
+    """Run a call, and pass each of its atomic writes to ``check``. If ``check`` raises, the error
+    is thrown into the call, so that a write with indexes releases the keys that it holds."""
     has_id = False
     try:
         step = next(call)
@@ -44,12 +45,13 @@ def guarded(call: Call[T], check: Callable[[AtomicRequest], None]) -> Call[T]:
 
 
 def _writes_in(step: Any) -> list[AtomicRequest]:
-    """The atomic writes that a call has yielded. Their action is not ``READ``, which is 0."""
+    """The atomic writes that a call has yielded. Reads are left out: the action ``READ`` is 0, and
+    so false."""
     requests = step if type(step) is list else [step]
     sent = [it for it in requests if type(it) in (AtomicRequest, AtomicBatch)]
     return [call for request in sent for call in calls_of(request) if call.action]
 
 
 def _is_named(token: bytes) -> bool:
-    """Whether a token was made from a ``request`` id. Others have a date."""
+    """Whether a token was made from a ``request`` id. All other tokens contain a date."""
     return token != NO_TOKEN and date_of(token) is None

@@ -1,7 +1,8 @@
 """Helpful errors for methods that users of Redis or DynamoDB try, such as ``kv.incr``.
 
-Each error names the call of dynamokv that does the job. They stay errors, of the types that Python
-would raise, because few of these methods would mean exactly the same here.
+Each error names the call of dynamokv that does the job. The methods are not offered as aliases, and
+still raise Python's usual ``AttributeError`` or ``TypeError``, because few of these methods would
+mean exactly the same here.
 """
 
 from __future__ import annotations
@@ -50,7 +51,8 @@ def refuse_keywords(method: str, keywords: Collection[str]) -> None:
 
 
 class PointsAtCalls:
-    """Base class of stores, which names the cure for a method that they lack."""
+    """A base class of stores. For a well-known method that they lack, its error says what to
+    use."""
 
     if not TYPE_CHECKING:  # a type checker would take every attribute to exist
 

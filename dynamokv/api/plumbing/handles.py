@@ -1,4 +1,8 @@
-"""Base classes of handles: ``repr``, no copying, ``with`` and ``async with``."""
+"""Base classes of handles, the objects that an application holds, such as members and buckets.
+
+These classes give a handle its ``repr``, forbid copying it, and support ``with`` and
+``async with``.
+"""
 
 from __future__ import annotations
 
@@ -42,8 +46,11 @@ class Handle:
 class BaseStore(Handle):
     """A member, client or bucket of either API, as its locks, watches and cached functions see it.
 
-    Subclasses set ``_scope``, the bucket's prefix and defaults, ``_session``, the way to the ring,
-    and ``_run``, which drives a call's generator to its result.
+    Subclasses set three attributes:
+
+    - ``_scope``: the bucket's prefix and defaults.
+    - ``_session``: the object that carries requests to the ring.
+    - ``_run``: the function that drives a call's generator to its result.
     """
 
     _scope: Scope
@@ -51,15 +58,16 @@ class BaseStore(Handle):
     _run: Callable[[Call[Any]], Any]
 
     def _describe(self) -> str:
-        """The name of the bucket, after the partition key of an ordered one."""
+        """The name of the bucket. For an ordered bucket, its partition key comes first."""
         scope = self._scope
         if scope.kind is ITEM:
             return f"{shown(split_item(scope.prefix)[0])!r} in {scope.bucket!r}"
         return repr(scope.bucket)
 
     def _refuse_nesting(self, method: str, name: object) -> None:
-        """Raise ``UsageError`` if this is a named bucket. All buckets would share the result of
-        ``method(name)``, so ``kv.bucket(tenant).bucket("users")`` would mix the tenants."""
+        """Raise ``UsageError`` if this is a named bucket. Buckets do not nest: ``method(name)``
+        would return the same thing for every bucket, so ``kv.bucket(tenant).bucket("users")`` would
+        mix the tenants."""
         if self._scope.prefix == _NO_BUCKET:
             return
         bucket = self._scope.bucket
@@ -76,8 +84,9 @@ class BaseStore(Handle):
         await self._session.connect()
 
     async def _open_in_turn(self) -> None:
-        """``_open`` for a call that may write, and so must not overtake earlier ones. The turnstile
-        lets the tasks that have waited for the store to open go on in the order of arrival."""
+        """``_open`` for a call that may write, and so must not overtake earlier calls. The
+        turnstile lets the tasks that have waited for the store to open go on in the order of
+        arrival."""
         await self._session.turnstile.wait(None if self._session.opened else self._open)
 
 

@@ -1,4 +1,5 @@
-"""What any call does when a transaction holds its key: it waits, and then ends that transaction.
+"""What any call does when a transaction holds its key: it waits, and if that takes too long, it
+finishes or aborts that transaction itself.
 
 While a transaction commits, it holds (locks) each of its keys by storing an *intent* there, with
 the old and the new value. To *release* a key is to apply or undo its intent. The transaction's
@@ -7,18 +8,21 @@ the *primary*, records whether the transaction has committed. Any caller can rea
 release the key accordingly. This is the design of Percolator (Peng and Dabek, 2010).
 
 Rules:
-    - Only the primary's intent says whether a transaction has committed. It is released last. So an
-      intent without its primary belongs to an aborted attempt.
-    - The primary's coordinator aborts a transaction that is undecided for too long. So a caller
-      that dies or freezes blocks its keys for a bounded time.
+    - Only the primary's intent says whether a transaction has committed. The primary is released
+      last. So if a key has an intent and the primary no longer does, that intent belongs to an
+      aborted attempt.
+    - The member that coordinates the requests for the primary aborts a transaction that is
+      undecided for too long. So a caller that dies or freezes blocks its keys for a bounded time.
     - The coordinator judges by its wall clock, which a test may have stopped. So a process that has
       itself watched an intent for the transaction's ``patience_ms`` demands the abort, whatever
       that clock says. An abort is always safe: it has no effect after the commit, and prevents a
       later one.
-    - A read waits for one transaction at most. If it then finds the intent of a second one, it
-      returns the old value from that intent, which the key had between the two transactions.
-    - A rate limit refuses only the first request of a transaction, and later ones wait. Otherwise
-      each retry would spend its allowance on its first reads.
+    - A read waits for one transaction at most. If it then finds the intent of a second transaction,
+      it returns the old value from that intent. The key had that value between the two
+      transactions.
+    - A rate limit refuses only the first request of a transaction, and later requests wait until
+      the limit allows them. Otherwise each retry of the transaction would use up the limit with its
+      first reads, and never reach its commit.
 """
 
 from __future__ import annotations
@@ -40,7 +44,7 @@ from dynamokv.wire.messages.causes import Cause
 
 PAUSE_SECONDS_MIN: Final = 0.004
 PAUSE_SECONDS_MAX: Final = 0.05
-"""The range of the pause between two looks at a held key, which doubles."""
+"""The pause between two checks of a held key doubles from the minimum up to this maximum."""
 
 HELP_SECONDS: Final = 0.1
 """Once an intent is this old, a waiting caller looks up its outcome at the primary."""
@@ -50,12 +54,13 @@ REQUEST_SECONDS_MIN: Final = 0.5
 would time out, and its error would blame healthy owners."""
 
 SEEN_MAX: Final = 1024
-"""Entries of a table in ``_seen``. A full table is emptied."""
+"""The most entries of one table in ``_seen``. A full table is emptied."""
 
 
 _seen: Final[WeakKeyDictionary[Clock, dict[bytes, float]]] = WeakKeyDictionary()
-"""When this process first met each attempt of a transaction, by its id. So the waits of several
-short calls add up. There is a table for each clock, because each simulated process has its own."""
+"""When this process first met each attempt of a transaction, by the attempt's id. So several calls
+with short timeouts can together wait long enough to abort the attempt. There is a table for each
+clock, because each simulated process has its own."""
 
 
 def is_held(error: errors.DynamoKVError) -> bool:
@@ -71,8 +76,8 @@ class HeldKeys:
         until: the deadline, on the monotonic clock.
 
     Attributes:
-        waits_for_rate: after its first request, the call waits for a rate limit. A caller that
-            clears this gets ``RateLimited`` for any request.
+        waits_for_rate: if True, only the first request can raise ``RateLimited`` at once, and later
+            requests wait for the rate limit. If False, any request can raise it.
         too_late: the text of the error at the deadline. A caller that knows the cause replaces it.
     """
 
@@ -90,8 +95,8 @@ class HeldKeys:
     def send(
         self, name: bytes, action: Action, *options: Any, token: bytes = b"", waits: bool = False
     ) -> Call[AtomicDone]:
-        """One request. ``options`` are the arguments of ``ask`` after the action. With ``waits``,
-        it waits for a transaction that holds the key, and otherwise it fails at once."""
+        """One request. ``options`` are the arguments of ``ask`` after the action. If a transaction
+        holds the key, the request fails at once, unless ``waits`` is set."""
         while (left := self.until - self.now()) > 0:
             request = self._ask(
                 self.scope, name, _rounded(left), action, *options, token=token, waits=waits
@@ -117,7 +122,8 @@ class HeldKeys:
             )
             answers = dict(zip(calls, found, strict=True))
             self._is_admitted |= AtomicDone in map(type, found)
-        # ``send`` waits for a rate limit, and knows what to say at the deadline.
+        # Keys without an answer, or refused by a rate limit, go through ``send``. It waits for the
+        # rate limit, and raises the right error at the deadline.
         rest = [it for it in calls if it not in answers or type(answers[it]) is errors.RateLimited]
         each = [answer_of(self.send(name, action, *calls[name])) for name in rest]
         answers.update(zip(rest, (yield from together(each)), strict=True))
@@ -139,7 +145,8 @@ class HeldKeys:
 
     def reserve(self, name: bytes, id: bytes, patience_ms: int) -> Call[AtomicDone]:
         """Read a key, and keep it from changing until the attempt with this id holds or releases
-        it. On a busy key, some other write would always come between a plain read and its hold."""
+        it. Without such a reservation, some other write of a busy key would always come between the
+        transaction's read and its lock."""
         intent = WriteIntent(id, name, [], patience_ms)
         yield from self.send(name, Action.HOLD, intent.encode(), waits=True)
         found = yield from self.release(name, b"", Release.UNDO_IF_LATE)
@@ -147,8 +154,9 @@ class HeldKeys:
         return found if held is None else _state_before(held, found.version)
 
     def wait_for(self, name: bytes, *, until_free: bool) -> Call[AtomicDone]:
-        """A state without an intent that the key has had during this call; with ``until_free``, its
-        latest state. Raises ``Overloaded`` at the deadline."""
+        """Wait for the transaction that holds a key, and return a state that the key has had during
+        this call. With ``until_free``, wait until no transaction at all holds the key, and return
+        its latest state. Raises ``Overloaded`` at the deadline."""
         backoff = Backoff(PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX)
         id = b""  # of the attempt that this call waits for
         since = 0.0  # when this process first met that attempt

@@ -1,8 +1,8 @@
 """Adds the key to an error. The caller of a listing could not tell otherwise which key failed.
 
-An error about a value names the key in its message. Any other error keeps its message, and gets the
-key as a note in its traceback, because that error is the application's own, or concerns the ring
-rather than one key.
+An error about a value names the key in its message. Any other error is either the application's
+own, or concerns the ring rather than one key. So it keeps its message, and gets the key as a note
+in its traceback.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def name_key(error: Exception, name: bytes, activity: str = "reading") -> None:
 def raise_for_page(
     prefix: bytes, keys: Iterable[str | bytes], failed: dict[str | bytes, Exception]
 ) -> None:
-    """Raise the error of the first of a page's keys that has failed, with that key in it."""
+    """If any of these keys has failed, raise the error of the first, and name that key in it."""
     for key in filter(failed.__contains__, keys):
         name_key(failed[key], prefix + (key.encode() if isinstance(key, str) else key))
         raise failed[key]

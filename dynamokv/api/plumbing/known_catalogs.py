@@ -1,8 +1,9 @@
 """A handle's cache of bucket catalogs, which is ``Scope.catalogs``.
 
-A *catalog* has the definitions of a bucket's stored indexes and feeds. Writes use the cached one,
-so that they need not read it first. Whether it is still right depends on the topology, so the cache
-also gives access to the ring of its handle.
+A *catalog* has the definitions of a bucket's stored indexes and feeds. Writes use the cached
+catalog, so that they need not read it first. A cached catalog is valid only as long as the topology
+(the ring's members and their partitions) stays the same. So the cache also gives access to the ring
+of its handle, the member or client.
 """
 
 from __future__ import annotations
@@ -22,16 +23,19 @@ _NO_RING: Final = SimpleNamespace(topology=None, fences={})
 class Catalogs(dict[bytes, Any]):
     """A ``KnownCatalog`` for each bucket, by the prefix of its names.
 
-    The results of calls keep their scope, and so this object. Therefore it refers to the session
-    only weakly, and is pickled or copied as an empty one.
+    The result of a call may refer to its ``Scope``, and through that to this object. A result must
+    not keep the session alive, and may be pickled. Therefore this object refers to the session only
+    weakly, and is pickled or copied as an empty cache.
 
     Attributes:
-        topology: the one under which the catalogs were read. They are valid only under that one.
-        session: a weak reference to the handle's session, for any thread. It returns None at first.
-        trials: what the handle's classes may do with each index (``indexes/index_trials.py``), and
-            until when that counts. They outlast a topology.
-        counterexamples: for each index, an item that has failed a trial, and perhaps an entry of it
-            (``indexes/index_samples.py``).
+        topology: the topology under which the catalogs were read, and for which they are valid.
+        session: a weak reference to the handle's session, for any thread. It returns None until
+            ``follow`` is called.
+        trials: the results of trials, each with the time until which it counts. A trial checks that
+            this process's class or function gives items the same keys as an index has
+            (``indexes/index_trials.py``). The results are kept when the topology changes.
+        counterexamples: for each index, an item that has failed a trial, and perhaps an index entry
+            of that item (``indexes/index_samples.py``).
     """
 
     topology: object = None

@@ -14,7 +14,7 @@ from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire.messages import Management
 
 PLAN_SECONDS = 10.0
-"""A plan is computed by one member, in less than a second for rings of hundreds."""
+"""The timeout of ``plan``. A member needs less than a second, even for hundreds of members."""
 
 
 def checked(
@@ -62,7 +62,8 @@ def _checked_region(name: object) -> str:
 
 
 def checked_zone(zone: object) -> str | None:
-    """The zone of a plan's newcomers, or ``UsageError``. The empty name means no zone."""
+    """Check the zone of the members that would join in a plan. The empty name means no zone. Raises
+    ``UsageError`` for an invalid name."""
     try:
         return None if zone is None else "" if zone == "" else zone_name(zone)
     except ValueError as error:

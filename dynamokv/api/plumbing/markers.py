@@ -4,19 +4,20 @@ A copy of a marker would fail the caller's ``is MISSING``. A shared value, such 
 would carry the changes for one key over to the next. Nothing says which of the two a default is, so
 this module guesses:
 
-    ``object()``, ``(1, 2)``, a frozen dataclass of such    marker
+    ``object()``, ``(1, 2)``, a frozen dataclass of these   marker
     ``Sentinel(name="MISSING")``                            marker, unless the bucket can store it
     ``[]``, ``{}``, ``Cart(items=[])``                      value
 
 Rules:
-    - What cannot be changed is a marker, and so is an object without attributes.
+    - An immutable default is a marker, and so is an object without attributes.
     - An object whose attributes are only names and flags (its *labels*) is a marker too. But it is
-      a value if the bucket would read it back as an equal object, as a typed bucket does with its
-      dataclass.
+      a value if the bucket could store it and read it back as an equal object, as a typed bucket
+      does with instances of its dataclass.
     - If the function of an update changes such a marker after all, the update goes on with a
       changed copy, and the marker itself is restored.
     - An update refuses a default that would be stored as another class (``lost_classes.py``). A
-      marker is exempt, unless it is text, a number or a container, and so may well be a value.
+      marker is exempt, because it is not meant to be stored. That exemption does not cover text,
+      numbers and containers, which may well be meant as values.
 """
 
 from __future__ import annotations
@@ -61,14 +62,15 @@ def refuse_lost_class(default: Any, serializer: Serializer) -> None:
 
 
 def unshared(default: Any, serializer: Serializer) -> Any:
-    """A default for one of several results. Each gets its own list, dict or other unhashable
-    value, or a change of one result would show in all."""
+    """The default for one of several results, as in a batch. An unhashable default, such as a list
+    or dict, is copied for each result. Otherwise a change of one result would show in all."""
     return default if type(default).__hash__ is not None else changeable(default, serializer)
 
 
 def apply_to_marker(function: Callable[[Any], Any], marker: Any) -> tuple[Any, Any]:
     """Call an update's function with a marker. Returns the marker and the function's result. If the
-    function has changed the marker's labels, it returns copies of both, and restores the marker."""
+    function has changed the marker's labels, copies of the changed marker and of the result are
+    returned, and the marker itself is restored."""
     before = _labels(marker)
     try:
         outcome = marker, function(marker)
@@ -81,7 +83,7 @@ def apply_to_marker(function: Callable[[Any], Any], marker: Any) -> tuple[Any, A
 
 
 def _is_marker(default: Any, serializer: Serializer) -> bool:
-    with ignoring(Exception):  # it refers to itself, or has a state of its own making
+    with ignoring(Exception):  # it may refer to itself, or its ``__getstate__`` may raise
         if _is_constant(default):
             return True
     if not _labels(default):
@@ -104,7 +106,8 @@ def _is_constant(value: Any) -> bool:
 
 
 def _labels(value: Any) -> dict[str, Any]:
-    """The attributes of an object that has a name, and otherwise only text and flags."""
+    """The attributes of an object, if all are non-empty strings, bools or None, and at least one is
+    a string. Otherwise an empty dict."""
     found = {} if isinstance(value, (Collection, type)) else _attributes(value)
     kinds = {type(it) for it in found.values()}
     is_labelled = str in kinds and kinds <= {str, bool, type(None)} and "" not in found.values()

@@ -4,13 +4,13 @@ Writes of one key must be applied in the order of their calls. A plain write is 
 keeps that order. A write with indexes is a transaction, and waits for its turn in the key's queue.
 When a bucket gets its first index, or loses its last, a key may have both kinds under way, and a
 plain write could overtake a queued one. So each write links to the one before it. By these links,
-``indexes/indexed_writes.py`` puts them all into one queue.
+``indexes/indexed_writes.py`` puts both kinds of write into one queue.
 
 A large batch is sent in parts, which later writes could overtake too. So the batch *reserves* the
-keys of its later parts when it begins: each gets its link at once, and later writes of the key
-queue behind that link, with or without indexes.
+keys of its later parts when it begins: each of these keys gets its ``PendingWrite`` at once. Later
+writes of the key then queue behind it, whether or not the bucket has indexes.
 
-Every atomic write passes here, so ``atomic_request.ask`` makes its link without a function call.
+Every atomic write needs a link. To save a function call, ``atomic_request.ask`` makes it inline.
 Calls of different threads have no order, and so no lock is needed.
 """
 
@@ -58,8 +58,9 @@ class PendingWrite:
             self.leave_queue()
 
     def leave_queue(self, *, is_served: bool = False) -> None:
-        """Give up the turn, and let later writes be sent at once. ``is_served`` says that the ring
-        has answered this write, which gives the callers behind it more time."""
+        """Give up this write's place in the key's queue, and let later writes be sent at once.
+        ``is_served`` says that the ring has answered this write, which restarts the default
+        timeouts of the callers behind it."""
         turn = self.turn
         self.turn = None
         self.is_indexed = False
@@ -83,13 +84,13 @@ class PendingWrites(threading.local):
         return links
 
     def reserve(self, names: Iterable[bytes]) -> dict[bytes, PendingWrite]:
-        """``link``, for writes that are sent later."""
+        """Like ``link``, for writes that are sent later. Further writes of these keys must wait."""
         links = self.link(names)
         for link in links.values():
             link.is_indexed = True
         return links
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Pickle as an empty object. A result refers to this one through its ``Scope``, and an
-        unpickled result never writes."""
+        """Pickle as an empty object. The result of a call refers to this object through its
+        ``Scope``, and an unpickled result never writes."""
         return PendingWrites, ()

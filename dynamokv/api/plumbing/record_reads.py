@@ -1,4 +1,7 @@
-"""Reads of whole records, for callers that need the dots of the siblings: sets and backups."""
+"""Reads of whole records, for callers such as sets and backups, which need more than the values.
+
+A key's *record* has all its siblings, each with its *dot*, the id of the write that made it.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +53,8 @@ def read_records(
         ]
         for request, reply in zip(requests, (yield requests), strict=True):
             if type(reply) is m.GetDone:
-                # A large answer has the first records only. Each part has its own timeout.
+                # An answer that would be too large has only the first records, and the rest are
+                # asked for again. Each answer with records restarts the timeout.
                 if reply.records:
                     until = scope.clock.monotonic() + scope.budget_ms / 1000
                 seals = reply.seals or repeat(b"")

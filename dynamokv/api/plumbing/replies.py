@@ -14,7 +14,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.schema import code_without_answer
 
 REPLICA_LISTS_MAX: Final = 256
-"""The lists of node ids whose text is cached. Three members answer in at most 15 orders."""
+"""How many lists of node ids ``hex_of`` caches. Three members yield at most 15 different lists."""
 
 _blank: Final = object.__new__
 
@@ -46,14 +46,15 @@ def _error_by_code(failed: m.Failed) -> errors.DynamoKVError:
 
 
 def lacks_room(error: Exception) -> bool:
-    """Whether a write failed because a member is full. Unlike a queue, that does not pass by
-    itself, so a retry is of no use."""
+    """Whether a write failed because a member is full. Unlike a full queue, a full member does not
+    drain by itself, so a retry is of no use."""
     return isinstance(error, errors.DynamoKVError) and error.no_room
 
 
 def is_shed(error: Exception) -> bool:
-    """Whether a request was refused by a full queue, which drains by itself. Never while too many
-    tasks wait, because a call that stayed to try again would be one more."""
+    """Whether a request was refused by a full queue, which drains by itself. Such a request is
+    worth a retry. The result is False while too many tasks wait on this event loop, because a call
+    that stayed to retry would add to them."""
     return type(error) is errors.Overloaded and not (error.no_room or this_thread.tasks.is_full)
 
 
@@ -67,7 +68,7 @@ def error_without_answer(requests: Sequence[Any], detail: str) -> errors.DynamoK
 
 
 def put_error(code: int, name: bytes = b"") -> errors.UsageError:
-    """The exception for a refused name of a write."""
+    """The exception for a key whose write was refused with this ``PutError`` code."""
     if code == m.PutError.SIBLINGS:
         return errors.TooManySiblings(
             f"{errors.key_phrase(*whole_key(name))} has too many concurrent values "
@@ -101,7 +102,8 @@ def receipt_in(reply: m.PutDone | m.Failed, duration: float, request: m.PutReque
 def receipt_of(reply: m.PutDone, position: int, duration: float) -> Receipt:
     """The receipt of one name of a write."""
     _, epoch, needed, replicas, sloppy, hinted, contexts, _ = reply
-    # Field by field: a call of the class with keywords takes twice as long, for every put.
+    # The fields are set one by one, because calling the class with keywords takes twice as long,
+    # and every put makes a receipt.
     receipt = _blank(Receipt)
     receipt.context = contexts[position]
     receipt.needed = needed

@@ -7,7 +7,8 @@ Rules:
     - An iterator or a readable file among the function's arguments, defaults or closure is refused.
       That happens before the first call, and not only at a retry, because an application's tests
       seldom have conflicts, and would not notice the mistake.
-    - The same goes for the functions among its arguments, and for one that it decorates.
+    - If an argument is itself a function, it is searched in the same way. So is the original
+      function behind a decorator.
     - Nothing else is searched: no container, attribute, global variable or helper.
 """
 
@@ -63,11 +64,13 @@ def _inputs_of(fn: Any) -> Iterator[tuple[str, object]]:
 
 
 def _is_single_use(thing: Any) -> bool:
-    """It asks the class, and not the object, which may be lazy and load itself when asked."""
+    """Whether an object is an iterator or a readable file. This looks at the object's class where
+    it can, because a lazy object would load itself if an attribute were read."""
     kind = type(thing)
     if hasattr(kind, "__neg__"):
-        # No iterator can be negated. This is a number, a mock, or a proxy like Flask's ``request``.
-        # Mocks and proxies define all special methods, and would pass for iterators below.
+        # No iterator can be negated. So this object is a number, a mock, or a proxy like Flask's
+        # ``request``. Mocks and proxies define all special methods, and would pass for iterators
+        # below.
         return False
     if issubclass(kind, IOBase):
         with suppress(OSError, ValueError):  # it is closed

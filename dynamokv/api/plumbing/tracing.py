@@ -1,8 +1,8 @@
 """The one point at which a tracer, such as ``contrib/opentelemetry.py``, attaches.
 
 A class declares with ``@traced`` which of its methods are calls of the application. ``attach``
-wraps those, and ``detach`` puts them back. So a local read pays nothing while tracing is off, and
-tracing reaches the handles that are open already.
+wraps those methods, and ``detach`` restores the originals. So a local read pays nothing while
+tracing is off, and tracing reaches the handles that are open already.
 
 While a call runs, the tracer keeps an object for it in ``traced_call``. Code that waits for another
 process, or hides an error from the application, tells that object.
@@ -47,9 +47,11 @@ class TracedClass(NamedTuple):
         others: those that are in none of the other lists.
         listings: those that return an iterator.
         generators: those that return a call for ``drivers.py`` to run.
-        store: the attribute with an instance's handle or bucket; empty if it is one itself, and
-            None if it has none. Reading the attribute must open nothing.
-        cache: the name of a cache, which stands for its bucket together with its ``key_prefix``.
+        store: the name of the attribute that holds an instance's member, client or bucket. It is
+            empty if the instance is itself such a store, and None if the instance has no store.
+            Reading the attribute must open nothing.
+        cache: set if the class is a cache. Traces then show this name and the instance's
+            ``key_prefix`` in place of a bucket's name.
     """
 
     cls: type
@@ -76,7 +78,8 @@ untraced: Final[dict[Function, Function]] = {}
 
 _tracers: Final[list[Tracer]] = []
 _replaced: Final[list[tuple[type, str, Function, Function | None]]] = []
-"""Each class, name and wrapper, with the class's own method; None for an inherited one."""
+"""For each wrapped method: its class, its name, the wrapper, and the original method. The original
+is None if the class has only inherited the method."""
 
 
 def traced(**fields: Any) -> Callable[[C], C]:

@@ -13,8 +13,8 @@ Rules:
       after its own call began. Otherwise the value could be stale.
     - A caller that keeps the others waiting for ``TURN_SECONDS`` loses its turn, and continues
       concurrently. Otherwise the queue could hang, because that caller's function may be waiting
-      for a caller behind it, or its event loop may have stopped. The exception is a turn that
-      ``is_kept``, because a later write must not overtake its caller.
+      for a caller behind it, or its event loop may have stopped. A turn marked ``is_kept`` is never
+      lost: its caller makes a write that later writes must not overtake.
     - Only the next in line wakes after ``TURN_SECONDS``, or thousands of callers would fill the
       event loop. A caller further back sleeps until it is next, or until its deadline. It also
       wakes when all callers ahead should have lost their turns, in case their loops have stopped.
@@ -44,14 +44,15 @@ from dynamokv.util.interrupts import ignoring, raise_interrupt
 from dynamokv.util.threads import check_may_wait
 
 TURN_SECONDS: Final = 0.25
-"""Far longer than a write with a quick function takes, and a small part of the default timeout."""
+"""How long a caller may keep its turn while others wait. This is far longer than an update with a
+quick function takes, and a small part of the default timeout."""
 
 next_number: Final = count().__next__
 """Numbers the beginnings of calls and requests in this process, in their order."""
 
 
 class Seen(NamedTuple):
-    """What a key held when a request was decided.
+    """What a key held according to the answer to one request. Later callers may reuse it.
 
     Attributes:
         number: from ``next_number``, taken before the request was sent.
@@ -68,7 +69,7 @@ class Seen(NamedTuple):
 
 
 class QueuePlace(NamedTuple):
-    """Where a caller waits: whose turn it is, and whether this caller's comes next."""
+    """A waiting caller's place: which caller has the turn, and whether the waiting one is next."""
 
     ahead: Turn
     is_next: bool
@@ -89,7 +90,7 @@ class Turn:
     """The place of one call in the queue of a key.
 
     Args:
-        session: of the handle. All its bucket objects share their queues.
+        session: identifies the member or client. All its bucket objects share the same queues.
         name: the storage name of the key.
         now: the clock of ``answered_at``.
 
@@ -121,7 +122,8 @@ class Turn:
         """Go to the end of the queue. Returns whether it was empty.
 
         If too many tasks wait already, ``wait`` will raise ``Overloaded``. This caller then stays
-        out of the queue, where another might do its work.
+        out of the queue, because there another caller might do its work for it, and the error would
+        be wrong.
         """
         if self._queue and (tasks := this_thread.tasks).count >= WATCHED_FROM:
             self.is_refused = not tasks.admits()
@@ -151,7 +153,7 @@ class Turn:
         Args:
             patience: the seconds after which a caller ahead loses its turn.
             capped: shortens the seconds of each wait to a deadline, and raises if that has passed.
-            is_renewed: that deadline moves on with ``answered_at``.
+            is_renewed: the deadline is extended whenever ``answered_at`` advances.
         """
         if self.is_refused:
             yield _BeforeRefusal()
@@ -164,11 +166,13 @@ class Turn:
             while self.place == place and left > 0:
                 seconds = capped(left)
                 if is_renewed and not place.is_next:
-                    # Callers that give up wake those behind them. So one that has outlasted its
-                    # first deadline doubles its sleep, instead of waking at each further one.
+                    # A caller far back need not wake at each extended deadline, because the callers
+                    # ahead wake it when they give up. So it may sleep for as long as the queue has
+                    # been served since it began to wait, which about doubles each sleep.
                     seconds = max(seconds, min(left, self.answered_at - began))
                 yield ForTurn(self, place, seconds)
                 left -= seconds
+            # The queue has not moved in all that time, so take the turns of the callers ahead away.
             if self.place == place:
                 for stuck in self._queue[:turns]:
                     if stuck is self or stuck.is_kept:
@@ -200,7 +204,7 @@ class Turn:
         self._queue.answered_at = self._now()
 
     def forget(self) -> None:
-        """A write is about to outdate what was seen."""
+        """Drop the queue's ``Seen``, because a write is about to outdate it."""
         self._queue.seen = None
 
     def leave(self) -> None:
@@ -224,7 +228,7 @@ class Turn:
                 wake()
 
     def dismiss(self) -> None:
-        """End the wait of this caller, because another has done its work."""
+        """End the wait of this caller, because another caller has done its work for it."""
         self.leave()
         if (wake := self.wake) is not None:
             wake()
@@ -234,7 +238,7 @@ class _BeforeRefusal(Wait):
     """``WaitingTasks.before_refusal``, as the step of a call."""
 
     def wait(self) -> None:
-        """A thread keeps no task from running."""
+        """Do nothing: only a task can block an event loop by retrying without a pause."""
 
     async def wait_async(self) -> None:
         await this_thread.tasks.before_refusal()
@@ -263,7 +267,8 @@ class ForTurn(Wait):
         if turn.place != self._place:
             return
         if self._place.ahead.thread == turn.thread:
-            # This call comes from that caller's function, or from a signal handler within it.
+            # The caller that has the turn runs on this same thread: this call comes from its
+            # function, or from a signal handler. Waiting for it would be useless.
             turn.leave()
         else:
             woken.acquire(timeout=max(0.0, self._until - real_time.monotonic()))

@@ -1,6 +1,7 @@
 """Tells whether the function of an ``update`` is running, so that it cannot begin a transaction.
 
-That function is called again after a conflict, and its transaction would commit each time.
+That function is called again after a conflict, so a transaction within it would commit once for
+each attempt.
 """
 
 from __future__ import annotations

@@ -7,8 +7,9 @@ the bucket's resolver has to merge.
 Rules:
     - The write replaces only the versions that the read has seen. A concurrent write is kept as a
       sibling.
-    - The application must have chosen a resolver. The next update replaces all siblings by what it
-      makes of the resolver's value, so the default, ``latest``, would lose acknowledged updates.
+    - The application must have chosen a resolver. The next update replaces all siblings by a value
+      that it computes from the resolver's result. The default resolver, ``latest``, returns only
+      the newest sibling, so the acknowledged updates in the other siblings would be lost.
     - A write that would exceed the key's ``sibling_cap`` is not applied, and the update is
       repeated. The refused callers of a handle take turns, or most would be refused again.
     - A request that an overloaded member refuses is repeated in the same way, because these very
@@ -17,11 +18,12 @@ Rules:
       there may be any number of callers.
     - An update that keeps the expiry writes the old value's absolute time of expiry. A remaining
       duration would grow or shrink with clock differences and the run time of the function. If the
-      key is extended meanwhile, its coordinator takes the later expiry.
+      key is extended meanwhile, the member that coordinates the write takes the later expiry.
     - If the old value expires while the function runs, nothing is written. With ``latest``, the
       write would hide values that were put meanwhile.
-    - The write keeps the stored fields that the bucket's class lacks. So does any ``put`` with a
-      context, which is the second half of an update (``typed/revisions.py``).
+    - In a typed bucket, the write keeps the stored fields that the bucket's class lacks. So does
+      any ``put`` with a context, because a read and such a put are an update made by hand
+      (``typed/revisions.py``).
     - Nothing is written for a result that is probably a mistake: ``None`` for a missing key whose
       default is ``None`` too, and ``None`` after the function has changed the value in place.
 """
@@ -86,7 +88,8 @@ def update(
     timeout: Duration | None,
 ) -> Call[Receipt]:
     """The receipt of the write, or of the read when nothing is written. ``renew`` says whether the
-    write sets a new expiry, or keeps the old one. With None, it sets one if it has a ``ttl``."""
+    write sets a new expiry, or keeps the old one. With None, the write sets a new expiry only if
+    the call or the bucket has a ``ttl``."""
     refuse_single_use("update", change)
     if type(default) not in PLAIN:
         refuse_lost_class(default, options.scope.serializer)
@@ -139,7 +142,8 @@ def _attempt(
     found = entry.value if entry.exists else changeable(default, scope.serializer)
     if unknown:
         unknown.prefer(found)
-    # Encoded before the function runs, which may change it in place. ``PLAIN`` types are immutable.
+    # The value is encoded before the function runs, to detect later whether the function has
+    # changed it in place. ``PLAIN`` types are immutable.
     before = None if type(found) in PLAIN else encoded(found, scope.serializer)
     found, value = update_functions.apply(change, found, default)
     if iscoroutine(value):
@@ -152,7 +156,7 @@ def _attempt(
         if default is None and not entry.exists:
             return entry.receipt
         refuse_change_in_place(found, before, scope.serializer)
-    # Unless the write sets a new expiry, it keeps the old one, for which 0 means never.
+    # Unless the write sets a new expiry, it keeps the old one. An expiry of 0 means never.
     sets_expiry = bool(options.ttl_ms) if renew is None else renew
     if entry.exists and not sets_expiry:
         if 0 < expires_ms <= scope.clock.wall_ms():

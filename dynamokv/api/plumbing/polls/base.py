@@ -1,4 +1,8 @@
-"""What watches and subscriptions share: closing, waiting and iteration."""
+"""What watches and subscriptions share: closing, waiting and iteration.
+
+Both are called *receivers* here. The application holds the receiver, while its *intake* collects
+the news on the scheduler, the event loop of the member or client.
+"""
 
 from __future__ import annotations
 
@@ -22,14 +26,15 @@ class Intake(Protocol):
     scheduler: Scheduler
 
     def close(self) -> None:
-        """End it. Any thread may call."""
+        """Stop collecting news. Any thread may call."""
 
 
 class BaseReceiver(Handle):
     """A watch or a subscription. Its work on the scheduler ends when it is garbage collected.
 
-    It has no ``__del__``, where Python would drop the exception of a signal handler. So no code
-    runs when a closed one is collected.
+    It uses a finalizer that ``close`` removes, and has no ``__del__``. Python would drop an
+    exception that a signal handler raises within ``__del__``. With the finalizer, no code runs when
+    a closed receiver is collected.
 
     A subclass sets ``_NOUN``, its name in error messages, and ``_store``, the handle or bucket that
     it was made from. It passes its ``Intake`` to ``_set_intake``."""
@@ -67,7 +72,8 @@ class BaseReceiver(Handle):
         if self._closed:
             self.close()  # another thread may have closed it while it was being started
             raise ClosedError(f"this {self._NOUN} was closed")
-        # ``tie`` raises if the store is closed, and otherwise has its close stop this receiver.
+        # ``tie`` raises if the store is closed, and otherwise registers this receiver, so that it
+        # is stopped when the store closes.
         self._store._session.tie(self)
 
     def _wait(self, scheduler: Scheduler, begin: Callable[[Future], Action]) -> Call[Any]:
@@ -92,7 +98,7 @@ class BaseReceiver(Handle):
 
 
 def _close_unless_inherited(intake: Intake) -> None:
-    """A forked child has a copy of its parent's scheduler, which does not run there."""
+    """Close an intake, except in a forked child, where the parent's scheduler does not run."""
     if not intake.scheduler.is_inherited:
         intake.close()
 
@@ -111,7 +117,8 @@ class BlockingReceiver(BaseReceiver, Generic[T]):
         try:
             return self.get()
         except ClosedError:
-            # At the end of the interpreter, a daemon thread would print the error.
+            # End the loop quietly after ``close``. Do so also while the interpreter exits, or a
+            # daemon thread would print the error.
             if self._closed or (self._intake and self._intake.scheduler.exiting):
                 raise StopIteration from None
             raise

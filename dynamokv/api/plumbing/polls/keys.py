@@ -2,16 +2,16 @@
 
 A new listener must get a state that is no older than its arrival, and the running subscription may
 lag. So a new subscription is made for the listener. Once the new one has received its first record,
-it replaces the old one. Listeners that arrive meanwhile wait, and share the subscription after
-that::
+it replaces the old one. Listeners that arrive meanwhile wait, and then share a third subscription::
 
     _queued    ->  _starting                      ->  _served
     waiting        ``_next`` has no record yet        ``_present`` reports to them
 
-Everything here runs on the scheduler of the process.
+Everything here runs on the scheduler, the event loop of the member or client.
 
-Rule: the arrival of a listener takes the same work, however many others there are. So the others
-are told of a new subscription's first record only if it differs from the last one.
+Rule: the arrival of a listener takes the same work, however many others there are. So the earlier
+listeners are told of a new subscription's first record only if it differs from the record that they
+got last.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ class Listener(Protocol):
     """What follows a key. The methods run on the scheduler, and must not block."""
 
     def on_state(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
-        """The record of the key, ``b""`` for none; it may equal the last one. From now on,
-        ``subscription.confirmed`` says how recent it is. ``seal`` is the keyed checksum that a
-        write needs to use the record's context."""
+        """Receive the record of the key, ``b""`` for none. It may equal the previous record. From
+        now on, ``subscription.confirmed`` says how recent it is. ``seal`` is the keyed checksum
+        that a write needs to use the record's context."""
 
     def on_silence(self, seconds: float, why: str) -> None:
         """No majority of the key's owners has confirmed its state for this long."""
@@ -55,7 +55,8 @@ class SharedName:
         self._served: dict[Listener, None] = {}
         self._starting: dict[Listener, None] = {}
         self._queued: dict[Listener, None] = {}
-        # The hold times of the few listeners that ask for less than the usual one.
+        # A hold time says how long the member may keep a poll waiting. This dict has only the few
+        # listeners that do not use the default hold time.
         self._holds: dict[Listener, float] = {}
         self._state: tuple[bytes, bytes] | None = None
 
@@ -73,12 +74,14 @@ class SharedName:
         self._resubscribe()
 
     def on_record(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
-        """Pass a record on. The first one of a new subscription replaces the old one."""
+        """Pass a record on. With its first record, a new subscription replaces the old
+        subscription."""
         is_news = self._note(record, seal)
         recipients = self._served
         if subscription is self._next:
-            # The served listeners keep the old subscription object. So ``renew`` lets that continue
-            # in place of the new one, which is kept only if there is no old one.
+            # The served listeners refer to the old subscription object. So ``renew`` lets the old
+            # object continue in place of the new one. The new object is kept only if there is no
+            # old one.
             if self._present is not None:
                 self._subscriptions.renew(self._present, subscription)
             self._present = subscription = self._present or subscription
@@ -147,7 +150,7 @@ class SharedName:
 
 
 class SharedNames:
-    """The names of one kind that the listeners of a process follow."""
+    """All keys, or all channels, that the listeners of a process follow."""
 
     _POLL_KIND: PollKind
     _KIND = SharedName
@@ -158,7 +161,7 @@ class SharedNames:
 
     @classmethod
     def of(cls, scheduler: Scheduler, now: Callable[[], float]) -> Self:
-        """Those of the process that this scheduler runs."""
+        """The one instance of this class in the process that this scheduler runs."""
         if cls not in scheduler.parts:
             scheduler.parts[cls] = cls(scheduler, now)
         names: Self = scheduler.parts[cls]
@@ -169,7 +172,8 @@ class SharedNames:
 
     def listen(self, name: bytes, listener: Listener, hold: float = HOLD_SECONDS) -> None:
         """Begin to report to a listener. ``hold`` is the most seconds for which the member keeps a
-        poll waiting. In a healthy ring, a confirmation is at most twice that old."""
+        poll waiting. In a healthy ring, the reported state is confirmed up to a time at most twice
+        ``hold`` ago."""
         if name not in self._names:
             self._names[name] = self._KIND(name, self.subscriptions, self._forget)
         self._names[name].add(listener, hold)

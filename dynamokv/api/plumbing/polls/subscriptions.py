@@ -1,8 +1,9 @@
 """Long polling: the subscriptions of one process to watched keys, or to channels.
 
 A process may follow 100,000 names, so it cannot keep a request open for each. Instead, all
-subscriptions of one kind share a session with a member, and one poll. The member answers when it
-has news, or after the *hold* time. Each subscription has a number in the session, its ``handle``.
+subscriptions of one kind (keys or channels) share a session with a member, and one poll. The member
+answers when it has news, or after the *hold* time. Each subscription has a number in the session,
+its ``handle``.
 
 Silence could mean "no change" or "cut off". So each answer also *confirms* a time: no write that
 was acknowledged before then is missing. That time holds for all subscriptions except those that are
@@ -40,21 +41,22 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages.polls import PollKind
 
 SUBSCRIPTIONS_MAX: Final = 100_000
-"""Subscriptions of one process to one kind. All of them are sent again after a failure, which takes
-some seconds at this number."""
+"""The most subscriptions of one process to keys, and also the most to channels. All of them are
+sent again after a failure, which takes some seconds at this number."""
 
 HOLD_SECONDS: Final = 0.5
 """For how long the member keeps a poll waiting, unless a subscription asks for less."""
 
 CHANNEL_HOLD_SECONDS_MAX: Final = 2.0
-"""A listener of a channel may ask for this much, if it can bear to notice a fault later."""
+"""A listener of a channel may ask for a hold time up to this. It then notices a fault later."""
 
 CHECK_SECONDS: Final = 0.25
 """Time between two checks for subscriptions that are not confirmed."""
 
 SILENT_SECONDS: Final = 3 * HOLD_SECONDS
-"""In a healthy ring a confirmation is at most two hold times old: one at the owners, one at the
-member. An older one counts as silence."""
+"""A confirmation older than this counts as silence. In a healthy ring it is at most two hold times
+old, because the owners may hold back their answer to the member for one hold time, and the member
+may hold back its answer to this process for another."""
 
 BACKOFF_SECONDS: Final = (0.02, 0.5)
 """The first and the longest pause before a new session."""
@@ -100,17 +102,19 @@ class PollSubscription:
     @property
     def confirmed(self) -> float:
         """The subscriber has been told all that was acknowledged before this time of the monotonic
-        clock. Any thread may read it, and should do so before it looks at what was told."""
-        shared = self._subscriptions.confirmed  # first: it advances only after ``fall_behind``
+        clock. Any thread may read it, and should do so before it reads the state that the
+        subscriber has received."""
+        # Read first, because the session's time advances only after ``fall_behind`` was called.
+        shared = self._subscriptions.confirmed
         own = self._confirmed
         return shared if own is None else own
 
     def fall_behind(self) -> None:
-        """From now on, the time of the session does not hold for this subscription."""
+        """Freeze this subscription's confirmed time, so that it no longer follows the session's."""
         self._confirmed = self.confirmed
 
     def catch_up(self) -> None:
-        """The time of the session holds for this subscription."""
+        """Let this subscription's confirmed time follow that of the session again."""
         self._confirmed = None
 
     def cancel(self) -> None:
@@ -119,7 +123,8 @@ class PollSubscription:
 
 
 class Subscriptions:
-    """The session of one kind. It polls for as long as it has subscriptions.
+    """A process's session for all its watched keys, or for all its channels. It polls for as long
+    as it has subscriptions.
 
     Args:
         now: the monotonic clock of the process.
@@ -155,7 +160,8 @@ class Subscriptions:
     def add(
         self, name: bytes, subscriber: Subscriber, hold: float = HOLD_SECONDS
     ) -> PollSubscription:
-        """Subscribe. In a healthy ring, it is confirmed up to twice ``hold`` seconds ago.
+        """Subscribe to a name. In a healthy ring, the subscription's ``confirmed`` time is at most
+        twice ``hold`` seconds old.
 
         Raises:
             ClosedError: the handle was closed.
@@ -211,8 +217,9 @@ class Subscriptions:
             self._scheduler.poll(poll, _Answer(partial(self._queue_answer, poll)))
 
     def _queue_answer(self, poll: m.Poll, answer: m.News | m.Failed) -> None:
-        """Handle an answer later, because the core is in the middle of a step. Timers of one moment
-        may run in any order, and answers out of order would end the session: hence the queue."""
+        """Handle an answer later, because the protocol code that delivers it is still running.
+        Timers of one moment may run in any order, and answers out of order would end the session:
+        hence the queue."""
         self._answers.append((poll, answer))
         self._scheduler.call_later(0.0, lambda: self._on_answer(*self._answers.popleft()))
 
@@ -251,7 +258,8 @@ class Subscriptions:
 
     def _on_failure(self, poll: m.Poll, failed: m.Failed) -> None:
         # After a refusal for overload, ``_poller.refused`` takes the poll back, so that the session
-        # goes on. It returns False if a later poll is under way, which needs a new session.
+        # goes on. It returns False if a later poll is under way already. In that case a new session
+        # has to begin.
         error = error_of(failed)
         if isinstance(error, UsageError):
             self._poller.restart()

@@ -2,11 +2,11 @@
 
 A *handle* is what the application holds: a member, a client or a bucket. Its *session* carries its
 requests to the *process*, which here means the member or client that runs behind the handle. There
-are four kinds:
+are four kinds of session:
 
 - a ``RingConnection`` owns a real process, and runs it on an event loop;
 - a ``LazySession`` passes each call to a connection that it opens on demand;
-- a ``ViewSession`` lets threads use an asyncio handle, or tasks a blocking one;
+- a ``ViewSession`` lets threads use an asyncio handle, or tasks use a blocking handle;
 - a ``SimulatedSession`` runs its process in virtual time, for tests.
 
 A *name* is a key with the prefix of its bucket.
@@ -37,12 +37,13 @@ class Stoppable(Protocol):
 
 
 class Access(abc.ABC):
-    """A session. The default methods suit one that is open from its start.
+    """A session. The default implementations of the methods suit a session that is open from its
+    start.
 
     Attributes:
         must_yield: a task has to let the event loop run before its next read. Local reads never
             wait, and too many of them in one round of the loop would starve the member.
-        turnstile: the tasks that wait for the session to open, which no write may overtake.
+        turnstile: the queue of tasks that wait for the session to open. No write may overtake them.
     """
 
     must_yield = False
@@ -55,7 +56,7 @@ class Access(abc.ABC):
 
     @property
     def connection(self) -> object:
-        """The identity of the connection. Handles that have the same one run their atomic updates
+        """The identity of the connection. Handles with the same connection run their atomic updates
         of a key one after the other."""
         return self
 
@@ -109,7 +110,8 @@ class Access(abc.ABC):
         return group(self.running().state, names, sizes, put_level)
 
     def requests(self, messages: list[Any]) -> Coroutine[Any, Any, list[Any]]:
-        """Run requests concurrently, for a task. If that is cancelled, the replies are dropped."""
+        """Run requests concurrently, for a task. If the task is cancelled, the replies are
+        dropped."""
         raise UsageError("this session is blocking, and cannot be awaited")
 
     async def connect(self) -> None:
@@ -122,7 +124,7 @@ class Access(abc.ABC):
 
     def tie(self, receiver: Stoppable) -> None:  # noqa: B027
         """Stop a receiver when this handle closes, even if its connection stays open. Raises
-        ``ClosedError`` if that has happened."""
+        ``ClosedError`` if the handle is closed already."""
 
     def call(self, message: Any) -> Any:
         """Run one request and wait for it."""
@@ -139,7 +141,8 @@ class Access(abc.ABC):
         return None
 
     def serves_this_thread(self) -> bool:
-        """A quick test for local reads: if it is true, ``admit_thread`` can be skipped."""
+        """Whether this thread is known to be allowed to wait for the handle's event loop. This test
+        is quick, and lets a local read skip ``admit_thread``."""
         return False
 
     def admit_thread(self) -> object:

@@ -37,7 +37,7 @@ ON_THE_LOOP: Final = (
 )
 
 _tasks: set[asyncio.Task[Any]] = set()
-"""A loop refers to its tasks only weakly."""
+"""Keeps the running tasks alive, because a loop refers to its tasks only weakly."""
 
 
 class LoopStopped(ClosedError):
@@ -62,7 +62,8 @@ class ApplicationLoop:
 
     @property
     def alive(self) -> bool:
-        """Whether the loop runs. False in a forked child, which has no copy of its thread."""
+        """Whether the loop runs. False in a forked child, which does not inherit the loop's
+        thread."""
         return self._loop.is_running() and not self._origin.is_inherited
 
     @property
@@ -98,7 +99,7 @@ class ApplicationLoop:
                 return future.wait(max(0.0, min(CHECK_SECONDS, deadline - monotonic())))
             except TimeoutError as error:
                 raise_interrupt(error)
-                if future.done():  # just now, or with an error of this type
+                if future.done():  # it was set just now, or its result is a TimeoutError
                     return future.wait()
                 if not self.alive:
                     raise LoopStopped(STOPPED) from None

@@ -9,8 +9,8 @@ once, closed once, and refused in a forked child.
     open, close     ``start``, ``end``     ``open``, ``close``
     run requests    ``call_all``           ``requests``
 
-A *view* is the other API of a handle: ``kv.blocking`` brings threads to the connection of an
-asyncio handle, and ``kv.asyncio`` brings tasks of any loop to that of a blocking one.
+A *view* is the other API of a handle: ``kv.blocking`` lets threads use the connection of an asyncio
+handle, and ``kv.asyncio`` lets tasks of any loop use the connection of a blocking handle.
 
 The runtime's sockets and timers outlive a web request, so they must not keep the context variables
 of the caller that happened to create them. So every way into the runtime, from its opening to the
@@ -21,9 +21,9 @@ current, and any thread may look into it. The methods for such hits repeat the f
 ``running`` inline, because a further function call would be a large part of their time.
 
 Reads of the table never wait, so a task that keeps reading would starve the member on its event
-loop. After a *streak* of ``HITS_IN_A_ROW`` reads, it therefore makes a request, and ``must_yield``
-tells the other tasks to let the loop run first. The counts begin again with the next round of the
-loop.
+loop. After a *streak* of ``HITS_IN_A_ROW`` reads, the task therefore makes a request, and
+``must_yield`` tells the other tasks to let the loop run first. The streaks are counted for each
+*round* of the loop, one pass through its ready callbacks.
 """
 
 from __future__ import annotations
@@ -72,22 +72,25 @@ if TYPE_CHECKING:  # a client does not load the store
 T = TypeVar("T")
 
 HITS_IN_A_ROW: Final = 32
-"""After this many reads of the table, a task or a greenlet lets the others run. One of them may
-be the member, which has to renew its leases, and to confirm the writes of others."""
+"""After this many reads of the read table, a task or a greenlet lets the others run. One of them
+may be the member, which has to renew its leases, and to confirm the writes of others."""
 
 QUIET_STREAKS_MAX: Final = 16
-"""How many tasks may each make that many reads in one round of the event loop, while no frames
-arrive. Otherwise they share one streak, because peers wait for the end of the round."""
+"""How many streaks of ``HITS_IN_A_ROW`` reads may run in one round of the event loop, while nothing
+arrives from the network. If messages do arrive, all tasks share a single streak, because the peers
+that sent them get no answer before the round ends."""
 
 POLLS_MAX: Final = 2 * HITS_IN_A_ROW
-"""Busy polls of the disk in one round of the event loop. A cold read needs about two."""
+"""The most times that local reads may busy-wait for the disk in one round of the event loop. A read
+of a key that is not in memory needs about two such polls."""
 
 LARGE_COPY_BYTES: Final = 4096
 """A larger record from the store counts as two reads."""
 
 OPEN_SECONDS: Final = 5.0
-"""A worker that is stopped while it boots lets an opening last this long. It may have replaced the
-only other worker, and so be the last one that can hand the member over."""
+"""If a web server's worker is stopped while its connection is still opening, it waits until the
+opening has had this long. That worker may have replaced the only other worker of its host. It is
+then the last process that can hand the data of the host's member over to the other members."""
 
 NO_LOOP: Final = (
     "this client has no event loop yet: run 'await kv.start()' in the application's start-up "
@@ -96,13 +99,13 @@ NO_LOOP: Final = (
 
 
 class RingConnection(Access):
-    """One runtime, and the way to it.
+    """Owns one runtime (a running member or client), and carries requests to it.
 
     Args:
         open_runtime: opens the runtime.
         hint: the error message for a call that comes before it is opened.
-        again: opens a new runtime for a member that has lost its place in the ring. With None, such
-            a member is not replaced.
+        again: opens a new runtime for a member that has lost its place in the ring. If it is None,
+            such a member does not join again.
         switch_interval: Python's switch interval is lowered to this while the connection is open.
         hands_over: its member may have to pass its data to others when the web server stops.
 
@@ -114,7 +117,9 @@ class RingConnection(Access):
         opens_at_first_call: whether a call opens it, as for an asyncio client.
     """
 
-    opened = False  # whether it has a runtime; no property, because each call asks
+    # Whether it has a runtime. This is a plain attribute, because every call reads it, and a
+    # property would be slower.
+    opened = False
 
     def __init__(
         self,
@@ -158,14 +163,17 @@ class RingConnection(Access):
 
     @property
     def life(self) -> Life:
-        """Its state. One that has not begun to open before a fork belongs to the child as well."""
+        """The connection's state. In a forked child it is ``INHERITED``, unless the connection was
+        closed or had not begun to open at the fork. A child may open such a new connection
+        itself."""
         life = self.lifecycle.life
         is_inherited = self._origin.is_parent and life not in (Life.NEW, Life.CLOSED)
         return Life.INHERITED if is_inherited else life
 
     @property
     def joining(self) -> ConnectionState | None:
-        """Its life cycle, while an opening in the background is under way or has failed."""
+        """``lifecycle`` while an opening in the background is under way or has failed; else
+        None."""
         return self.lifecycle if self.life in (Life.OPENING, Life.JOINING, Life.FAILED) else None
 
     def peek(self) -> tuple[Life, Runtime | None]:
@@ -186,7 +194,8 @@ class RingConnection(Access):
             )
         if self.joining is not None and running_loop() is None:  # a task must not block
             self.lifecycle.wait_if_attaching()
-        joining = self.joining  # before the runtime, because the join may end between the two
+        # Read before ``_runtime``, because the join may end between the two reads.
+        joining = self.joining
         if (runtime := self._runtime) is not None:
             return runtime
         if joining is not None:
@@ -242,7 +251,8 @@ class RingConnection(Access):
                 raise
 
     def _on_failed(self) -> None:
-        """End the thread, because there may be no caller that waits."""
+        """End the thread after a failed opening, because there may be no waiting caller to end
+        it."""
         self.end()
         _started.discard(self)
 
@@ -289,7 +299,8 @@ class RingConnection(Access):
             self.note_loop()
 
     def note_loop(self) -> None:
-        """Note the running loop as the one on which this connection will open, unless it has."""
+        """Note the running loop as the one on which this connection will open, unless it is
+        open."""
         if self._runtime is None and (loop := running_loop()) is not None:
             self.loop = ApplicationLoop(loop)
 
@@ -334,10 +345,12 @@ class RingConnection(Access):
         return attempt
 
     async def _run(self, opener: Coroutine[Any, Any, Runtime]) -> None:
-        """Take the runtime that this opens, unless the connection is closed meanwhile."""
+        """Run ``opener``, and keep the runtime that it returns, unless the connection is closed
+        meanwhile."""
         context = Context()
-        # The opening inherits only two variables, which ``lifecycle`` sets: whom to show the
-        # runtime before it can serve, and whether a failed attempt would be repeated.
+        # The opening inherits only two context variables, which ``lifecycle`` sets. ``on_start`` is
+        # the callback that gets the runtime before it can serve. ``is_retried`` tells whether a
+        # failed attempt would be repeated.
         context.run(readiness.on_start.set, readiness.on_start.get())
         context.run(stopping.is_retried.set, stopping.is_retried.get())
         self._opening_task = asyncio.create_task(opener, context=context)
@@ -349,7 +362,7 @@ class RingConnection(Access):
         except asyncio.CancelledError:
             opened = self._opening_task
             if opened.done() and not opened.cancelled() and opened.exception() is None:
-                # It was open already when the call was cancelled.
+                # The runtime was open already when the call was cancelled.
                 await self._close(opened.result())
             if self.life is not Life.CLOSED:
                 raise
@@ -364,7 +377,8 @@ class RingConnection(Access):
                 cast("MemberRuntime", runtime).needs_successor.add_done_callback(
                     self._on_place_lost, context=context
                 )
-            # Some servers skip ``atexit``, but it has data to hand over, or read leases to return.
+            # This runtime has data to hand over, or read leases to return, when the process exits.
+            # Some web servers skip ``atexit``, so hook into their shutdown too.
             if runtime.before_close is not None or runtime.table is not None:
                 at_exit(self, _end_started)
             self.lifecycle.enter(Life.OPEN)
@@ -382,8 +396,8 @@ class RingConnection(Access):
                 await self._run(self._again(cast("MemberRuntime", self._runtime)))
 
     async def close(self) -> None:
-        """Close, even if it is just being opened. Every call returns when all is closed. A
-        forked child has nothing to close."""
+        """Close the connection, even if it is just being opened. If several callers close it, each
+        returns only when the closing is complete. A forked child has nothing to close."""
         if self.life is Life.INHERITED:
             return
         loop = self._runtime.loop if self._runtime else None
@@ -436,8 +450,9 @@ class RingConnection(Access):
         runtime = self._runtime
         if runtime is None or self._origin.is_parent:
             runtime = self.running()
-        # If a round of the event loop lasts long, calls handle the frames and timers that are due.
-        # ``serve_at`` is when they next have to check for that.
+        # If one round of the event loop lasts long, the calls in it handle the network messages and
+        # timers that are due, so that the member stays responsive. ``serve_at`` is the time at
+        # which a call next has to do that.
         if (began := monotonic()) > runtime.serve_at:
             runtime.serve_in_round()
         try:
@@ -456,12 +471,12 @@ class RingConnection(Access):
         if runtime is None or (table := runtime.table) is None or self._origin.is_parent:
             return None
         if not (self.thread or runtime.calls.runs_here()):
-            return None  # the request refuses a task of the wrong loop
+            return None  # the request that follows raises for a task of the wrong loop
         if self._shares_thread and self._hits >= HITS_IN_A_ROW - 1:
             self._hits = 0
             if not (self.thread or self.must_yield):
                 self._count_streaks(runtime, 1)
-            return None  # a request lets others run too
+            return None  # the caller then makes a request, which lets others run
         if (began := monotonic()) > runtime.serve_at:
             runtime.serve_in_round()
         if (copy := table.get(name)) is None:
@@ -482,7 +497,8 @@ class RingConnection(Access):
 
     def _allows_poll(self) -> bool:
         """Whether a local read may poll the disk. The store asks this before each poll, through
-        ``busy_poll.is_allowed``. Tasks then yield before each further read."""
+        ``busy_poll.is_allowed``. After a poll, tasks yield to the loop before each further read in
+        this round."""
         if self.thread or (runtime := self._runtime) is None or not runtime.calls.runs_here():
             return False
         self._count_streaks(runtime, QUIET_STREAKS_MAX)
@@ -498,7 +514,7 @@ class RingConnection(Access):
 
     def on_yield(self) -> None:
         """A task is yielding because of ``must_yield``. Clear that flag for the next task, if this
-        round of the loop has streaks left, and no frames have arrived."""
+        round of the loop has streaks left, and no network messages have arrived."""
         if self._streaks < QUIET_STREAKS_MAX and (runtime := self._runtime) is not None:
             self.must_yield = runtime.executor.frames_received != self._frames_seen
 
@@ -526,7 +542,8 @@ class RingConnection(Access):
         runtime = self._runtime
         loop = self.thread or self.loop
         if runtime is None or self._origin.is_parent:
-            # If the handle is closed, the error says whether an earlier attempt may have applied.
+            # If the handle is closed, the error says whether an earlier attempt of these requests
+            # may have been applied.
             runtime = before_sending(messages, self.running)
         assert loop is not None
         check_may_wait()
@@ -591,7 +608,8 @@ class RingConnection(Access):
         return self._view(function, self.running(), *arguments)
 
     def view_join(self, function: Callable[..., T], *arguments: Any) -> T | None:
-        """``view`` with the life cycle in place of the runtime. None unless it is joining."""
+        """Like ``view``, but the function gets ``lifecycle`` in place of the runtime. Returns None
+        unless the member is still joining, or has failed to join."""
 
         def view() -> T | None:
             return None if self.joining is None else function(self.lifecycle, *arguments)
@@ -616,9 +634,9 @@ class RingConnection(Access):
 
 
 _started: set[RingConnection] = set()
-"""Closed at the end of the interpreter, so that the stores of members record a clean shutdown. The
-set also keeps members alive whose handle the application has dropped: a process may run a member
-and nothing else."""
+"""The connections that run on threads of their own. They are closed when the interpreter exits, so
+that the stores of members record a clean shutdown. The set also keeps members alive whose handle
+the application has dropped: a process may run a member and nothing else."""
 
 
 @atexit.register

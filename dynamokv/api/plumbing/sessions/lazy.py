@@ -1,9 +1,10 @@
 """The session of a blocking handle that opens at its first call, and again in a forked child.
 
 ``from_url``, shared members and the adapters make such handles. The session carries a handle's
-calls, but owns no *connection* (a running member or client). It asks its *policy* to ``choose``
-one for each call, which blocks until that is open, and passes the call on. Methods that must not
-open anything test ``opened`` first, or look at the policy's ``current`` connection.
+calls, but owns no *connection* (a running member or client). It asks its *policy* to ``choose`` a
+connection for each call, which blocks until the connection is open. The session then passes the
+call on. Methods that must not open anything test ``opened`` first, or look at the policy's
+``current`` connection.
 """
 
 from __future__ import annotations
@@ -46,9 +47,9 @@ class LazySession(Access):
 
     def end(self) -> None:
         """Close the handle, and stop its watches and subscriptions."""
-        stays_open = self.policy.release()  # for other handles
+        stays_open = self.policy.release()  # the connection stays open if other handles use it
         if not stays_open:
-            return  # they have ended with the connection
+            return  # the watches and subscriptions have ended with the connection
         for reference in self._receivers.valuerefs():
             if (receiver := reference()) is not None:
                 receiver._stop()
@@ -70,7 +71,7 @@ class LazySession(Access):
 
     @property
     def opened(self) -> bool:
-        # The usual case is tested here, to save local reads a call.
+        # The usual case is tested here, which saves a function call in each local read.
         connection = self.policy.current
         return (connection is not None and connection.lifecycle.has_started) or self.policy.opened
 
@@ -107,7 +108,7 @@ class LazySession(Access):
 
     def copy_of(self, name: bytes) -> bytes | None:
         policy = self.policy
-        # ``interim`` is a second policy, which serves until this one has a connection of its own.
+        # ``interim`` is a second policy, which serves until ``policy`` has a connection of its own.
         connection = policy.current or (policy.interim and policy.interim.current)
         return connection.copy_of(name) if connection else None
 

@@ -1,18 +1,20 @@
 """The life cycle of a connection: its table of states, and the attempts to open it.
 
-A *connection* is the running member or client behind a handle. Each has one ``ConnectionState``.
-Its ``begin`` opens the connection in a task of the event loop, and any thread or task can ``wait``
-for that. The *opening* is the series of attempts that this task makes.
+A *connection* is the running member or client behind a handle. Each connection has one
+``ConnectionState``, whose ``begin`` opens the connection in a task of the event loop. Any thread or
+task can ``wait`` for that. The *opening* is the series of attempts that this task makes.
 
 Rules:
-    - Callers wait for the same attempt, and share its error. With an attempt each, the last one
-      would wait for the timeouts of all others. The attempt continues if they give up.
+    - Callers wait for the same attempt, and share its error. If each caller made its own attempt,
+      the last caller would wait for the timeouts of all the others. The attempt continues if the
+      callers give up.
     - An error ends the opening, so a wrong setting fails the start of an application. There are two
       exceptions. While ``JOINING``, a ``JoinTimeout`` begins another attempt, because the other
       hosts may still come up. An opening that ``persists`` retries after any error but a
       ``HandleError``, which says that the handle is closed, or was opened before a fork.
-    - A caller takes no lock, because a signal handler may interrupt it and call again. It publishes
-      its future and then reads the state; the loop changes the state and then sets the futures.
+    - A caller takes no lock, because a signal handler may interrupt it and call again. The caller
+      registers its future and then reads the state, while the loop changes the state and then sets
+      the futures. So no caller can miss a change.
 """
 
 from __future__ import annotations
@@ -46,8 +48,8 @@ from dynamokv.util.logs import get_logger
 log = get_logger("dynamokv.runtime")
 
 SETUP_ERRORS: Final = (ConfigError, DataDirLocked, JoinError)
-"""Errors whose message says what to change. They are raised without the frames of the opening,
-which would bury it."""
+"""Errors whose message says what to change. They are raised without the traceback of the opening,
+which would bury that message."""
 
 ATTACH_SECONDS: Final = 5.0
 """How long a call waits for this process to reach the member that the processes of its host
@@ -78,8 +80,8 @@ TRANSITIONS: Final = {
     Life.OPEN: (Life.CLOSED,),
     Life.CLOSED: (),
 }
-"""The states that can follow each state. Any other has come too late, and is ignored: for example,
-an attempt may succeed just after ``close``."""
+"""The states that can follow each state. Any other change of state has come too late, and is
+ignored. For example, an attempt may succeed just after ``close``."""
 
 
 class StillJoining(Unavailable):
@@ -94,13 +96,14 @@ class ConnectionState:
 
     Attributes:
         life: the state, which only ``enter`` changes.
-        startup_wait: seconds from ``OPENING`` to ``JOINING``; None: never.
+        startup_wait: the seconds after which a connection that is still ``OPENING`` becomes
+            ``JOINING``, so that callers stop waiting. With None, it never does.
         persists: it retries after any error, because the ring needs this member.
         has_started: it has reached ``JOINING`` or ``OPEN``, so callers no longer wait.
         error: why the last attempt has failed.
-        starting: the process of the present attempt, before it can serve.
-        made_at: in monotonic seconds. A fork or an exit waits for the opening only for a limited
-            time from then.
+        starting: the member or client that the present attempt has created, before it can serve.
+        made_at: when this object was made, in monotonic seconds. A fork or an exit waits for the
+            opening only for a limited time from then.
     """
 
     def __init__(self) -> None:
@@ -123,8 +126,9 @@ class ConnectionState:
 
     @property
     def is_attaching(self) -> bool:
-        """Whether the host's shared member serves, and this process is about to reach it. Another
-        process may have passed the host's readiness probe, so calls wait, and are not refused."""
+        """Whether the member that this host's processes share is serving, and this process is about
+        to reach it. Calls then wait instead of being refused, because another process may have
+        passed the host's readiness probe, so that traffic arrives here already."""
         starting = self.starting
         return self.life is Life.JOINING and starting is not None and starting.is_about_to_serve()
 
@@ -134,7 +138,8 @@ class ConnectionState:
         return self.life in (Life.FAILED, Life.CLOSED) and not self.has_started
 
     def wait(self, seconds: float | None = None) -> bool:
-        """Whether it starts within this time. Raises the error of an attempt that fails first."""
+        """Wait for at most this time, and return ``has_started``. Raises the error of an attempt
+        that fails first."""
         with self._waiting(future := ThreadFuture()), ignoring(TimeoutError):
             future.wait(seconds if self.is_waited_for else 0)
         return self._outcome()
@@ -174,7 +179,8 @@ class ConnectionState:
 
     def _outcome(self) -> bool:
         if not self.has_started and (error := self.error) is not None:
-            raise error.with_traceback(self._traceback)  # or it would grow with each caller
+            # The saved traceback is put back, or it would grow with each caller.
+            raise error.with_traceback(self._traceback)
         return self.has_started
 
     # --- on the loop ------------------------------------------------------------------------------
@@ -193,7 +199,8 @@ class ConnectionState:
     def begin(
         self, attempt: Callable[[], Awaitable[Any]], on_failed: Callable[[], None] | None
     ) -> None:
-        """Make attempts. ``on_failed`` is called if the opening fails before it has started."""
+        """Begin the opening, in a task that calls ``attempt`` and repeats it where the rules allow.
+        ``on_failed`` is called if the opening fails while ``has_started`` is still false."""
         self.enter(Life.OPENING)
         self._task = task = asyncio.create_task(self._open(attempt, on_failed), context=Context())
         task.add_done_callback(self._on_done)
@@ -214,8 +221,8 @@ class ConnectionState:
     async def _open(
         self, attempt: Callable[[], Awaitable[Any]], on_failed: Callable[[], None] | None
     ) -> None:
-        # Through these context variables, an attempt shows its process before that can serve, and
-        # learns whether another attempt would follow it.
+        # Through these context variables, an attempt reports its member or client before that can
+        # serve, and learns whether another attempt would follow it.
         readiness.on_start.set(self._on_start)
         is_retried.set(lambda: self.persists or self.has_started)
         while True:
@@ -242,7 +249,8 @@ class ConnectionState:
                 return self.enter(Life.FAILED)
 
     def _on_start(self, runtime: Runtime) -> None:
-        # Tasks of the open member inherit the context, and may start other processes.
+        # Tasks of the open member inherit the context, and may start other members or clients.
+        # Those must not be recorded as this connection's.
         if self.life in (Life.OPENING, Life.JOINING):
             self.starting = runtime
 

@@ -4,8 +4,9 @@ A *connection* is a running member or client with its thread. A handle from ``fr
 first, and its ``LazySession`` asks a ``SharingPolicy`` for one at each call.
 
 Frameworks make new handles for each thread or request. So policies with equal keys share one
-connection, and the last one to release it closes it. With ``gunicorn --preload``, workers are
-forked from a process that may have connections already. So a forked child opens its own.
+connection, and the last policy to release the connection closes it. With ``gunicorn --preload``,
+workers are forked from a process that may have connections already. So a forked child opens its
+own.
 
 A connection's ``lifecycle`` holds its state. It ``has_started`` once callers need not wait: it is
 open, or goes on joining in the background. It ``is_over`` if it failed or was closed before that.
@@ -13,7 +14,8 @@ open, or goes on joining in the background. It ``is_over`` if it failed or was c
 Rules:
     - A connection that has failed to open is forgotten, so the next call makes a new one.
     - The lock is reentrant, because a signal handler may make a call while its thread has the lock.
-      It is held only until the thread of a new connection runs. A forked child gets a new lock.
+      The lock is held only until the thread of a new connection runs, and not for the whole
+      opening. A forked child gets a new lock.
 """
 
 from __future__ import annotations
@@ -73,17 +75,17 @@ class SharingPolicy:
     """Chooses the connection of one handle.
 
     Attributes:
-        current: the connection that it has last used or begun to open.
+        current: the connection that the handle has last used or begun to open.
         turnstile: keeps the order of the tasks that wait for the connection to open. All handles
             that share the connection have the same one.
         interim: a policy whose connection answers local reads while there is no ``current``. Only
             the subclass in ``api/for_adapters/host.py`` sets it, for a process that uses its host's
-            shared member, but has not offered to run it.
+            shared member, but has not offered to run that member itself.
 
     Args:
         make: returns a connection that is not open yet.
         thread_name: names the thread of the connection.
-        key: equal for all that share a connection. Default: it shares with no other.
+        key: policies with equal keys share a connection. By default, the connection is not shared.
     """
 
     def __init__(
@@ -99,7 +101,7 @@ class SharingPolicy:
 
     @property
     def opened(self) -> bool:
-        """Whether the next call has a connection."""
+        """Whether the next call can use a connection without waiting for it to open."""
         return (connection := self.current) is not None and connection.lifecycle.has_started
 
     def choose(self) -> RingConnection:
@@ -175,8 +177,8 @@ class SharingPolicy:
         await self.open_soon().wait_async()
 
     def release(self) -> bool:
-        """Refuse further calls, and close the connection. Returns True if that stays open, because
-        another handle has used it."""
+        """Refuse further calls, and close the connection. Returns True if the connection stays open
+        instead, because other handles share it."""
         with _lock:
             connection = self.current
             self.current = None

@@ -1,14 +1,15 @@
 """The scheduler of background work: it runs the leases and watches of a process on its event loop.
 
-``LoopScheduler`` uses asyncio, and ``dynamokv.testing`` has one for virtual time. So locks have the
-same code in the blocking API, the asyncio API and a simulation, and need no thread of their own.
+``LoopScheduler`` uses asyncio, and ``dynamokv.testing`` has a scheduler for virtual time. So locks
+have the same code in the blocking API, the asyncio API and a simulation, and need no thread of
+their own.
 
 A *lease* is here a lock that this process holds and renews, and not a read lease.
 
 Rules:
     - Tasks and timers run on the event loop, one at a time, so their state needs no mutex.
-    - Code of the application never runs on the thread of a blocking handle. It could not make a
-      call there, and would delay the renewal of other locks.
+    - Code of the application never runs on the thread of a blocking handle. Such code could not
+      call the handle from that thread, and would delay the renewal of other locks.
 """
 
 from __future__ import annotations
@@ -41,8 +42,8 @@ Action: TypeAlias = Callable[[], None]
 log = get_logger("dynamokv.locks")
 
 DRAIN_SECONDS: Final = 0.25
-"""A handle that closes waits this long for locks that are being given back. It fits into the time
-that closing may take."""
+"""A handle that closes waits this long for locks that are being given back. This is well within the
+2 seconds that closing may take."""
 
 
 class Timer(Protocol):
@@ -72,14 +73,16 @@ class ForeignFuture(asyncio.Future[Any]):
 
 class Scheduler(abc.ABC):
     """The event loop of one process, as leases and watches see it. Only ``post``,
-    ``post_if_open``, ``serves``, ``new_future`` and the waits may be called from outside it.
+    ``post_if_open``, ``serves``, ``new_future`` and the methods that wait may be called from
+    outside that loop.
 
     Attributes:
         rng: the random source of the process.
         closed: whether the handle was closed.
         exiting: the interpreter is ending, so the application gets no more callbacks.
         on_close: what to call when the handle closes, in order of registration.
-        on_ring_lost: what to call when the process follows a ring that was founded again.
+        on_ring_lost: what to call when the process switches to a ring that was founded anew, and
+            that therefore lacks the old ring's locks and data.
         tasks: the running tasks.
         parts: the singletons of the process, such as its ``WatchedKeys``, by class.
     """
@@ -105,7 +108,8 @@ class Scheduler(abc.ABC):
             action()
 
     def lose_ring(self) -> None:
-        """End all leases and local copies, once the core has finished its step."""
+        """End all leases and local copies, as soon as the protocol code that calls this has
+        returned."""
         for action in self.on_ring_lost:
             self.call_later(0.0, action)
 
@@ -132,8 +136,8 @@ class Scheduler(abc.ABC):
 
     @abc.abstractmethod
     def call_application(self, action: Action, *, blocks: bool) -> None:
-        """Run a callback of the application, where it may use its handle. ``blocks``:
-        whether its calls are those of the blocking API."""
+        """Run a callback of the application, where it may use its handle. ``blocks`` says whether
+        the callback uses the blocking API."""
 
     def may_wait(self) -> bool:
         """Whether this thread can wait for the scheduler."""
@@ -158,7 +162,8 @@ class Scheduler(abc.ABC):
         return ForeignFuture(loop=loop) if self.is_foreign(loop) else loop.create_future()
 
     async def wait_async(self, future: asyncio.Future[Any], seconds: float | None) -> Any:
-        """``wait`` for a task. One that shares the loop with the timers needs no timeout."""
+        """``wait`` for a task. If the task runs on the scheduler's own loop, ``seconds`` is
+        ignored: whenever that loop runs, so do the scheduler's timers, which end the wait."""
         if seconds is None or not isinstance(future, ForeignFuture):
             return await future
         # Not ``asyncio.timeout``, which would discard a result that came while the loop was busy.
@@ -196,7 +201,7 @@ class Task:
         return self not in self._scheduler.tasks
 
     def set_result(self, result: m.Message, /) -> None:
-        """Deliver a reply. The task resumes later, because the core is in the middle of a step."""
+        """Deliver a reply. The task resumes later, because the protocol code is still running."""
         self._scheduler.call_later(0.0, lambda: self._resume(result))
 
     def set_exception(self, exception: Exception, /) -> None:
@@ -238,7 +243,7 @@ class Task:
 
 
 def _one_by_one(step: Any, steps: Call[None]) -> Call[None]:
-    """The rest of a call that has yielded this step, without lists."""
+    """Continue a call that has yielded ``step``, and send each list of requests one at a time."""
     with contextlib.suppress(StopIteration):
         while True:
             replies = []
@@ -309,7 +314,8 @@ class LoopScheduler(Scheduler):
         return loop is not self._loop
 
     def may_wait(self) -> bool:
-        # ``is_beside``: another greenlet on the loop's thread, which may wait like a thread.
+        # ``is_beside`` is true for another greenlet on the loop's thread. Such a greenlet may wait,
+        # because that does not block the loop.
         return super().may_wait() and (running_loop() is not self._loop or is_beside(self._loop))
 
     def wait(self, future: ThreadFuture, seconds: float | None) -> Any:

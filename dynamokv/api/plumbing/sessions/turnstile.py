@@ -1,15 +1,16 @@
 """A FIFO turnstile: tasks that wait for their handle to open go on in the order of their arrival.
 
-Otherwise the first writes of a key would change their order. When the handle has connected, the
-waiting tasks wake in any order, and a new task may find the handle open before they have run.
+Without the turnstile, the first writes of a key could be sent out of order. When the handle has
+connected, the waiting tasks wake in any order, and a new task may find the handle open before they
+have run.
 
 Rules:
     - While any task is in the turnstile, a new call enters it too, even if the handle is open.
     - Each task itself awaits the *opening*, the call that connects the handle. So it keeps its own
       timeout and error.
     - Each event loop has its own line, because a loop may stop at any time.
-    - All tasks that may go on are woken at once. If each round of the loop woke only one, the line
-      of a busy server would keep growing.
+    - All tasks that may go on are woken at once. If each round of the loop woke only one task, the
+      line of a busy server would keep growing.
 """
 
 from __future__ import annotations
@@ -21,7 +22,8 @@ from itertools import takewhile
 from typing import TypeAlias
 
 _Line: TypeAlias = OrderedDict[asyncio.Future[None], bool]
-"""For each task, the future of its turn, and whether it is past its opening."""
+"""One entry for each task: the future that wakes it, and whether it has finished awaiting the
+opening."""
 
 
 class Turnstile(dict[asyncio.AbstractEventLoop, _Line]):
@@ -44,7 +46,8 @@ class Turnstile(dict[asyncio.AbstractEventLoop, _Line]):
             del line[turn]
             if not line:
                 del self[loop]
-            # Unless the first task is woken already, wake all up to one that is still opening.
+            # Unless the first task is woken already, wake the tasks in order, and stop at the first
+            # that still awaits the opening.
             elif not (next(iter(line)).done() or loop.is_closed()):
                 for following in takewhile(line.__getitem__, line):
                     if not following.done():

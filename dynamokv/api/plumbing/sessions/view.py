@@ -1,4 +1,4 @@
-"""The session of a view, which offers a handle ``kv`` in the other API.
+"""The session of a view, which lets blocking code use an asyncio handle ``kv``, or the reverse.
 
 ``kv.blocking`` lets threads use an asyncio handle, and ``kv.asyncio`` lets tasks of any event loop
 use a blocking one. These properties call ``for_threads`` and ``for_tasks`` with the *session* of
@@ -47,9 +47,10 @@ class ViewSession(Access):
 
     Attributes:
         made_from: the session of the handle whose property made this view.
-        target: the session behind all views. The two differ only for ``kv.blocking.asyncio``, whose
-            ``made_from`` is the view ``kv.blocking``. Blocking calls and openings go through that,
-            because it admits threads, and opens ``kv`` on its own loop.
+        target: the session behind all views. It differs from ``made_from`` only for
+            ``kv.blocking.asyncio``, whose ``made_from`` is the view ``kv.blocking``. Blocking calls
+            and openings go through ``made_from``, because that view checks whether a thread may
+            wait, and opens ``kv`` on its own loop.
         turnstile: the queue of the tasks that wait for the handle to open. All views share it, so
             that no write overtakes those tasks.
     """
@@ -66,8 +67,9 @@ class ViewSession(Access):
 
     @property
     def connection(self) -> object:
-        """That of the handle, so that atomic updates of threads and tasks take turns. A handle that
-        is not open is not asked, because it would block to open."""
+        """The handle's connection, so that atomic updates from threads and from tasks share one
+        queue for each key. If the handle is not open, its session stands in for the connection,
+        because asking for the connection would block until it is open."""
         return self.target.connection if self.opened else self.target
 
     def running(self) -> RunningProcess:

@@ -1,7 +1,7 @@
 """The two waiters: ``block_thread`` and ``suspend_task`` run the requests of one call.
 
 Only a ``RingConnection`` calls them, with its *runtime*: the running member or client, which lives
-on an event loop. Both take the same steps:
+on an event loop. Both functions take the same steps:
 
 1. Answer from the *read table*, the records in local memory that read leases keep current.
 2. Otherwise submit each request on the runtime's loop, with a future for its reply. That returns a
@@ -11,9 +11,9 @@ on an event loop. Both take the same steps:
 4. Count the requests as one call, in the latencies and in the log of slow calls.
 
 A busy event loop may take long to come back to its sockets. So once a round of the loop has lasted
-past the time ``serve_at``, a task itself handles the frames and deadlines that are due, before and
-after its wait (``runtime/process/long_rounds.py``). A task is refused before step 2 if too many
-tasks wait already (``waiting_tasks.py``).
+past the time ``serve_at``, a task itself handles the network messages and deadlines that are due,
+before and after its wait (``runtime/process/long_rounds.py``). A task is refused before step 2 if
+too many tasks wait already (``waiting_tasks.py``).
 """
 
 from __future__ import annotations
@@ -74,7 +74,8 @@ def block_thread(
         if not isinstance(runtime, DirectRuntime) or len(messages) != 1:
             return _through_loop(runtime, messages, loop, None)
         # A client or a worker sends a single request from this thread, which saves waking the loop.
-        # It leaves retries and other hard cases unfinished.
+        # For a retry or another hard case, ``call_directly`` returns ``Unfinished``, and the loop
+        # takes the request over.
         if type(messages[0]) in ORDERED:
             claimed = runtime.calls.put_order.claim(messages[0])
             if claimed is None:  # it has to wait for earlier writes of its keys
@@ -82,7 +83,7 @@ def block_thread(
         reply = runtime.call_directly(messages[0])
         if not isinstance(reply, Unfinished):
             return [reply]
-        if claimed and not reply.is_sent:  # the loop puts it in order
+        if claimed and not reply.is_sent:  # the loop will order this write itself
             _unclaim(runtime, claimed, loop)
             claimed = None
         return _through_loop(runtime, [reply.request], loop, reply)
@@ -108,7 +109,8 @@ def _through_loop(
     loop: LoopThread | ApplicationLoop,
     unfinished: Unfinished | None,
 ) -> list[Any]:
-    """Steps 2 and 3 for a thread. A signal handler may raise anywhere in it."""
+    """Submit the requests on the loop, and block this thread until they are answered. A signal
+    handler may raise anywhere in this function."""
     futures = [ThreadFuture() for _ in messages]
     replies = []
 
@@ -139,8 +141,8 @@ def _through_loop(
 async def suspend_task(
     runtime: Runtime, messages: list[Any], bridge: Scheduler | None
 ) -> list[Any]:
-    """The replies, for a task. One on the runtime's own loop needs no ``bridge``. For a task of any
-    other loop, the bridge posts work to the runtime's loop, and makes thread-safe futures."""
+    """The replies, for a task. A task on the runtime's own loop needs no ``bridge``. For a task of
+    any other loop, the bridge posts work to the runtime's loop, and makes thread-safe futures."""
     waiting = this_thread.tasks
     if runtime.table is not None and (local := _local_replies(runtime, messages)) is not None:
         await waiting.let_others_run()  # or a task that keeps reading would starve the others
@@ -152,7 +154,8 @@ async def suspend_task(
         return [Failed.because(0, *runtime.state.overloaded(TOO_MANY_TASKS))] * len(messages)
     if (call := traced_call.get()) and messages:
         call.note_wait()
-    # One container: in a spike, the garbage collector visits those of thousands of waiting calls.
+    # One dict holds both futures and tickets. In a load spike, thousands of calls wait, and the
+    # garbage collector has to visit every container of each.
     tickets: dict[Future[Any], int] = {}
     if (began := monotonic()) > runtime.serve_at:
         runtime.serve_in_round()
@@ -168,7 +171,8 @@ async def suspend_task(
             if monotonic() > runtime.serve_at:
                 runtime.serve_in_round()
             return replies
-        # No closure or comprehension: its variables would slow the branch above as well.
+        # This branch avoids closures and comprehensions, because the variables that they capture
+        # would slow the branch above as well.
         for _ in messages:
             tickets[bridge.new_future()] = 0
         futures = [*tickets]

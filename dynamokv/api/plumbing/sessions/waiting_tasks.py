@@ -3,18 +3,20 @@
 The queues of the runtime count only unanswered calls. In an overloaded loop, most calls have their
 answer, and their tasks wait in the loop's own ready queue. The runtime cannot see that overload, so
 the tasks are counted here: a task adds 1 to ``count`` while it waits for a reply, for its turn at a
-key, or for the next round. Before that, if ``count`` has reached ``WATCHED_FROM``, it asks
-``admits``. Counting thus adds no function call to a usual request.
+key, or for the next round of the loop. Before that, if ``count`` has reached ``WATCHED_FROM``, it
+asks ``admits``. Counting thus adds no function call to a usual request.
 
 Rules:
     - Beyond ``CALLS_WAITING_MAX``, a new call is refused before anything is sent.
-    - If more tasks exist when a backlog begins, their number is the limit instead. So a larger
-      ``asyncio.gather`` succeeds. Its tasks are in memory already, and a refusal would save little.
+    - A *backlog* begins when ``count`` reaches ``WATCHED_FROM``. If the loop then has more than
+      ``CALLS_WAITING_MAX`` tasks, their number is the limit instead. So a larger ``asyncio.gather``
+      succeeds. Its tasks are in memory already, and a refusal would save little.
     - The limit is set anew only after a *calm* round of the loop, in which no call has found many
       tasks waiting. A low count alone does not show that a spike is over, because each round may
       end the calls of the last round before it starts its own.
-    - Nothing is refused below the limit, although that would keep calls quick in a spike. A
-      producer that starts a task for each row looks exactly like a spike, and has to succeed whole.
+    - Nothing is refused below the limit, although earlier refusals would keep the remaining calls
+      quick in a load spike. A producer that starts a task for each row looks exactly like a spike,
+      and all its calls have to succeed.
 """
 
 from __future__ import annotations
@@ -33,8 +35,8 @@ from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.util import forks
 
 WATCHED_FROM: Final = 4096
-"""From this number on, the waiting tasks count as a backlog. One round of the loop multiplies them
-by less than ten, even in a spike. So a backlog is noticed before the limit is reached."""
+"""From this number on, the waiting tasks count as a backlog. In one round of the loop, their number
+grows less than tenfold, even in a spike. So a backlog is noticed before the limit is reached."""
 
 REFUSALS_IN_A_ROW: Final = 8
 """After this many refusals, a task has to let the loop run. It is more than 1, because a single
