@@ -1,5 +1,6 @@
-"""The calls that members and clients have, and buckets do not. Real handles, their blocking views
-and simulated handles all inherit them from here.
+"""The calls that manage a ring, such as ``remove`` and ``leave``. Members and clients have them,
+and buckets do not. Real members and clients, their ``blocking`` views, and the simulated ones of
+``dynamokv.testing`` all inherit these calls from here.
 
 After a change of an asyncio class, run ``python -m tests.api.generate_blocking``.
 """
@@ -47,7 +48,7 @@ class AsyncManagement(AsyncStore):
 
         Raises:
             ChangeRefused: there is no such member, it is up, or a partition would have too few
-                owners left to copy from. For that case, see ``recover``.
+                owners left to copy from. If too few owners are left, see ``recover``.
             ChangeTimeout: the timeout passed. The removal continues in the background.
         """
         await self._manage(Management.REMOVE, [member], timeout)
@@ -74,12 +75,14 @@ class AsyncManagement(AsyncStore):
         self, name: str, *, accept_loss: bool = False, timeout: Duration | None = None
     ) -> None:
         """Remove a region with all its members, and wait until the other regions have its writes.
-        Afterwards, stop its members. Keep their data directories if you have accepted a loss.
+        Afterwards, stop the members of the dropped region. Keep their data directories if you have
+        accepted a loss.
 
         Args:
             name: the name of the region.
             accept_loss: True gives up a region that is down permanently, with the writes that only
-                it holds. If it is only cut off, this splits the ring in two.
+                it holds. If the region is in fact running, and only cut off from the network, True
+                splits the ring in two.
             timeout: seconds to wait; None waits until the region is gone.
 
         Raises:
@@ -90,7 +93,7 @@ class AsyncManagement(AsyncStore):
 
     async def finish_upgrade(self, *, timeout: Duration | None = None) -> bool:
         """Enable all features of this release, once every member runs it. Afterwards the ring
-        refuses members of the previous release, so it cannot go back. In a new ring, or after a
+        refuses members of the previous release, so you cannot roll back. In a new ring, or after a
         finished upgrade, this changes nothing.
 
         Args:
@@ -99,18 +102,20 @@ class AsyncManagement(AsyncStore):
         Returns:
             Whether the upgrade is finished. If not, the obstacle is logged: a member runs the
                 previous release or has the setting ``rollback_to``, or too many members are down.
-                It is safe to repeat the call, so each start may make it.
+                It is safe to repeat the call, so an application may make it each time it starts.
         """
         scope = self._scope._replace(budget_ms=self._scope.budget_of(timeout))
         return await self._run(ring_level.finish_upgrade(self._session, scope))
 
     async def regroup(self, *, timeout: Duration | None = None) -> None:
-        """Gather the partitions into few sets of owners now, and wait until their data has moved.
-        Calls then cost less, because keys with the same owners share requests. Regrouping waits
-        while a member is down, full or in doubt. ``plan`` shows what it would move.
+        """Reassign the partitions now, so that many of them have the same set of owners, and wait
+        until their data has moved. Calls then cost less, because keys with the same owners share
+        requests. Regrouping waits while a member is down, full, or in doubt (it may have lost
+        writes). ``plan`` shows what a regrouping would move.
 
-        A ring also regroups by itself, once its members have been stable for ten minutes. A ring
-        from a release without regrouping does so only after the first call of this method.
+        A ring also regroups by itself, once its members have been stable for ten minutes. If the
+        ring was created by a release that had no regrouping, this automatic regrouping begins only
+        after the first call of this method.
 
         Args:
             timeout: seconds to wait; None waits until the data has moved.
@@ -123,15 +128,16 @@ class AsyncManagement(AsyncStore):
 
     async def change_n(self, n: int, *, timeout: Duration | None = None) -> None:
         """Change the number of copies of each key, and wait until each partition has that many
-        owners, or all members if they are fewer. The ring serves meanwhile. ``plan(n=...)`` shows
-        what would move. To call a change off, change ``n`` back.
+        owners. With fewer than ``n`` members, it waits until every member is an owner. The ring
+        serves requests meanwhile. ``plan(n=...)`` shows what would move. To call a change off,
+        change ``n`` back.
 
         With the present ``n``, the call changes nothing. It waits until an earlier change has
         finished adding or dropping copies.
 
         Args:
-            n: copies in each region, 1 to 9 in all. With fewer than 3, calls fail while an owner is
-                down, and a lost disk may lose data.
+            n: the number of copies in each region. All regions together may have 1 to 9 copies.
+                With fewer than 3, calls fail while an owner is down, and a lost disk may lose data.
             timeout: seconds to wait; None waits until the data has moved.
 
         Raises:
@@ -151,7 +157,8 @@ class AsyncManagement(AsyncStore):
         n: int | None = None,
         zone: str | None = None,
     ) -> dict[str, Any]:
-        """Compute how much data a change would move, and whether it fits, without making it.
+        """Compute how much data a change would move, and whether the members have room for that
+        data. This call changes nothing.
 
         Args:
             leaving: addresses or id prefixes of the members that would leave.
@@ -167,13 +174,15 @@ class AsyncManagement(AsyncStore):
                 - ``moving``, ``dropped``, ``of``: how many replicas would be copied, how many would
                   be deleted, and how many exist now.
                 - ``bytes``: about how much data would move; None if no store has a size limit.
-                - ``fits``: False if ``lacking_bytes`` names members without enough room.
-                - ``assumes``: the ``n``, and the ``region``, ``zone`` and ``weight`` of new
-                  members. Its ``up`` lists the members that count as up although they are down.
-                - ``regrouping``: if regrouping would move more data afterwards, its ``copies``,
-                  ``moving`` and ``of``, and the ``owner_sets`` at its end.
-                - ``caveats``: a text for each region in which copies would be left out, or in which
-                  one zone would become indispensable.
+                - ``fits``: False if some members lack room. The entry ``lacking_bytes`` names them.
+                - ``assumes``: what the plan assumes. It has ``n``, and the ``region``, ``zone`` and
+                  ``weight`` of the new members. Its entry ``up`` lists the members that the plan
+                  counts as up although they are down.
+                - ``regrouping``: if regrouping would move more data after the change, a dict with
+                  ``copies``, ``moving`` and ``of`` for that regrouping, and the ``owner_sets`` that
+                  it would end with.
+                - ``caveats``: a warning for each region that would keep fewer copies than asked
+                  for, or in which the loss of one zone would leave keys without a majority.
 
         Raises:
             ChangeRefused: ``leaving`` names an unknown member, or all members of the ring or of a
@@ -191,8 +200,10 @@ class AsyncManagement(AsyncStore):
         return await self._session.manage_async(action, names, seconds, **options)
 
     async def _refresh(self) -> None:
-        """Make the next ``status()`` and ``metrics()`` up to date. A blocking view calls this
-        first. Only a member overrides it, because a shared one answers from its last reply."""
+        """Make the next ``status()`` and ``metrics()`` up to date. The view ``kv.blocking`` calls
+        this before either method. Only a member overrides it: if the member is shared by the
+        processes of its host, those methods return the last report that this process has
+        fetched."""
 
 
 class AsyncHandleView(AsyncView[Any]):
@@ -232,7 +243,8 @@ class BlockingManagement(BlockingManagementMethods):
 
 
 class MemberRole(ABC):
-    """The calls of a member that are never awaited."""
+    """The methods of a member that are plain functions in the blocking and the asyncio API
+    alike."""
 
     _session: Any
 
@@ -283,15 +295,17 @@ class AsyncMemberRole(AsyncManagement, MemberRole):
 
         Raises:
             ChangeRefused: this is the last member of the ring or its region, or the last that can
-                vote on membership changes. Or the others have no room, or ``stay`` was called. Or
-                it was cut off while it left, or had hints on a full disk: keep its directory.
+                vote on membership changes. It is also raised if the other members have no room, or
+                if ``stay`` was called. Finally, it is raised if this member was cut off while it
+                left, or if its disk was full while it held hints (writes for other members). In
+                these last two cases, keep its data directory.
             ChangeTimeout: the timeout passed. The removal continues while this member runs.
         """
         await self._manage(Management.LEAVE, [self.node_id], timeout)
 
     async def stay(self, *, timeout: Duration | None = None) -> None:
-        """Call off this member's leave, if it has one. A ``leave`` that waits raises
-        ``ChangeRefused``. The member gets its share of the data back in the background.
+        """Call off this member's leave, if one is under way. A ``leave`` call that is still waiting
+        then raises ``ChangeRefused``. The member gets its share of the data back in the background.
 
         Args:
             timeout: seconds to wait; None waits until the members have agreed.
@@ -320,16 +334,16 @@ class AsyncClientRole(AsyncManagement):
             timeout: seconds to wait; None waits until the data is copied.
 
         Raises:
-            ChangeRefused: there is no such member, or it is the last member of the ring or its
-                region, or the last that can vote on membership changes. Or the others have no room,
-                or ``stay`` was called.
+            ChangeRefused: there is no such member, or it cannot be spared: it is the last member of
+                the ring or its region, or the last that can vote on membership changes. It is also
+                raised if the other members have no room, or if ``stay`` was called.
             ChangeTimeout: the timeout passed. The removal continues in the background.
         """
         await self._manage(Management.LEAVE, [member], timeout)
 
     async def stay(self, member: str, *, timeout: Duration | None = None) -> None:
-        """Call off a member's leave, if it has one. A ``leave`` that waits raises
-        ``ChangeRefused``. The member gets its share of the data back in the background.
+        """Call off a member's leave, if one is under way. A ``leave`` call that is still waiting
+        then raises ``ChangeRefused``. The member gets its share of the data back in the background.
 
         Args:
             member: the member's address, or a prefix of its id.

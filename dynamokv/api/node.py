@@ -42,8 +42,8 @@ THREAD_NAME = "dynamokv-node"
 
 
 def _session(node: RealMember, seconds: float, hint: str) -> RingConnection:
-    """A member's connection, which is not open yet. ``seconds`` is the timeout of its join, and
-    ``hint`` the error message for a call that comes before it is opened."""
+    """Make the connection of a member, without opening it. ``seconds`` is the timeout of its join,
+    and ``hint`` the error message for a call that comes before it is opened."""
     interval = node.config.switch_interval
     hands_over = may_hand_over(node.config)
     if node.config.shared:
@@ -98,7 +98,8 @@ class RealMember(MemberRole):
         named = {"seeds": seeds, "data_dir": data_dir, "cluster": cluster, "zone": zone}
         explicit = given({**named, "weight": weight, "config": config})
         self.config, in_url = load_member(address, {**explicit, **overrides})
-        # The identity shows that the caller gave no timeout. Only then does that of the URL count.
+        # ``is`` tells the default from an equal number that the caller passed. The timeout in the
+        # URL counts only if the caller passed none.
         if timeout is JOIN_SECONDS:
             timeout = in_url or timeout
         self._scope = scope_of(self.config)
@@ -111,7 +112,8 @@ class RealMember(MemberRole):
 
     @abstractmethod
     def _report(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
-        """What the shared member reports; None if this member is not shared."""
+        """Fetch the status or the metrics of the member that the processes of this host share. None
+        without the setting ``shared``, because the member then belongs to this object alone."""
 
     def _running(self) -> Runtime:
         return self._session.running()
@@ -138,8 +140,9 @@ class RealMember(MemberRole):
 
         Its entry ``"read_leases"`` has these fields:
 
-        - ``local_share``, ``why_not``, ``why_no_loans``: the share of reads that need no request,
-          and what prevents more, as ``share`` and ``why_not`` of the entry ``"local_reads"``.
+        - ``local_share``: the share of reads that need no request.
+        - ``why_not``: what keeps this member from using read leases for the keys that it owns.
+        - ``why_no_loans``: what keeps this member from borrowing other keys for local reads.
         - ``held_from``: the owners from which this member holds a read lease.
         - ``without``: the owners that are absent, and whose lease it therefore does not need.
         - ``settled_share``: the share of its store in which even a key's first read is local.
@@ -147,9 +150,10 @@ class RealMember(MemberRole):
         - ``granted_to``, ``borrowers``: who holds a lease from this member, and who has borrowed
           keys from it for local reads.
         - ``lent_keys``, ``borrowed_keys``: how many keys it has lent and borrowed.
-        - ``paused``, ``paused_borrowers``: holders and borrowers that it refuses, because they
-          delayed writes.
-        - ``mean_wait``: the mean delay of those answers that waited for a holder.
+        - ``paused``, ``paused_borrowers``: the lease holders and the borrowers that this member
+          refuses for now, because they have delayed writes.
+        - ``mean_wait``: the mean delay, in seconds, of the answers that had to wait for a lease
+          holder.
         """
         found = self._report("status") or self._session.view(status.node_status, self.config)
         return cast("Status", found)
@@ -163,8 +167,8 @@ class RealMember(MemberRole):
     def _limit(
         self, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool
     ) -> None:
-        """Change a rate limit in the settings, and apply it on the runtime's loop (``view``). A
-        worker passes the change on to its shared member."""
+        """Change a rate limit in the settings, and apply it on the runtime's loop (``view``). If
+        the processes of this host share one member, pass the change on to that member."""
         self.config = config = changed(self.config, limit, bucket, each_client)
         if config.shared:
             change = None if limit is None else rate_limit(limit), bucket, each_client
@@ -201,11 +205,12 @@ class AsyncNode(RealMember, AsyncMemberRole, AsyncClosing):
     async def aclose(self) -> None:
         """Stop this member, within 2 seconds. The member still belongs to the ring, and resumes
         when it is restarted with the same data directory. To remove it permanently, call
-        ``leave``, or set ``leave_on_exit``, with which this call takes longer."""
+        ``leave``, or set ``leave_on_exit``. With that setting, closing takes longer."""
         await self._session.close()
 
     def _report(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
-        # This must not wait, so a worker returns the last report that it has fetched.
+        # This must not wait, so a process that uses its host's shared member returns the last
+        # report that it has fetched from that member.
         found = (runtime := self._running()).last_report(part)
         if found is None or part == "metrics":
             return found
@@ -217,7 +222,8 @@ class AsyncNode(RealMember, AsyncMemberRole, AsyncClosing):
 
 
 async def refresh(node: AsyncNode) -> None:
-    """Update ``status()`` and ``metrics()`` of a shared member, which return its last reply."""
+    """If the member is shared by the processes of its host, fetch a new report from it.
+    ``status()`` and ``metrics()`` cannot wait, so they return the last report that was fetched."""
     if node.config.shared and node._session.opened:
         await cast("WorkerRuntime", node._session.running()).refresh()
 
@@ -230,10 +236,11 @@ class Node(RealMember, BlockingMemberRole, ThreadHandle):
 
     def _set_up(self, seconds: float) -> None:
         if self.config.shared:
-            # A forked child opens it again.
+            # The session is lazy, so that a forked child opens a connection of its own.
             policy = SharingPolicy(lambda: self._new_session(seconds), THREAD_NAME)
             self._session = LazySession(policy)
-            # In the process from which uWSGI forks, ``keep_open`` leaves it to the workers.
+            # In the process from which uWSGI forks, ``keep_open`` opens nothing: each forked worker
+            # opens its own connection.
             if uwsgi.is_preloading():
                 policy.keep_open()
             else:
@@ -244,7 +251,8 @@ class Node(RealMember, BlockingMemberRole, ThreadHandle):
 
     @classmethod
     def _lazy(cls, config: NodeConfig, timeout: Duration, key: Hashable) -> Self:
-        """A member that joins at its first use. Those with equal keys share a connection."""
+        """A member that joins at its first use. Members with an equal ``key`` share a
+        connection."""
         node = cls.__new__(cls)
         node.config, node._scope = config, scope_of(config)
         seconds = calls.milliseconds("timeout", timeout) / 1000
@@ -281,10 +289,12 @@ def join(
 
     Args:
         address: ``host:port`` to listen on; port 0 picks a free port. With ``seeds`` and a secret,
-            the member finds its own address. Or the URL of a shared member, as for ``from_url``.
+            the member finds its own address. This argument may also be the URL of a member that the
+            processes of a host share, as for ``from_url``.
         seeds: addresses of members to contact. Give every member the same list.
         data_dir: the directory for this member's identity and data; None keeps both in memory.
-            A member with a secret, or on the network, must choose that with ``engine="memory"``.
+            If the member has a secret or listens on the network, None also requires
+            ``engine="memory"``, to confirm that choice.
         cluster: the ring's name.
         zone: this member's failure domain, such as a rack. Replicas go to different zones.
         weight: this member's share of the data, relative to the other members.

@@ -2,8 +2,9 @@
 
 Rules:
     - A name loads only its own module. So a client never imports a member's core and store.
-    - A name of a member, such as ``join``, loads all others too. A service may call ``chroot``
-      before it joins, and could not import anything afterwards.
+    - The names that start a member, such as ``join``, are the exception: they load all public
+      modules. A service may call ``chroot`` before it joins, and could not import anything
+      afterwards.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ _NAMES: Final = {
     "config.keywords": "ClientSettings NodeSettings",
     "storage.files": "DirectoryLock",
 }
-"""By module. Type checkers read the same list in ``dynamokv/__init__.py``."""
+"""The public names of each module. Type checkers read the same list in ``dynamokv/__init__.py``."""
 
 MODULES: Final = {name: module for module, names in _NAMES.items() for name in names.split()}
 

@@ -13,15 +13,17 @@ from dynamokv.util.field_docs import with_field_docs
 from dynamokv.util.interrupts import ignoring
 
 ERRORS_SHOWN: Final = 3
-"""The failed keys that a batch's ``repr`` and error name. Thousands may fail for one reason."""
+"""How many failed keys are listed in a batch's ``repr`` and error message. The list is cut short,
+because thousands of keys may fail for one reason."""
 
 # On the wire, this becomes the token ``NOTHING_SEEN``. The two are different values so that
-# ``delete`` can refuse this constant, and still accept that token. A put returns that token as its
-# context if a later put has replaced it before it was sent.
+# ``delete`` can refuse this constant, and still accept that token. ``delete`` has to accept the
+# token, because it can be the context in a receipt: that happens if a put was superseded by a later
+# put before it was sent.
 REPLACE_NOTHING: Final = b"replace nothing"
 """The ``context`` of a put that keeps all values of its key, and adds its own as a sibling. It
-needs no read, and is valid for every ordinary key. Only a merging resolver, ``"keep_all"`` and
-``Entry.values`` show the older siblings."""
+needs no read, and is valid for every ordinary key. The older siblings are visible only in
+``Entry.values``, with a resolver that merges, or with the resolver ``"keep_all"``."""
 
 
 # Not frozen, because that would add a tenth to the cost of a put.
@@ -47,7 +49,8 @@ class Receipt:
     read may miss it. If it was a read, it may have missed writes that unreachable members have."""
 
     hinted: tuple[str, ...] = ()
-    """Node ids of the unreachable owners for which a hint of this write is stored."""
+    """Node ids of the unreachable owners for which another member keeps this write as a hint, to
+    deliver it later."""
 
     epoch: int = 0
     """The version number of the ring's membership when the request was served."""
@@ -83,7 +86,7 @@ class Entry(Generic[V]):
     """What ``value`` is if the key does not exist."""
 
     hidden: bool = field(default=False, repr=False)
-    """Whether the resolver returns no value. ``latest`` returns none if the newest version was
+    """Whether the resolver treats the key as missing. ``latest`` does so if the newest version was
     deleted or has expired, even if ``values`` has older siblings."""
 
     _name: bytes = field(default=b"", repr=False, compare=False)

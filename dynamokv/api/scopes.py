@@ -1,4 +1,4 @@
-"""The ``Scope`` of a member or a client, from which those of all its buckets are derived.
+"""The ``Scope`` of a member or a client, from which the scopes of all its buckets are derived.
 
 A scope holds the settings of a bucket (``plumbing/calls.py``). Any atomic write may turn out to
 need a transaction, whose steps are atomic requests again. So ``atomic_request`` and the code of
@@ -25,7 +25,7 @@ from dynamokv.ports import Clock
 
 
 def scope_of(config: NodeConfig | ClientConfig, clock: Clock = SYSTEM_CLOCK) -> Scope:
-    """The defaults of a member or a client. One with its own clock is a simulated process."""
+    """The defaults of a member or a client. Only a simulated process passes its own ``clock``."""
     # All handles of a process share the registry of ``max_stale`` caches (``copies``), and the
     # counts of cache hits (``lookups``). A simulated process gets its own.
     scope = Scope(

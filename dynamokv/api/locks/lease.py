@@ -3,12 +3,13 @@
 A lease is an atomic key that expires. It is taken by a write that expects no value, and is renewed
 and deleted by writes that expect the holder's version. So no holder can free the lease of another.
 
-A ``Lease`` waits in two queues. Its own ``queue`` has the callers of one lock object, and the first
-of them stays there until it releases. ``Waiters`` has all leases of this process that still wait
-for the same key. ``Waiters`` also says whose turn it is and when to try, by polling and by watching
-the key.
+A ``Lease`` waits in two queues. The first is ``queue``, which has the leases of all callers of one
+lock object. The lease at its front stays there until it is released. The second is ``Waiters``,
+which has all leases of this process that still wait for the same key. ``Waiters`` polls and watches
+the key, and says whose turn it is and when to try.
 
-One task on the scheduler runs the whole life of a ``Lease``::
+One task on the scheduler (the event loop of the member or client) runs the whole life of a
+``Lease``::
 
     _wait ──taken──> _renew ──released──> _give_back
       │                 └──lost──> waits for the release ──> _give_back
@@ -17,14 +18,16 @@ One task on the scheduler runs the whole life of a ``Lease``::
 Rules:
     - The holder counts ``ttl`` from before it first sent a write, and stops a margin early. So it
       stops before the ring lets the lease expire, however long the reply took.
-    - A timer of its own ends the lease. A renewal that hangs does not delay ``on_lost``.
+    - The lease is ended by a timer that is separate from the renewals. So a renewal that hangs does
+      not delay ``on_lost``.
     - A lease that has ended stays ended, even if a late renewal succeeds.
     - A renewal with an unknown outcome is repeated under its request token, also before a release.
       Otherwise the holder would not know the version that it has to renew or delete.
     - An attempt with an unknown outcome is withdrawn. Otherwise it could leave a lock without a
       holder for a whole ``ttl``.
-    - A timeout is answered with False only if another holder is the reason. Otherwise a caller
-      would skip its work during an outage, in the belief that somebody else does it.
+    - At its timeout, ``acquire`` returns False only if another holder has the lock, and raises for
+      any other reason. Otherwise a caller would skip its work during an outage, in the belief that
+      somebody else does it.
     - A lease belongs to the process that took it. A forked child holds and releases nothing.
 """
 
@@ -61,21 +64,23 @@ from dynamokv.wire.messages.atomic import Action
 T = TypeVar("T")
 
 RENEW_AFTER: Final = 0.05
-"""Share of ``ttl`` between two renewals. It is small so that a lease survives an outage of four
-fifths of ``ttl``. Even if that outage begins just before a renewal, an eighth of ``ttl`` is left to
-reconnect, which takes up to a second."""
+"""The time between two renewals, as a share of ``ttl``. It is small so that a lease survives an
+outage that lasts 80 % of ``ttl``. If that outage begins just before a renewal, 12 % of ``ttl``
+remain after this share and ``MARGIN``. That is the time for reconnecting, which takes up to a
+second."""
 
 MARGIN: Final = 0.03
-"""Share of ``ttl`` by which the holder stops early: for ``on_lost``, and for clock rate drift."""
+"""The share of ``ttl`` by which the holder stops early. This leaves time for ``on_lost`` to run,
+and allows for clocks that run at slightly different rates."""
 
 RENEWAL_BACKOFF: Final = (0.001, 0.02)
 """Shares of ``ttl``: the first and the longest pause before a failed renewal is repeated."""
 
 BACKOFF_SECONDS: Final = (0.05, 0.4)
-"""The first and the longest pause between polls for a lease, or attempts to give it back."""
+"""The first and the longest pause between two attempts to take a lease, or to give it back."""
 
 CANDIDATE_PAUSE: Final = 0.1
-"""Share of ``ttl``: the longest pause between two polls of a candidate."""
+"""The longest pause between two attempts of an election's candidate, as a share of ``ttl``."""
 
 REPLY_SECONDS: Final = 1.0
 """The ring always gets this long for a reply, or ``acquire(timeout=0)`` could never succeed."""
@@ -84,7 +89,7 @@ REQUEST_TIMEOUT: Final = 0.25
 """Share of ``ttl`` after which an unanswered request fails, so that there is time to repeat it."""
 
 WARNING_SECONDS: Final = 30.0
-"""Time between two warnings of a caller that waits for an unreachable ring."""
+"""The least time between two logged warnings while a caller waits for an unreachable ring."""
 
 _NO_SUCH_VERSION: Final = 1
 """Versions are timestamps, so a write that expects this one is always refused."""
@@ -117,10 +122,11 @@ class _Write(NamedTuple):
     """A write that takes or renews a lease.
 
     Attributes:
-        token: by which the ring recognises a repetition of the write.
+        token: a unique id, by which the ring recognises a repetition of the write.
         expected: the version that the key must have; 0 for no value.
         sent: when it was first sent, on the monotonic clock.
-        postdated: in a simulated ring, the seconds added to both ``sent`` and the ``ttl``.
+        postdated: the seconds that were added to both ``sent`` and the ``ttl``, so that this write
+            replaces the renewals of a time that a simulated ring skips. Otherwise 0.
     """
 
     token: bytes
@@ -131,7 +137,7 @@ class _Write(NamedTuple):
 
 class Lease:
     """One acquisition of a lock, from ``acquire`` to ``release``. Any thread may use the methods
-    of the first section; all others run on the scheduler.
+    under the heading "from any thread". All others run on the scheduler.
 
     Args:
         queue: the leases of one lock object. Only the first one asks the ring.
@@ -168,7 +174,8 @@ class Lease:
         self._releasing: list[Future] = []
         self._timer: Timer | None = None
         self._deadline = math.inf
-        # At this time it makes its first attempt, even if other waiters of this process are ahead.
+        # At this time the lease makes an attempt, even if other waiters of this process are ahead.
+        # So a caller with a short timeout gets at least one attempt.
         self._out_of_turn = math.inf
         self._next_warning = -math.inf
         self._error: DynamoKVError | None = None
@@ -188,7 +195,7 @@ class Lease:
 
     @property
     def held(self) -> bool:
-        """Whether no other holder can have the lease."""
+        """Whether this process still holds the lease, so that no other holder can have it."""
         return self.wanted and self._now() < self._end and not self.inherited
 
     @property
@@ -209,7 +216,8 @@ class Lease:
 
     def release(self, future: Future | None = None) -> None:
         """Stop waiting for the lease, or give it back. The future is set when the ring has
-        confirmed that, or has failed to. In that case the attempts continue in the background."""
+        confirmed the release, or when the first attempt has failed. After a failure, the attempts
+        continue in the background."""
         self.wanted = False
         self.scheduler.post_if_open(lambda: self._stop(future))
 
@@ -220,24 +228,27 @@ class Lease:
 
     @property
     def stands_aside(self) -> bool:
-        """Whether later waiters go first, because this one could not take even a free lock: an
-        earlier caller of its lock object has lost the lease, and has not released it yet."""
+        """Whether later waiters go ahead of this lease. They do while an earlier caller of the same
+        lock object has lost its lease and has not released it yet, because until then this lease
+        could not take even a free lock."""
         return self._queue[0] is not self and self._queue[0]._lost
 
     def wake(self) -> None:
-        """Its turn has come, or the time of its next attempt has changed."""
+        """Tell the lease that its turn has come, or that the time of its next attempt has
+        changed."""
         self._task.wake()
 
     # --- for a simulated ring that skips time -----------------------------------------------------
 
     @property
     def renewed_at(self) -> float:
-        """When the last renewal was sent; ``-inf`` if it has failed, or the lease is not held."""
+        """When the last renewal was sent; ``-inf`` if that renewal failed, or if the lease is not
+        held."""
         confirmed = self._confirmed
         return confirmed.sent if confirmed and self.held and not self._error else -math.inf
 
     def renew_as_of(self, time: float) -> None:
-        """Replace all renewals up to this future time by one with a longer ``ttl``."""
+        """Replace all renewals up to this future time by a single renewal with a longer ``ttl``."""
         self._as_of = time
         self._task.wake()
 
@@ -287,7 +298,8 @@ class Lease:
             yield from self._renew()
 
     def _wait(self, waiters: Waiters) -> Call[bool]:
-        """Try whenever there is a reason to. Returns whether the lease is held now."""
+        """Try to take the lease each time that ``waiters`` says an attempt is due, until the
+        caller's timeout. Returns whether the lease is held now."""
         pauses = self._backoff(*self._backoff_seconds)
         while self._active:
             due = min(waiters.next_attempt(self), self._out_of_turn)
@@ -336,7 +348,7 @@ class Lease:
         return False
 
     def _attempt_failed(self, error: DynamoKVError | None) -> None:
-        """``error`` is None if another holder has the lease."""
+        """Record a failed attempt. ``error`` is None if another holder has the lease."""
         self._waiters.error = error
         if isinstance(error, UsageError) and self._acquiring is not None:
             self._abort(error)
@@ -345,14 +357,15 @@ class Lease:
             log.warning("cannot take the lock %r, and will try again: %s", self._name, error)
 
     def _time_out(self) -> None:
-        """The caller's timeout is over. Any reason but another holder is an error."""
+        """End the wait, because the caller's timeout is over. The caller gets False if another
+        holder has the lock, and an error if the ring has failed or has not answered."""
         if not self._active:
             return
         if self._queue[0].token:  # an earlier caller of this lock object has the lock
             self._abort(False)
         elif error := self._waiters.error:
             self._abort(copy(error))  # other waiters may raise it too
-        # ``asked`` is since when an attempt has been waiting for its answer; infinite if none is.
+        # ``asked`` is when the attempt that still awaits its answer began; infinite without one.
         elif self._now() - self._waiters.asked >= REPLY_SECONDS / 2:
             self._abort(Unavailable(0, 0, (), f"no reply for the lock {self._name!r} in time"))
         else:
@@ -364,6 +377,7 @@ class Lease:
         self._stop(None)
 
     def _renew(self) -> Call[None]:
+        """Renew the lease until it is released or lost. After a failure, retry with backoff."""
         pauses = None
         while (confirmed := self._confirmed) and self._active:
             due = confirmed.sent + self._ttl * RENEW_AFTER if confirmed.sent >= self._as_of else 0.0
@@ -412,7 +426,8 @@ class Lease:
                 waiters.wake()
 
     def _end_term(self) -> None:
-        """Stop the timer. A lease that has expired unnoticed, during a pause, is reported first."""
+        """Stop the timer. If the lease expired unnoticed while the process was paused, report that
+        loss first."""
         if self.lost:
             self._expire()
         self._confirmed = None
@@ -430,7 +445,8 @@ class Lease:
         self._task.wake()
 
     def _on_close(self) -> None:
-        """A lock that is held is not given back, because the application may still be at work."""
+        """The handle is closing. A lock that is held is not given back, because the application may
+        still be at work."""
         if self.wanted:
             self._lose("its handle was closed")
         self._answer(ClosedError(CLOSED))
@@ -456,14 +472,18 @@ class Lease:
     # --- leaving nothing behind -------------------------------------------------------------------
 
     def _withdraw(self, attempt: _Write) -> Call[None]:
-        """Undo an attempt whose outcome is unknown. It is repeated in a form that cannot succeed.
-        The ring then reports what the attempt did, or notes that it must never be applied."""
+        """Undo an attempt whose outcome is unknown. The write is sent again with the same token,
+        but expects a version that cannot exist. If the first write was applied, the ring reports
+        its version, and that lease is given back. If not, the ring remembers the token as refused,
+        so the first write cannot be applied later."""
         void = attempt._replace(expected=_NO_SUCH_VERSION)
         version = yield from self._persist(lambda: self._send(void, again=True))
         yield from self._give_back(version or 0, None)
 
     def _give_back(self, version: int, renewal: _Write | None, leaves: bool = False) -> Call[None]:
-        """Delete the lease if it has this version, or the one that an uncertain renewal made."""
+        """Delete the lease if it has this version, or the version that ``renewal`` made.
+        ``renewal`` is a write whose outcome is unknown, so it is repeated first to learn that
+        version."""
         if renewal is not None:
             version = (yield from self._persist(lambda: self._send(renewal), leaves)) or 0
 
@@ -477,8 +497,9 @@ class Lease:
             yield from self._persist(delete, leaves)
 
     def _persist(self, call: Callable[[], Call[T]], leaves: bool = False) -> Call[T | None]:
-        """Repeat a call until it succeeds. After ``ttl`` the lease expires without it. With
-        ``leaves``, the callers of ``release`` do not wait beyond the first failure."""
+        """Repeat a call until it succeeds. Give up after ``ttl``, because by then the lease has
+        expired by itself. With ``leaves``, the callers of ``release`` do not wait beyond the first
+        failure."""
         until = self._now() + self._ttl
         pauses = self._backoff(*BACKOFF_SECONDS)
         while True:
@@ -502,7 +523,7 @@ class Lease:
         return _Write(token, expected, max(now, self._as_of), max(0.0, self._as_of - now))
 
     def _send(self, write: _Write, *, again: bool = False) -> Call[int]:
-        """The version that a write made; 0 if it was refused."""
+        """Send a write. Returns the version that it made, or 0 if it was refused."""
         # The value, 1, is a placeholder: the owners store the lease's ``ttl`` in its place.
         ttl = self._ttl + write.postdated if write.postdated else None
         call = atomic_calls.write(self._scope, self._name, 1, version=write.expected, ttl=ttl)
@@ -525,8 +546,9 @@ class Lease:
 
 
 class Candidacy(Lease):
-    """The lease of a candidate. It is taken again after each loss, once ``on_lost`` has returned.
-    ``acquire`` is answered after the first attempt, and no timeout ends the attempts."""
+    """The lease of a candidate in an election. It is taken again after each loss, once ``on_lost``
+    has returned. ``acquire`` is answered after the first attempt, and no timeout ends the
+    attempts."""
 
     _in_on_lost = False
 
@@ -567,7 +589,8 @@ class Candidacy(Lease):
 
 
 def _with_token(call: Call[T], token: bytes, *, again: bool) -> Call[T]:
-    """A call whose requests carry this token. ``again`` makes the ring remember a refusal too."""
+    """Run a call, and put this idempotency token into its requests. With ``again``, the ring
+    remembers the token even if it refuses the write."""
     try:
         request = next(call)
         while True:

@@ -3,8 +3,9 @@
 It is for adapters that keep locks of their own in atomic keys. Between two attempts, such a thread
 calls ``sleep``, which ends early when a watch reports that the key has no value.
 
-Rule: the watch only shortens sleeps. If it fails, they last their whole time, and nothing is
-raised: the attempts themselves report what is wrong with the ring.
+Rule: the watch only shortens sleeps. If the watch fails, each sleep lasts its whole time, and
+nothing is raised. The thread's own attempts to take the lock will report what is wrong with the
+ring.
 """
 
 from __future__ import annotations
@@ -29,7 +30,8 @@ class Releases:
         self._name = bucket._scope.name(key)
         self._now = bucket._scope.clock.monotonic
         self._record: bytes | None = None
-        # Unlocked while a release has not ended a sleep yet.
+        # This mutex serves as a signal: a release of the watched lock unlocks it, and ``sleep``
+        # waits to lock it again.
         self._signal = threading.Lock()
         self._signal.acquire()
 
@@ -41,7 +43,8 @@ class Releases:
         self._scheduler.post_if_open(lambda: self._keys().unlisten(self._name, self))
 
     def sleep(self, seconds: float) -> None:
-        """Sleep this long, unless the key has lost its value since the last sleep, or does now."""
+        """Sleep for at most this long. Return as soon as the key loses its value, or at once if it
+        has lost its value since the last sleep."""
         self._signal.acquire(timeout=seconds)
 
     def on_state(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
@@ -50,12 +53,13 @@ class Releases:
         self._record = record
         register = latest(record)
         if is_new and not (register and register.content):
-            # Mostly 0. Now and then it is random, or the nearest process would always win.
+            # The pause is mostly 0. Now and then it is random, because otherwise the process
+            # nearest to the key's owners would win the lock every time.
             pause = pause_after(register.version, self._scheduler.rng) if register else 0.0
             self._scheduler.call_later(pause, self._wake)
 
     def on_silence(self, seconds: float, why: str) -> None:
-        """The ring has confirmed nothing for these seconds."""
+        """The ring has not confirmed the watch for this long. Sleeps then last their full time."""
 
     def on_error(self, error: DynamoKVError) -> None:
         """The watch has ended."""

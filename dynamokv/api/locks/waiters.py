@@ -1,17 +1,18 @@
 """The waiters of one process for one lock: whose turn it is, and when to try next.
 
-Everything here runs on the scheduler of the process. Only the first waiter asks the ring. Once it
-has been refused, the lock's key is watched.
+Everything here runs on the scheduler, the event loop of the member or client. Only the first waiter
+asks the ring for the lock. Once that waiter has been refused, the lock's key is watched.
 
 Rules:
     - A report of the watch is only a reason to try. The attempt decides who gets the lock.
     - Waiters poll, unless the watch shows a holder that renews on time. So they also notice what no
       watch reports: an expired lease, and any release while the watch fails.
-    - Waiters keep polling for a moment after each release. A process that acquires again at once is
-      ahead of any report, and can only be overtaken by chance.
-    - The process nearest to the lock would win every race for it. So after one release in
-      eight, all processes pause for a random time. They all choose the same releases, by a hash of
-      the version that the release has written.
+    - Waiters keep polling for a moment after each release. A process that releases the lock and
+      acquires it again at once is faster than any report of the watch. Only a poll that happens to
+      fall between its two writes can take the lock from it.
+    - The process nearest to the owners of the lock's key would win every race for the lock. So
+      after one release in eight, all processes pause for a random time. They all choose the same
+      releases, by a hash of the version that the release has written.
 """
 
 from __future__ import annotations
@@ -31,7 +32,8 @@ from dynamokv.protocol.extensions.paxos.lock_timers import ttl_ms_of
 from dynamokv.records.registers import latest
 
 OVERDUE: Final = 0.15
-"""Share of its ``ttl`` after which a holder that has not renewed may be gone: three renewals."""
+"""A holder that has not renewed for this share of its ``ttl`` may have crashed, so the waiters poll
+again. It is the time of three renewals."""
 
 EXPIRY_SLACK_SECONDS: Final = 0.005
 """An attempt comes this long after the expiry, because the ring starts its timer a little later."""
@@ -43,10 +45,12 @@ LOTTERY_ONE_IN: Final = 8
 """Of this many releases, one is followed by a random pause. Most hand-overs stay immediate."""
 
 LOTTERY_SECONDS: Final = 0.01
-"""The longest such pause. It is well above the round-trip times within a region."""
+"""The longest random pause after a release. It is well above the round-trip times within a
+region."""
 
 LOTTERY_INTERVAL_SECONDS: Final = 0.05
-"""The least time between two such pauses, so that they take about a tenth of the time at most."""
+"""The least time between two random pauses, so that a busy lock is idle for at most about a tenth
+of the time."""
 
 WATCH_AGAIN_SECONDS: Final = 10.0
 """Time after which a watch that the ring has refused is tried again."""
@@ -57,19 +61,21 @@ class Waiter(Protocol):
 
     @property
     def stands_aside(self) -> bool:
-        """Whether it could not take the lock even if that were free. Later ones go first."""
+        """Whether this waiter could not take even a free lock now. Later waiters then go first."""
 
     def wake(self) -> None:
-        """Its turn has come, or the time of its next attempt has changed."""
+        """Tell the waiter that its turn has come, or that the time of its next attempt has
+        changed."""
 
 
 class Waiters:
-    """The waiters for one lock, in the order of their arrival. It exists while there are any.
+    """The waiters for one lock, in the order of their arrival. This object exists only while the
+    lock has waiters.
 
     Attributes:
         error: why the last attempt has failed; None if the ring has answered it. The waiter that
             made the attempt sets it (``lease.py``).
-        asked: since when an attempt has been waiting for its answer; infinite if none is.
+        asked: when the attempt that still awaits its answer began; infinite if there is none.
     """
 
     def __init__(self, scheduler: Scheduler, clock: Clock, name: bytes) -> None:
@@ -91,13 +97,14 @@ class Waiters:
     @classmethod
     def find(cls, scheduler: Scheduler, name: bytes) -> Waiters | None:
         """The waiters of this process for a lock, if it has any."""
-        # ``parts`` has the per-process state of each class: for this one, the waiters by lock.
+        # ``parts`` keeps one entry of process-wide state for each class. The entry of this class is
+        # a dict from the name of a lock to its waiters.
         found: Waiters | None = scheduler.parts.get(cls, {}).get(name)
         return found
 
     @classmethod
     def join(cls, scheduler: Scheduler, clock: Clock, name: bytes, waiter: Waiter) -> Waiters:
-        """Add a waiter behind the others of this process, and return them."""
+        """Add a waiter behind the others of this process, and return the lock's ``Waiters``."""
         by_name: dict[bytes, Waiters] = scheduler.parts.setdefault(cls, {})
         if name not in by_name:
             by_name[name] = cls(scheduler, clock, name)
@@ -105,7 +112,8 @@ class Waiters:
         return by_name[name]
 
     def leave(self, waiter: Waiter) -> None:
-        """Remove a waiter, unless it has left. The watch ends with the last one."""
+        """Remove a waiter, unless it has left already. The watch ends when the last waiter
+        leaves."""
         if waiter not in self._queue:
             return
         self._queue.remove(waiter)
@@ -149,7 +157,8 @@ class Waiters:
             self._next_poll = now + pause()
 
     def watch(self) -> None:
-        """Watch the lock's key, unless it is watched, or the ring has just refused that."""
+        """Watch the lock's key, unless it is watched already, or the ring has recently refused the
+        watch."""
         if self._keys is None and self._clock.monotonic() >= self._next_watch:
             self._keys = WatchedKeys.of(self._scheduler, self._clock.monotonic)
             self._keys.listen(self._name, self)
@@ -185,12 +194,13 @@ class Waiters:
         self.wake()
 
     def on_silence(self, seconds: float, why: str) -> None:
-        """The ring has confirmed nothing for these seconds."""
+        """The ring has not confirmed the watch for this many seconds, so polling resumes."""
         self._held_until = -inf
         self.wake()
 
     def on_error(self, error: DynamoKVError) -> None:
-        """The watch has ended. It is not logged, because polling finds the lock all the same."""
+        """The watch has ended. The error is not logged, because polling finds the lock all the
+        same."""
         self._keys = None
         self._next_watch = self._clock.monotonic() + WATCH_AGAIN_SECONDS
         self._held_until = -inf
@@ -204,6 +214,7 @@ class Waiters:
 
 
 def pause_after(version: int, rng: Rng) -> float:
-    """Seconds to wait after the release that made this version: mostly none, or else at random."""
+    """Seconds to wait after the release that made this version: usually 0, but a random time after
+    one release in ``LOTTERY_ONE_IN``."""
     is_lottery = xxh3_64_intdigest(version.to_bytes(8)) % LOTTERY_ONE_IN == 0
     return LOTTERY_SECONDS * rng.random() if is_lottery else 0.0

@@ -1,18 +1,22 @@
-"""The local copies of one handle: which keys have one, and whether it is recent enough to use.
+"""The local copies of a member or client: which keys have a copy, and whether it is recent enough.
 
 A get of a bucket with ``max_stale`` first tries ``find``. After a miss, ``read`` asks a quorum, and
-begins a watch of the key, which keeps the copy up to date. The member confirms a watch once in each
-*hold* time, so a lower ``max_stale`` needs a shorter one. A copy with *doubts* may lag behind a
-write or a read of this process, and is not used.
+begins a watch of the key, which keeps the copy up to date. A member *confirms* the watch at regular
+intervals, by reporting that no write was missed. That interval is the *hold* time, and a lower
+``max_stale`` needs a shorter hold time. A *doubt* is a note that the copy may lag behind a write or
+a read of this process (``copy.py``). A copy with doubts is not used.
 
 Rules:
-    - A copy is used only if its watch was confirmed within ``max_stale``. The caller's own clock
-      decides that, so a blocked loop or a paused process needs no other check.
+    - A copy is used only if its watch was confirmed within ``max_stale``. The caller checks that by
+      its own clock. So copies go out of use by themselves if the event loop is blocked or the
+      process was paused.
     - The monotonic clock stands still while the machine is suspended, and the wall clock does not.
       So when the two move apart, earlier confirmations no longer count.
-    - Callers look copies up and add them, without a lock. Only the scheduler removes them.
+    - Callers look copies up and add them, without a lock. Only the scheduler (the event loop of the
+      member or client) removes copies.
     - A copy is added before its first read begins, so that it notices concurrent writes. Its watch
-      begins after that read, so that it does not take the read's share of a rate limit.
+      begins after that read, because otherwise the watch could use up a rate limit, and the read
+      would be refused.
     - No copies are added while the ring refuses watches, or while copies are being evicted quickly.
       Otherwise one scan over many keys would push out the copies that are in use.
 """
@@ -42,33 +46,38 @@ from dynamokv.wire import messages as m
 log = get_logger("dynamokv.copies")
 
 CLOCK_STEP_SECONDS: Final = 0.01
-"""The two clocks may move apart by this much without notice, so copies count as older by it."""
+"""The wall clock and the monotonic clock may move apart by this much unnoticed. To allow for that,
+every copy counts as this much older than it is."""
 
 BATCH_SECONDS: Final = 0.025
-"""Watches begin at most this often, together. One that begins alone costs as much as four gets."""
+"""New watches are collected, and begin together at most once in this time. A watch that begins
+alone costs as much as four gets."""
 
 WAITING_MAX: Final = 1000
-"""Copies beyond the limit that may wait for their watches, and for the evictions that follow."""
+"""How far the number of copies may exceed its limit. New copies wait for their watches to begin,
+and only then are older copies evicted."""
 
 EVICTIONS_PER_SECOND: Final = 250
-"""Beyond this, no copies are added for the rest of the second. So a scan starts few watches, and
-needs 40 s to replace 10,000 copies: those that are in use survive it."""
+"""After this many evictions, no copies are added for the rest of the second. So a scan over many
+keys starts few watches, and needs 40 s to replace 10,000 copies. A copy that is used within that
+time survives the scan."""
 
 OVERLOADED_SECONDS: Final = 2.0
 """No copies are added for this long after a watch was refused for a rate limit or lack of room."""
 
 REFUSED_SECONDS: Final = 30.0
-"""The same after any other refusal."""
+"""No copies are added for this long after a watch was refused for any other reason."""
 
 QUORUM_SECONDS: Final = 1.0
 """How long a miss at ``ANY`` waits for a quorum: a few round trips between regions."""
 
 _COPY_LEVELS: Final = {int(it): it for it in (Consistency.ALL, Consistency.SLOPPY_QUORUM)}
-"""The levels of buckets whose misses are not read at ``QUORUM``."""
+"""After a miss, a bucket at one of these levels reads at its own level, and any other bucket reads
+at ``QUORUM``."""
 
 
 class LocalCopies:
-    """The copies of the handle that this scheduler runs. Any thread may call the public methods.
+    """The local copies of one member or client. Any thread may call the public methods.
 
     Attributes:
         hits, misses: the gets that were answered from a copy, and those that had to ask the ring.
@@ -85,16 +94,18 @@ class LocalCopies:
         self._count_max, self._bytes_max = scope.copy_limits
         clock = scope.clock
         self._now = clock.monotonic
-        # The bare function, because ``wall_ms`` would be a tenth of a hit.
+        # ``time.time`` is used directly, because ``wall_ms`` would take a tenth of a hit's time.
         self._wall = time.time if clock is calls.SYSTEM_CLOCK else lambda: clock.wall_ms() / 1000
         self._copies: dict[bytes, Copy] = {}
         self._listeners: dict[Copy, _Listener] = {}
         self._clock_offset = self._wall() - self._now()
         self._trusted_from = -inf  # earlier confirmations do not count
         self._no_adds_until = -inf if self._count_max else inf  # on the monotonic clock
-        # The copies of the next batch of watches, with their hold times. None: it may begin now.
+        # The copies of the next batch of watches, with their hold times. None means that no batch
+        # has begun lately, so the next watch may begin at once.
         self._batch: dict[Copy, float] | None = None
-        # The next copies to evict, the least recently used last: when each was used, and its name.
+        # The candidates for eviction, as pairs of the time of last use and the name. The least
+        # recently used copy is at the end.
         self._victims: list[tuple[float, bytes]] = []
         self._evictions = 0
         self._evictions_until = -inf
@@ -102,8 +113,9 @@ class LocalCopies:
 
     @classmethod
     def of(cls, scheduler: Scheduler, scope: Scope) -> LocalCopies:
-        """The copies of the handle that this scheduler runs. Their key in ``parts`` is the protocol
-        ``Copies``, so that other code can look for them without loading this module."""
+        """The copies of the member or client that this scheduler belongs to. They are stored in
+        ``scheduler.parts`` under the protocol class ``Copies``, so that other code can look for
+        them without loading this module."""
         if calls.Copies not in scheduler.parts:
             scheduler.parts.setdefault(calls.Copies, cls(scheduler, scope))
         copies: LocalCopies = scheduler.parts[calls.Copies]
@@ -129,12 +141,14 @@ class LocalCopies:
         step = self._wall() - now - self._clock_offset
         if not -CLOCK_STEP_SECONDS < step < CLOCK_STEP_SECONDS:
             self._compare_clocks()
-        # ``settle`` ends the doubts that the watch has caught up with, and says if none is left.
+        # ``settle`` ends the doubts that the watch has caught up with, and returns True if no doubt
+        # is left.
         subscription = copy.subscription
         if subscription is None or (copy.doubts and not copy.settle()):
             return None
         confirmed = subscription.confirmed
-        state = copy.state  # last, so that it is at least as recent as all that was checked
+        # The state is read last, so that it is at least as recent as the confirmation.
+        state = copy.state
         if now - confirmed + CLOCK_STEP_SECONDS > max_stale or confirmed < self._trusted_from:
             return None
         if state is not None:
@@ -142,7 +156,8 @@ class LocalCopies:
         return state
 
     def has(self, name: bytes, max_stale: float) -> bool:
-        """Whether ``find`` would return a state. It counts as no hit and no use."""
+        """Whether ``find`` would return a state. Unlike ``find``, this counts no hit, and does not
+        mark the copy as used."""
         copy = self._copies.get(name)
         if copy is None or copy.state is None or (subscription := copy.subscription) is None:
             return False
@@ -154,9 +169,9 @@ class LocalCopies:
     ) -> Call[CopyState]:
         """Ask the ring for the state of a key that ``find`` did not have.
 
-        Watches count the owners of all regions together. So a read at a regional level keeps no
-        copy: that could miss its region's writes, and would stop while the regions are cut off from
-        each other."""
+        A watch is confirmed by a majority of the owners of all regions together. So a read at a
+        regional level keeps no copy. Such a copy could miss writes that only its own region has,
+        and would not be confirmed while the regions are cut off from each other."""
         if scope.level in calls.RING_DEPENDENT_LEVELS and not session.reads_locally_at(scope.level):
             return self._read_without_copy(scope, key, timeout)
         if scope.level == Consistency.ANY:
@@ -166,7 +181,8 @@ class LocalCopies:
     def _read_at_any(
         self, scope: Scope, key: Key, max_stale: float, timeout: Duration | None
     ) -> Call[CopyState]:
-        """Read by a quorum, which a copy needs. Without one, any member's answer will do."""
+        """Read for a bucket at the level ``ANY``. A quorum is tried first, because only a quorum
+        read can start a copy. If that fails, accept any member's answer, and keep no copy."""
         seconds = scope.budget_of(timeout) / 1000
         patience = min(seconds / 2, QUORUM_SECONDS)
         try:
@@ -189,7 +205,7 @@ class LocalCopies:
     ) -> Call[CopyState]:
         """Ask the ring for the state of a key, and keep a copy from now on. A read below
         ``QUORUM`` could miss a write of any age, so this reads at least at that level. For the same
-        reason, a sloppy answer starts no copy."""
+        reason, an answer without a strict quorum (``sloppy``) starts no copy."""
         level = _COPY_LEVELS.get(scope.level, Consistency.QUORUM)
         request = calls.get_request(scope, key, level, timeout)
         self.misses += 1
@@ -216,8 +232,8 @@ class LocalCopies:
                 hold = min(max_stale / 3, HOLD_SECONDS)
             return state
         finally:
-            # Begin the watch, or shorten its hold time. ``copy.hold`` is infinite before a watch
-            # has begun, and such a copy is removed if this read gives it none.
+            # Begin the watch, or shorten its hold time. If the copy has no watch yet (``copy.hold``
+            # is infinite) and this read gives it no hold time, the copy is removed instead.
             if copy is not None and (hold < copy.hold or copy.hold == inf):
                 self._scheduler.post_if_open(partial(self._follow, copy, hold))
 
@@ -233,7 +249,7 @@ class LocalCopies:
                 copy.doubt()
 
     def _copy_of(self, name: bytes) -> Copy | None:
-        """The copy of a key, which is added if that is allowed."""
+        """The copy of a key. If there is none, one is added; None if no copies may be added now."""
         copy = self._copies.get(name)
         now = self._now()
         has_room = len(self._copies) < self._count_max + WAITING_MAX
@@ -243,20 +259,24 @@ class LocalCopies:
         return copy
 
     def _compare_clocks(self) -> None:
-        """Measure again, because the thread may only have been interrupted between two readings."""
+        """Distrust earlier confirmations if the wall clock and the monotonic clock have moved
+        apart. The clocks are read again here, because the caller's thread may only have been
+        interrupted between its two readings."""
         before = self._now()
         wall = self._wall()
         after = self._now()
         offset = self._clock_offset
         if not wall - after - CLOCK_STEP_SECONDS < offset < wall - before + CLOCK_STEP_SECONDS:
-            # An answer that has waited in a socket seems newer by up to its hold time.
+            # An answer that waited in a socket while the machine was suspended seems newer than it
+            # is, by up to its hold time. So confirmations count only from that much later.
             self._trusted_from = after + HOLD_SECONDS
             self._clock_offset = wall - after
 
     # --- on the scheduler -------------------------------------------------------------------------
 
     def _follow(self, copy: Copy, hold: float) -> None:
-        """Watch a key, or confirm it more often. With an infinite hold it needs no watch."""
+        """Begin to watch the key of a copy, or shorten the hold time of its watch. If ``hold`` is
+        infinite and the copy has no watch yet, remove the copy."""
         # Register the callbacks for a closed handle, and for a ring that was founded again. These
         # dicts serve as ordered sets.
         self._scheduler.on_close[self._close] = self._scheduler.on_ring_lost[self._clear] = None
@@ -294,7 +314,8 @@ class LocalCopies:
             return
         self.size_bytes += len(state.record) - (len(copy.state.record) if copy.state else 0)
         copy.state = state
-        copy.subscription = subscription  # second, because callers read it first
+        # Set after the state, because callers read the subscription first.
+        copy.subscription = subscription
         if not state.record:
             copy.settle()  # no later state can end the doubt of a read that found nothing
         self._make_room()
@@ -316,7 +337,7 @@ class LocalCopies:
                 self._victims = sorted(((it.used, it.name) for it in self._listeners), reverse=True)
             used, name = self._victims.pop()
             copy = self._copies.get(name)
-            # One that was used since the sorting is now more recent than all that are left.
+            # Skip a copy that was used since the sorting: it is now more recent than the others.
             if copy is not None and copy.used == used:
                 self._remove(copy)
                 self._count_eviction()
@@ -331,7 +352,8 @@ class LocalCopies:
             self._no_adds_until = max(self._no_adds_until, self._evictions_until)
 
     def _remove(self, copy: Copy) -> None:
-        """End a copy and its watch. The state goes first, for callers that have found the copy."""
+        """End a copy and its watch. The state is cleared first, so that a thread that has already
+        found the copy does not use it."""
         state = copy.state
         copy.state = None
         self.size_bytes -= len(state.record) if state else 0
@@ -363,7 +385,7 @@ class _Listener:
         self._copies._on_state(self._copy, subscription, CopyState(record, seal))
 
     def on_silence(self, seconds: float, why: str) -> None:
-        """The copy is too old by now, and is used again when the ring has recovered."""
+        """Do nothing: ``find`` skips the unconfirmed copy until the ring confirms it again."""
 
     def on_error(self, error: DynamoKVError) -> None:
         self._copies._on_error(self._copy, error)

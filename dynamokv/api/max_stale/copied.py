@@ -2,8 +2,9 @@
 their own, so that other buckets pay nothing for local copies.
 
 Rules:
-    - A bucket object holds no copies. They belong to its handle, which is asked at each call: so a
-      closed handle and a forked child raise as for any other call.
+    - A bucket object holds no copies. They belong to its handle (the member or client), and the
+      bucket asks the handle for them at each call. So after a close or a fork, a ``get`` raises the
+      same error as any other call.
     - Any read of such a bucket that bypasses the copies, such as ``read``, tells them what it has
       returned. A copy that lacks that state is not used before another quorum read, so that later
       reads do not go back in time.
@@ -29,14 +30,15 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 MAX_STALE_SECONDS_MIN: Final = 0.05
-"""A watch is confirmed three times within ``max_stale``. More often would keep the members busy."""
+"""The lowest ``max_stale``. The members confirm the watch of a copy three times within
+``max_stale``, so a lower value would keep them too busy."""
 
 
 def copies_of(session: Access, scope: Scope) -> LocalCopies:
     """The copies of a handle. Raises a ``HandleError`` if the handle cannot be used."""
     scheduler = session.scheduler()
-    # ``parts`` has the objects of which a process has one, by class. The copies are entered under
-    # their protocol, ``Copies``.
+    # ``parts`` has the singletons of the process, by class. The copies are stored there under the
+    # protocol class ``Copies``.
     copies: LocalCopies | None = scheduler.parts.get(Copies)
     if copies is not None:
         return copies
@@ -66,7 +68,8 @@ def get(
     consistency: Level,
     timeout: Duration | None,
 ) -> Call[Any]:
-    """``calls.get``, which also tells the copies of a read of this member's own replica."""
+    """Like ``calls.get``, but try this process's own data first. If that answers the read, tell the
+    local copies which record it returned."""
     record = calls.read_here(session, scope, key, consistency, timeout)
     if record is None:
         reply = yield calls.get_request(scope, key, consistency, timeout)
@@ -77,7 +80,7 @@ def get(
 
 
 def noting_reads(session: Access, scope: Scope, call: Call[T]) -> Call[T]:
-    """Run a call, and tell the copies of each record that it reads."""
+    """Run a call, and report each record that it reads to the local copies."""
     copies = copies_of(session, scope)
     reply = None
     with closing(call):

@@ -12,7 +12,7 @@ Rules:
     - The doubt of a write is replaced by the doubt of a quorum read that began after the write. The
       doubt of a read ends when the state includes what the read has returned.
     - Any thread and any signal handler may add or end a doubt, without a lock: each step is one
-      operation on a dict, and a new doubt is added before those that it replaces are removed.
+      operation on a dict, and a new doubt is added before the doubts that it replaces are removed.
     - A caller never gets a mutable object that the copy keeps.
 """
 
@@ -35,8 +35,9 @@ _ABSENT: Final = object()
 
 
 class CopyState:
-    """A record with the checksum of its context. It keeps the newest value ready to return, because
-    decoding costs more than all the rest of a hit."""
+    """A key's record (its encoded siblings), and its seal (the checksum of its context). This
+    object keeps the newest value ready to return, because decoding costs more than all the rest of
+    a hit."""
 
     __slots__ = ("_copier", "_expires_ms", "_has_siblings", "_value", "record", "seal")
 
@@ -49,8 +50,8 @@ class CopyState:
         self._has_siblings = bool(record) and len(records.dots_of(record)) > 1
 
     def value(self, scope: Scope, default: Any, key: Key) -> Any:
-        """What ``get`` returns for this record. Code of the application, a serializer or a
-        resolver, runs at each call."""
+        """What ``get`` returns for this record. If that needs the application's own serializer or
+        resolver, the result is not cached, and that code runs at each call."""
         if scope.serializer is CBOR and (not self._has_siblings or scope.resolver is latest):
             if self._has_siblings:
                 scope.lookups.with_siblings += 1
@@ -78,14 +79,15 @@ class CopyState:
 
 
 class Copy:
-    """One key.
+    """The local copy of one key.
 
     Attributes:
         state: what the watch has reported last; None before that, and after the copy has ended.
         subscription: says up to when the state is confirmed.
-        doubts: each under a unique key. The doubt of a read has the record that it found, without
-            values, and the doubt of a write has None.
-        hold: the seconds between two confirmations of its watch; infinite before that has begun.
+        doubts: the reasons not to use the copy yet, each under a unique object as its dict key. For
+            a read, the dict's value is the record that was read, without its values. For a write,
+            it is None.
+        hold: the seconds between two confirmations of its watch; infinite until the watch begins.
         used: when a ``get`` has last asked for it, on the monotonic clock.
     """
 
@@ -105,11 +107,13 @@ class Copy:
         self._replace_doubts(self.doubts.copy(), None)
 
     def note_quorum_read(self, earlier: Iterable[object], record: bytes) -> None:
-        """A quorum read has returned this record. ``earlier``: the doubts from before it began."""
+        """A quorum read has returned this record. The new doubt replaces ``earlier``, the doubts
+        that existed before the read began."""
         self._replace_doubts(earlier, _stripped(record))
 
     def note_other_read(self, record: bytes) -> None:
-        """Any other read has returned this record."""
+        """A read other than the copy's own quorum read has returned this record. Add a doubt unless
+        the copy includes the record already."""
         if not self._includes(_stripped(record)):
             self.doubt()
 
@@ -125,7 +129,8 @@ class Copy:
         if state is None:
             return False
         if not stripped:
-            # A missing record may be the later state: the key's tombstone may have been collected.
+            # The read found no record. That may be newer than the copy's record, because the key
+            # may have been deleted and its tombstone collected. So the copy must be empty too.
             return not state.record
         return includes(_stripped(state.record), stripped)
 

@@ -1,4 +1,8 @@
-"""The metrics that a handle counts itself. A worker or a client gets all others from a member."""
+"""The metrics that a process counts itself, such as the hits of its local copies.
+
+A client gets all other metrics from a member. So does a worker, which is a process that uses the
+shared member of its host.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +17,11 @@ LATENCIES = ("read_latency_p99", "write_latency_p99")
 def with_own_metrics(metrics: dict[str, Any], session: Access, scope: Scope) -> dict[str, Any]:
     """A member's metrics, with the latencies, local copies and watches of this handle, and the
     lookups of this process's caches. Any thread may call."""
-    # The objects that a process has one of, by class. It is empty while the handle is not open.
+    # The singletons of the process, by class. The dict is empty while the handle is not open.
     parts = session.parts()
     copies = parts.get(Copies)
     keys = ()
-    if parts:  # otherwise this module need not be loaded
+    if parts:  # a handle that is not open watches nothing, so the import is skipped
         from dynamokv.api.plumbing.polls.keys import WatchedKeys
 
         keys = parts.get(WatchedKeys, ())
@@ -37,8 +41,8 @@ def with_own_metrics(metrics: dict[str, Any], session: Access, scope: Scope) -> 
 
 def _latencies(metrics: dict[str, Any], session: Access) -> dict[str, Any]:
     """The latency entries. The member's figures move to ``member_read_latency_p99`` and the like. A
-    worker or client that has made calls reports its own waits under the usual names. Those include
-    the way to the member, and its local reads."""
+    worker or client that has made calls reports the latencies of those calls under the usual names.
+    These latencies include the trip to the member, and count local reads too."""
     found: dict[str, Any] = {f"member_{name}": metrics[name] for name in LATENCIES}
     found["caller_latencies"] = {}
     if (own := session.own_latencies()) is not None:

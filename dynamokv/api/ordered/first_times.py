@@ -8,18 +8,18 @@ from typing import Final
 from dynamokv.api.plumbing.calls import Scope
 
 REMEMBERED_MAX: Final = 4096
-"""Actions that are remembered. With more, all are forgotten."""
+"""The most actions that are remembered. When one more is noted, all earlier ones are forgotten."""
 
 _done: Final[set[object]] = set()
 
 
 def is_noted(scope: Scope, action: Hashable) -> bool:
-    """Whether ``note_if_first`` has noted this."""
+    """Whether ``note_if_first`` has noted this action for this bucket."""
     return _entry(scope, action) in _done
 
 
 def note_if_first(scope: Scope, action: Hashable) -> bool:
-    """Note that this process does this in this bucket. Returns whether it is the first time."""
+    """Note that the process does this action in this bucket. Returns True the first time."""
     if (entry := _entry(scope, action)) in _done:
         return False
     if len(_done) >= REMEMBERED_MAX:
@@ -29,5 +29,5 @@ def note_if_first(scope: Scope, action: Hashable) -> bool:
 
 
 def _entry(scope: Scope, action: Hashable) -> Hashable:
-    # ``lookups`` tells simulated processes apart.
+    # Each simulated process has its own ``lookups`` object, and so gets its own entries.
     return scope.lookups, scope.cluster, scope.bucket, action

@@ -1,9 +1,10 @@
 """Range queries: the items of an ordered bucket, page by page.
 
 Rules:
-    - A page has two steps. Owners list sort keys, and an ordinary batch then reads those. Without
-      that read, an owner that has missed a delete would bring the item back. An owner with a read
-      lease has missed none, and sends the records along, which saves the second step.
+    - A page is fetched in two steps. The owners list the sort keys, and an ordinary batch then
+      reads those keys. Without that read, an owner that has missed a delete would bring the item
+      back. An owner that holds a read lease is known to have missed no write. So it sends the
+      records along, which saves the second step.
     - Pages follow each other until the caller has its ``limit``, or the range ends. So deleted
       items never cause a short result.
 """
@@ -35,7 +36,7 @@ FIRST_PAGE_ITEMS: Final = 32
 """Without a limit, pages begin at this size, and double. So ``next(bucket.items())`` is cheap."""
 
 GONE: Final = object()
-"""The default in the read of a page, for a key that was listed but has no value."""
+"""What the read of a page returns for a key that was listed but has no value."""
 
 
 class RangePages(ExpiringPages):
@@ -82,10 +83,11 @@ class RangePages(ExpiringPages):
                 raise UsageError(
                     "a range has one end: pass stop to exclude it, or through to include it"
                 )
-            # A sort_key includes the keys with further parts, as a day includes (day, id).
+            # If ``through`` comes from ``sort_key``, the range includes the keys that add further
+            # parts: ``through=sort_key(day)`` includes ``sort_key(day, id)``.
             self._stop = end_of_prefix(last) if is_sort_key(last) else last + b"\0"
-        # ``start == stop`` is a valid, empty range. But with ``through``, ``_stop`` lies beyond the
-        # last included key, so a start that equals it is too high.
+        # ``start == stop`` is a valid, empty range. But with ``through``, ``_stop`` lies just
+        # beyond the last included key, so a start that equals ``_stop`` is above ``through``.
         if self._stop and (self._start >= self._stop if last else self._start > self._stop):
             raise UsageError(
                 f"{crossed_bounds(start, stop, through)}. Keys sort as text; for numbers, use "
@@ -99,8 +101,9 @@ class RangePages(ExpiringPages):
 
     def keys(self, session: Access) -> Call[list[Key]]:
         """The next page of sort keys. It may be empty. A key is listed as ``doubtful`` if some
-        owner lacks it, or has siblings. Only those keys are read, to learn whether they exist. The
-        listing has no expiry times, so a key that expires later is still handed out."""
+        owner lacks it, or has siblings of it. Only those keys are read, to learn whether they
+        exist. The listing has no expiry times, so a key that expires after its page was listed is
+        still handed out."""
         scope = self._scope
         listed = yield from self._list(scope.clock.wall_ms())
         names = [scope.prefix + key for key in listed.doubtful]
@@ -165,7 +168,8 @@ class RangePages(ExpiringPages):
         if self._is_unchecked:
             yield from self._check_bounds(request, reply.sort_keys)
             self._is_unchecked = False
-        # Also with a limit: a stale owner may list thousands of deleted keys before the next item.
+        # Pages grow even if the caller gave a limit, because a stale owner may list thousands of
+        # deleted keys before the next item.
         self._page_items = max(self._page_items, 2 * len(reply.sort_keys))
         if reply.cursor:
             self._pass(reply.cursor)
@@ -192,7 +196,8 @@ class RangePages(ExpiringPages):
         return [(key, found[key]) for key in keys]
 
     def _shown(self, keys: list[bytes]) -> list[Key]:
-        """The keys as the caller gets them: as ``str`` if its prefix is one and they are UTF-8."""
+        """The keys as the caller gets them: as ``str`` if ``prefix`` was a ``str`` and the key is
+        valid UTF-8, and otherwise as ``bytes``."""
         return [*map(shown, keys)] if self._is_text else [*keys]
 
     def _go_back(self, key: Key, count: int) -> None:

@@ -1,8 +1,9 @@
 """An order-preserving encoding of tuples as text, in the manner of FoundationDB's tuple layer.
 
-Each part is a letter for its type, its value, and ``!``, which sorts below all else in a part. So a
-tuple precedes those that begin with it, and is their prefix. Applications store these keys, so the
-encoding never changes (``docs/formats/key-kinds.md``).
+Each part of a tuple is encoded as a letter for its type, then its value, and then ``!``. The ``!``
+sorts below every other character in a part. So the key of ``(a,)`` sorts before the key of
+``(a, b)``, and is a prefix of it. Applications store these keys, so the encoding never changes
+(``docs/formats/key-kinds.md``).
 
 The letters are ``s`` for text, ``b`` for bytes, ``t`` for a date or time, ``u`` for a UUID, and
 ``d`` for a duration, whose microseconds follow as a number. A number begins with ``m`` (minus
@@ -30,7 +31,8 @@ else:
     SortKeyPart = object
 
 EXPONENT_MAX: Final = 499
-"""Of a number, in both directions, so that it has three digits. Floats need 324."""
+"""The largest decimal exponent of a number, positive or negative. With this limit, the encoded
+exponent fits into three digits. Floats need exponents down to -324."""
 
 _TOO_LARGE: Final = 10 ** (EXPONENT_MAX + 1)
 
@@ -38,14 +40,15 @@ _ESCAPES: Final = {code: f"${code:02x}" for code in range(ord("$") + 1)}
 _COMPLEMENTS: Final = str.maketrans("0123456789", "9876543210")
 
 _BEGINNING: Final = rb"s|(d?[np]|t)([0-9]|$)|(d?[moq]|[bu][-0-9a-f]*)(!|$)"
-"""The start of an encoded part, which may be cut off anywhere after its letter."""
+"""Matches the start of an encoded part, which may be cut off anywhere after its letter."""
 _NANOSECONDS: Final = r"^(t.{26})[0-9]{0,2}[1-9]$"
-"""A time with the nanoseconds of pandas. The group is the time without them."""
+"""Matches an encoded pandas time with nanoseconds. The group is the time without them."""
 
 
 def sort_key(*parts: SortKeyPart) -> str:
     """Return a key for an ordered bucket that sorts as the tuple of ``parts`` does, so that 9
-    precedes 10. The key of the first parts is a ``prefix`` of the whole key.
+    precedes 10. ``sort_key(a)`` is a prefix of ``sort_key(a, b)``, so you can pass it as the
+    ``prefix`` of a query.
 
     Args:
         parts: text, bytes, numbers, ``datetime`` with a time zone, ``date``, ``timedelta`` or
@@ -88,12 +91,14 @@ def is_sort_key(key: str | bytes) -> bool:
 
 
 def begins_like_sort_key(bound: bytes) -> bool:
-    """Whether a bound may have been made of a ``sort_key``, also by cutting or extending it."""
+    """Whether the bound of a range could be a result of ``sort_key``, perhaps cut short or
+    extended."""
     return re.match(_BEGINNING, bound) is not None
 
 
 def _parts(key: str | bytes) -> tuple[Any, ...]:
-    """Empty for any other key. Decoding is lenient, so the parts are encoded again as a check."""
+    """The parts of a key; empty if it does not come from ``sort_key``. Decoding is lenient, so the
+    parts are encoded again as a check."""
     try:
         *texts, rest = (key if isinstance(key, str) else key.decode()).split("!")
         texts = [re.sub(_NANOSECONDS, r"\1", it) for it in texts]
@@ -117,7 +122,7 @@ def _decoded(text: str) -> object:
         case "d", value:
             return timedelta(microseconds=int(_decoded_number(value)))
         case "u", value:
-            from uuid import UUID  # only now, as in ``_encoded``
+            from uuid import UUID  # imported late, for the reason given in ``_encoded``
 
             return UUID(value)
     return _decoded_number(text)
@@ -162,7 +167,8 @@ def _encoded(part: object) -> str:
             return "t" + date.isoformat(part)
         case timedelta():
             return "d" + _number(Decimal(timedelta.__floordiv__(part, timedelta.resolution)))
-    # Only now: a member that has dropped its privileges may be unable to load further modules.
+    # Imported only if no other type has matched, because a member that has dropped its privileges
+    # may be unable to load further modules.
     from uuid import UUID
 
     if isinstance(part, UUID):
@@ -205,5 +211,5 @@ def _moment(moment: datetime) -> str:
     except OverflowError:
         raise InvalidKey(f"{moment!r} is out of range in UTC: give it tzinfo=UTC") from None
     text = datetime.isoformat(utc, timespec="microseconds").removesuffix("+00:00")
-    # Without the nanoseconds of pandas, two of its times could share a key.
+    # A time of pandas has nanoseconds. Without them, two different times could share a key.
     return text + f"{getattr(moment, 'nanosecond', 0):03}".rstrip("0")

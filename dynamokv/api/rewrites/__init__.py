@@ -1,1 +1,2 @@
-"""``rewrite``: writes all items of a bucket again, in the form of its present class."""
+"""``rewrite``: writes all items of a bucket again, as the bucket's present ``type=`` stores
+them."""

@@ -1,10 +1,13 @@
-"""The new form of one value in a rewrite: as the bucket's class writes it, without dropped fields.
+"""Computes what ``rewrite`` stores for one value: its *new form*.
+
+The new form is the value as the bucket's class (its ``type=``) writes it, without the fields that
+the caller lists in ``drop``.
 
 Rules:
-    - A field is dropped after the class has read the value, so an alias or a validator still gets
-      it. Stored fields that the class lacks stay, unless they are dropped.
-    - A field that the class itself stores is never dropped. It would be reset to its default, or
-      the value would no longer fit.
+    - A field is dropped after the class has read the value, so an alias or a validator of the class
+      still sees the field. Stored fields that the class lacks stay, unless they are dropped.
+    - A field that the class itself stores is never dropped. The field would be reset to its
+      default, or the class could no longer read the value.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from dynamokv.api.serializers.values import CBOR, TypedSerializer
 from dynamokv.util.interrupts import ignoring
 
 ANY_KEY: Final = "*"
-"""A step of a path that leads to each value of a dict."""
+"""In the path of a field, as in ``"addresses.*.zip"``, this step stands for every key of a dict."""
 
 
 class NewForms:
@@ -44,7 +47,8 @@ class NewForms:
             )
 
     def plain_of(self, value: Any) -> Any:
-        """The plain form to store for a value or a ``Revision``."""
+        """The new form of a value, as plain data such as dicts and lists. ``value`` may also be a
+        ``Revision``, which is a value together with the stored fields that its class lacks."""
         plain = value
         if self._typed:
             plain, _ = self._typed.forms(value)
@@ -66,7 +70,8 @@ def is_same(one: Any, other: Any) -> bool:
         return len(one) == len(other) and all(map(is_same, one, other))
     if isinstance(one, (set, frozenset)) and isinstance(other, (set, frozenset)):
         return {*map(repr, one)} == {*map(repr, other)}
-    return type(one) is type(other) and (one == other or repr(one) == repr(other))  # as NaN
+    # NaN is unequal to itself, so the texts are compared too.
+    return type(one) is type(other) and (one == other or repr(one) == repr(other))
 
 
 def _is_stored_by(typed: TypedSerializer, plain: Any, path: list[str]) -> bool:
@@ -79,8 +84,8 @@ def _is_stored_by(typed: TypedSerializer, plain: Any, path: list[str]) -> bool:
 
 
 def _drop(plain: Any, path: list[str]) -> bool:
-    """Remove the field at this path, within each item of the lists on the way. Returns whether
-    there was one."""
+    """Remove the field at this path. Where the path meets a list, follow it into each item. Returns
+    whether any field was removed."""
     step, *rest = path
     if isinstance(plain, (list, tuple)):
         return sum(_drop(it, path) for it in plain) > 0

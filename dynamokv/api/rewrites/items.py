@@ -1,16 +1,16 @@
-"""The rewrite of one key, beside the application's own writes.
+"""The rewrite of one key in its new form (``forms.py``), while the application may write it too.
 
 An atomic key is written by compare-and-set. An ordinary key has no conditional write, so a
 concurrent write of the application becomes a sibling of the rewritten value, and must win over it.
-The rewritten version therefore keeps the time of the version that it replaces. The concurrent write
-is then the newer one, which the resolver ``latest`` shows at any moment.
+The rewritten version therefore keeps the timestamp of the version that it replaces. The concurrent
+write is then the newer sibling, so the resolver ``latest`` always shows it.
 
 Rules:
     - A key whose stored form is right already is only read. So a repeated rewrite is cheap, and
       wakes no watcher.
-    - A key keeps its exact expiry, and stays evictable or not, whatever ``ttl`` and ``evict`` the
-      bucket object has.
-    - A key that is deleted or expires meanwhile stays so.
+    - A key keeps its exact expiry, and is evictable afterwards only if it was before, whatever
+      ``ttl`` and ``evict`` the bucket object has.
+    - A key that is deleted or expires meanwhile is not brought back.
 """
 
 from __future__ import annotations
@@ -33,8 +33,8 @@ from dynamokv.records.context import for_rewrite
 from dynamokv.records.set_values import SET_HEADER
 
 WRITES_MAX: Final = 16
-"""The most writes of one ordinary key. It may need several, because a concurrent ``update`` wins,
-and brings back the old fields that it has read."""
+"""The most times that a rewrite writes one ordinary key. Several writes may be needed, because a
+concurrent ``update`` wins, and brings back the old fields that it has read."""
 
 
 class AtomicRewrite:
@@ -53,7 +53,8 @@ class AtomicRewrite:
         return attempts.run(self._change, ttl_ms=0)
 
     def _change(self, content: bytes) -> tuple[bytes | None, bool]:
-        """The key's new content, or None to leave it alone; and the result of ``run``."""
+        """Returns a pair: the key's new content, or None to leave the key alone; and whether the
+        key is written, which becomes the result of ``run``."""
         if not content:
             return None, False
         value = atomic_calls.decode(self._scope, content)
@@ -98,7 +99,7 @@ class OrdinaryRewrite:
 
     def _write_for(self, versions: list[Version], token: bytes) -> Call[object] | None:
         """The write that leaves only the newest of these versions, in its new form. None if the key
-        needs none."""
+        needs no write."""
         scope = self._scope
         wall_ms = scope.clock.wall_ms()
         alive = [it for it in versions if it.alive(wall_ms)]

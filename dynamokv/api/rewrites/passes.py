@@ -1,4 +1,4 @@
-"""The pass of ``rewrite`` over a bucket: one listing of its plain keys and ordered items.
+"""The pass of ``rewrite`` over a bucket: it lists the bucket's keys and ordered items once.
 
 After a class has renamed or retyped a field, old values still have the old form. ``rewrite`` reads
 each value with the present class, and writes it back, while the application goes on. This file
@@ -7,9 +7,11 @@ lists the keys, and ``items.py`` rewrites each.
 Rules:
     - The *cursor* is the stored key up to which all keys are done. A listing has a fixed
       order, so any process can go on from there.
-    - A value that cannot be rewritten stops no other. Its error is raised at the end, and the
-      cursor does not pass it, so a call that returns has left no old form behind.
-    - The pass obeys rate limits. Any other failure of the ring is tried once more, and then raised.
+    - If a value cannot be rewritten, the pass goes on with the other values. The error is raised at
+      the end, and the cursor does not advance past that value. So a call that returns normally has
+      left no old form behind.
+    - The pass obeys rate limits. After any other failure of the ring, the request is tried once
+      more, and a second failure is raised.
 """
 
 from __future__ import annotations
@@ -36,7 +38,8 @@ from dynamokv.records.keys import atomic_name
 Progress: TypeAlias = Callable[[str], object] | None
 
 KEYS_AT_ONCE: Final = limits.TRANSACTIONS_AT_ONCE
-"""In a bucket with indexes, each write is a transaction."""
+"""How many keys are rewritten concurrently. It is the limit for transactions, because in a bucket
+with indexes each write is a transaction."""
 
 NOT_LATEST: Final = (
     'rewrite() of an ordinary bucket needs resolver="latest", because it keeps only the newest '
@@ -53,7 +56,7 @@ _ERRORS_OF_ONE_VALUE: Final = (
 
 
 class Rewrite:
-    """One call. Mistakes in its arguments raise ``UsageError`` at once."""
+    """One call of ``rewrite``. Mistakes in its arguments raise ``UsageError`` at once."""
 
     def __init__(
         self,
@@ -102,7 +105,8 @@ class Rewrite:
         written = yield from each_of(starts, KEYS_AT_ONCE, self._persist)
         if self._progress and not self._failures:
             self._progress(keys[-1].hex())
-        yield NEXT_ROUND_SECONDS  # a lone member answers at once, so this lets the event loop run
+        # The only member of a ring answers at once, so only this pause lets the event loop run.
+        yield NEXT_ROUND_SECONDS
         return sum(written)
 
     def _rewrite_of(self, key: bytes) -> AtomicRewrite | OrdinaryRewrite:

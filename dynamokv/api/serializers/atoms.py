@@ -1,9 +1,10 @@
 """*Atoms*: the times, dates, decimals and UUIDs in a stored value.
 
-This module is imported for the first value that has an atom, because most have none.
+This module is imported only when the first value with an atom occurs, because most values have no
+atom.
 
-CBOR's own forms lose something of a few atoms. Such an atom has a *detail*, a text that is stored
-behind the CBOR item (``details.py``)::
+For a few atoms, CBOR's standard encoding loses information. Such an atom has a *detail*, a text
+with the lost information, which is stored after the CBOR item (``details.py``)::
 
     atom                              in CBOR              detail
     a datetime with a ZoneInfo        time and offset      [Europe/Berlin]
@@ -12,7 +13,8 @@ behind the CBOR item (``details.py``)::
 
 Rules:
     - An atom is read back as it was, or is refused before it is written.
-    - An instance of a subclass, such as a time of pandas or pendulum, is stored as its base.
+    - An instance of a subclass, such as a time of pandas or pendulum, is stored as an instance of
+      the base class.
 """
 
 from __future__ import annotations
@@ -39,12 +41,13 @@ TYPES: Final = (*ENCODERS,)
 
 
 def check(atom: object) -> int:
-    """Raise ``ValueError`` for an atom of a base type that would not be read back. Returns a size
-    that its encoding has at least."""
+    """Raise ``ValueError`` for an atom of a base type that would not be read back. Returns a lower
+    bound for the size of its encoding, in bytes."""
     if type(atom) is Decimal:
         if atom.is_nan():
             raise ValueError("Decimal('NaN') is not supported: store None, or float('nan')")
-        # Encoding a Decimal takes quadratic time. Each five of its digits need over two bytes.
+        # Encoding a Decimal takes quadratic time. So its size is estimated first, to refuse a huge
+        # one early: every five digits need over two bytes.
         return len(atom.as_tuple().digits) * 2 // 5
     if type(atom) is datetime and atom.tzinfo is not UTC:
         if (offset := atom.utcoffset()) is None:
@@ -59,8 +62,8 @@ def check(atom: object) -> int:
 
 
 def detail_of(atom: object) -> str:
-    """What CBOR would lose of an atom; empty for most. Raises ``ValueError`` for a time zone that
-    cannot be stored."""
+    """The detail of an atom: the information that CBOR would lose. It is empty for most atoms.
+    Raises ``ValueError`` for a time zone that cannot be stored."""
     if type(atom) is datetime:
         return zones.suffix_of(atom)
     if type(atom) is Decimal and (atom.is_infinite() or (atom.is_zero() and atom.is_signed())):
@@ -69,12 +72,13 @@ def detail_of(atom: object) -> str:
 
 
 def with_detail(decoded: object, detail: str) -> datetime | Decimal:
-    """The atom of what cbor2 has decoded, and its detail."""
+    """Restore an atom from the object that cbor2 has decoded, and from the atom's detail."""
     return zones.in_zone(decoded, detail) if type(decoded) is datetime else Decimal(detail)
 
 
 def as_base(atom: Any) -> Any:
-    """An instance of a subclass as one of ``TYPES``. Raises ``ValueError`` if it holds more."""
+    """Convert an instance of a subclass to its base class in ``TYPES``. Raises ``ValueError`` if
+    the base class cannot represent it, as with the nanoseconds of a pandas time."""
     if isinstance(atom, Decimal):
         return Decimal(atom)
     if isinstance(atom, UUID):

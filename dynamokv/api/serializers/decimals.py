@@ -1,7 +1,8 @@
 """Decoding of CBOR's decimal fractions (tag 4), with any number of digits.
 
-cbor2 encodes a ``Decimal`` of any length. But from 6.4 on it refuses to decode one of over 4,300
-digits, and before that it takes minutes for the longest that fits into a value.
+cbor2 encodes a ``Decimal`` of any length. But from version 6.4 on, it refuses to decode a number of
+over 4,300 digits. Earlier versions take minutes to decode the longest number that fits into a
+value.
 """
 
 from __future__ import annotations
@@ -19,8 +20,8 @@ _DIRECT_BITS_MAX: Final = 4096
 
 
 def decimal_of(parts: Any) -> Decimal:
-    """The number of an exponent and a mantissa. Raises ``ValueError`` or ``ArithmeticError`` for
-    anything else."""
+    """The ``Decimal`` for a pair of an exponent and a mantissa. Raises ``ValueError`` or
+    ``ArithmeticError`` for anything else."""
     exponent, mantissa = parts if type(parts) in (list, tuple) else (None, None)
     if type(exponent) is not int or type(mantissa) is not int or exponent.bit_length() > 64:
         raise ValueError("a decimal number is malformed")
