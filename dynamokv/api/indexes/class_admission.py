@@ -1,4 +1,4 @@
-"""Decides what a bucket object may do with an index by fields, so that it cannot make it wrong.
+"""Decides what a bucket object may do with an index by fields, so that the index stays correct.
 
 An index by fields works on stored values, while the application sees what its class (``type=``)
 makes of them. Say that a deploy adds a validator which lowercases ``email``. The index still has
@@ -7,15 +7,16 @@ address to a second user.
 
 So each process compares its class with the index's *record*, in which the ring keeps the classes
 that use the index. It does that at its first write or query, and again for each new version of the
-bucket's catalog. What a call needs depends on its kind:
+bucket's *catalog* (the list of its indexes). What a call needs depends on its kind:
 
     any use                         class and value keep the index's field (``class_rules.py``)
-    any write                       it leaves its notes for other classes (``index_readers.py``)
+    any write                       the write leaves notes for other classes (``index_readers.py``)
     a query, or a new unique value  the class has read every item (``class_proofs.py``)
 
 A *note* tells another class that it has to check a newly written item. A class is *proven* once it
 has read every item, and got the stored keys from each. Classes that read the indexed fields alike
-have the same *reading*, and share one proof. The record tracks that proof as a *reader*.
+have the same *reading*, and share one proof. The record's entry for that proof is called a
+*reader*.
 
 A bucket object without a class reads values as they are stored, so it needs no proof. A write needs
 no proof either, unless it takes a unique value that its item did not have, as stored or as the
@@ -23,7 +24,8 @@ class reads it. So a class that is not proven yet can still call ``rewrite``, wh
 that fail its proof.
 
 A validator or serializer may change under its old name, which the reading does not show. So each
-process also tries a class with such code on a sample, and its queries check their matches.
+process also tries a class with such code on a sample of the items, and checks the keys of each item
+that its queries find.
 """
 
 from __future__ import annotations
@@ -56,10 +58,12 @@ def checked_reading(entries: IndexEntries) -> ClassReading | None:
 
 
 class ClassAdmission:
-    """One bucket object's class, or its lack of one, under one version of the catalog.
+    """What one bucket object may do with one index, under one version of the catalog. The bucket
+    object may have a class or not.
 
     Attributes:
-        problem: after ``load``, the text of the error for any write or query; empty if it has none.
+        problem: after ``load``, the text of the error that any write or query raises; empty if they
+            may proceed.
         is_proven: the class may rely on the index, without a call of ``prove``.
         proofs_begun: how many calls of ``prove`` have begun.
         latest_proof: the number of the latest of these calls that has succeeded.
@@ -84,14 +88,16 @@ class ClassAdmission:
 
     @property
     def is_final(self) -> bool:
-        """False if it has a problem. It is then loaded again now and then, in case that is
-        mended."""
+        """False if there is a ``problem``. The admission is then loaded again now and then, in case
+        the problem has been mended."""
         return not self.problem
 
     def load(self, session: Access, *, is_creator: bool = False) -> Call[ClassAdmission]:
-        """Compare the class with the index's record, and bring that up to date. With
-        ``is_creator``, which ``create_index`` passes, the class may also remove a member of a union
-        from the record."""
+        """Compare the class with the index's record, and bring the record up to date.
+
+        ``create_index`` passes ``is_creator``. Only then may a union that has dropped one of its
+        classes remove that class from the record.
+        """
         record = yield from self._key.read(self._stored)
         if reading := self._reading:
             # The kinds of key, such as "text", that the index has for each field. Where no class
@@ -107,11 +113,11 @@ class ClassAdmission:
             may_record = not (self.problem or rules.renamed or is_older)
             if may_record and reading.members != record.members and not reading.lacking:
                 record = yield from self._save_class(reading, record)
-                if reading.retyped(record.kinds):  # another class was first
+                if reading.retyped(record.kinds):  # another class has just recorded other kinds
                     return (yield from self.load(session))
         self._use(record)
         if not is_creator and self._needs_no_pass():
-            with suppress(errors.UsageError):  # the call that needs the proof meets this again
+            with suppress(errors.UsageError):  # a call that needs the proof will raise this error
                 yield from self.prove(session, _first_step_only)
         return self
 
@@ -121,8 +127,8 @@ class ClassAdmission:
         return reading.reads_as_stored or self._proof_of(reading).has_passed(self._record)
 
     def prove(self, session: Access, pace: Pace, sample_size: int = SAMPLE_ITEMS) -> Call[None]:
-        """Return once the class has read every item. Raises ``UsageError`` if it reads other keys
-        from one than are stored."""
+        """Return once the class has read every item. Raises ``UsageError`` if the keys that the
+        class reads from an item differ from the stored keys."""
         if (reading := self._reading) is None:
             return
         if problem := self.problem or misfit_of(self._entries, reading):
@@ -135,14 +141,15 @@ class ClassAdmission:
             _, items = yield from sample(session, self._entries, sample_size)
             yield from self._check_items(items)
         self._is_sampled = True
-        if reader := proof.reader_in(self._record):  # some may be left, although notes are off
+        if reader := proof.reader_in(self._record):  # old notes may remain to be read
             yield from proof.read_notes(session, reader, self._check_items, pace, self._kept_notes)
         self.is_proven = self._needs_no_pass() and not (reader and reader.noted_ms)
         self.latest_proof = max(self.latest_proof, number)
 
     def prove_for_successor(self, session: Access, pace: Pace) -> Call[None]:
-        """If only a serializer stores an indexed field, the next deploy will declare that field.
-        Make the pass for that class now, so that its first requests need not wait."""
+        """Make the proof in advance for the class of the next deploy, so that its first requests
+        need not wait. This applies if an indexed field is stored only by a serializer of the
+        present class, because the next class is then expected to declare that field."""
         reading = _reading_of(self._entries)
         if reading and reading.undeclared:
             _, items = yield from sample(session, self._entries, SAMPLE_ITEMS)
@@ -158,7 +165,7 @@ class ClassAdmission:
 
     def _check_items(self, items: dict[bytes, bytes]) -> Call[list[bytes]]:
         unread = [item for item, content in items.items() if not self.check_item(item, content)]
-        yield 0.0  # a lone member answers at once, so this lets the event loop run
+        yield 0.0  # lets the event loop run: in a ring of one member, no request ever waits
         return unread
 
     def check_item(self, item: bytes, content: bytes) -> bool:
@@ -167,7 +174,7 @@ class ClassAdmission:
         entries = self._entries
         as_read = entries.entries_as_read(item, content) if content else None
         if not as_read and self._rules.lost and not self._rules.renamed:
-            return as_read is not None  # an older class keeps the field that it does not read
+            return as_read is not None  # an older class lacks the field, but its writes keep it
         if as_read not in (None, entries.present_entries(item, content)):
             if self._has_code:
                 remember_counterexample(entries, item)
@@ -189,7 +196,8 @@ class ClassAdmission:
             self.check_item(item, content)
 
     def needs_proof(self, item: bytes, before: bytes, after: bytes) -> bool:
-        """Whether a write relies on the index: it takes a unique value that its item had not."""
+        """Whether a write relies on the index, because it takes a unique value that its item did
+        not have before."""
         entries = self._entries
         if not (entries.is_unique and self._stored.is_complete):
             return False
@@ -212,14 +220,16 @@ class ClassAdmission:
         return [name for name, it in self._other_readers.items() if not it.takes(types)]
 
     def notes(self, readers: list[str], item: bytes) -> dict[bytes, KeyCopy] | None:
-        """The notes of an item for these readers. None until ``turn_notes_on`` was called."""
+        """The notes that a write of this item leaves for these readers. None if ``turn_notes_on``
+        has to be called first."""
         oldest_ms = self._entries.items.clock.wall_ms() - ABANDONED_MS
         if all(self._record.readers[it].noted_ms > max(oldest_ms, 0) for it in readers):
             return dict(self._key.note_of(it, item) for it in readers)
         return None
 
     def turn_notes_on(self, session: Access, readers: list[str]) -> Call[None]:
-        """Have these readers look for notes from now on, and give up the abandoned ones."""
+        """Have these readers look for notes from now on. Remove any of them whose notes have been
+        on for ``ABANDONED_MS``, because its class seems to be out of use."""
         now_ms = self._entries.items.clock.wall_ms()
 
         def step(record: IndexReaders) -> IndexReaders:
@@ -246,7 +256,8 @@ class ClassAdmission:
         def step(found: IndexReaders) -> IndexReaders:
             if reading.retyped(found.kinds):
                 return found
-            # The first class also adds its reader now, which saves a later change of the fence.
+            # The first class also adds its reader now. Adding it later would force all writers to
+            # load the catalog once more.
             if not (found.kinds or reading.reads_as_stored):
                 found = found.with_reader(self._fingerprint, IndexReader.of(reading, self._stored))
             kinds = reading.completed_kinds(found.kinds)
@@ -255,7 +266,7 @@ class ClassAdmission:
         try:
             return (yield from self._key.change(self._stored, step))
         except errors.DynamoKVError as error:
-            if not error.no_room:  # a full ring has to answer queries
+            if not error.no_room:  # a full ring cannot store the record, but must answer queries
                 raise
             return record
 

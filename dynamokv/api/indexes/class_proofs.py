@@ -4,9 +4,10 @@ A class that reads other keys, as by a new default or validator, would miss item
 and take a unique value twice. A sample cannot rule that out, because a single item is enough. So
 the class reads all items once, and then those that other writers have noted (``index_readers.py``).
 
-Classes that read the indexed fields alike have the same *reading*, and share one proof. Its state
-in the ring is a *reader*, which has the cursor of the *pass* over all items. A *note* is a small
-key that names an item which the reader has yet to check.
+Classes that read the indexed fields alike have the same *reading*, and share one proof. The proof's
+state is stored in the ring as a *reader*, which has the cursor of the *pass* over all items. All
+readers of an index are in one key, the index's *record*. A *note* is a small key that names an item
+which the reader has yet to check.
 
 Rules:
     - An item that the class cannot read does not stop the proof, because a query that meets the
@@ -18,8 +19,9 @@ Rules:
       So a write in between keeps its note.
     - The pass begins only once all writers know of its reader. So the pass lists each earlier item,
       and a later write leaves a note if the class might read it differently.
-    - The pass saves its cursor, and any caller goes on from there. Neither the cursor nor a note
-      moves past an item that is read with other keys, so the class is refused until that is mended.
+    - The pass saves its cursor, and any caller goes on from there. If the class reads other keys
+      from an item than are stored, the cursor stops before that item, and the item's note stays. So
+      the class is refused until the item is mended.
 """
 
 from __future__ import annotations
@@ -53,16 +55,18 @@ STEP_ITEMS: Final = 1024
 """A pass saves its cursor after this many items."""
 
 Pace: TypeAlias = Callable[[int], Call[None]]
-"""Gets the number of items that are done, before each further step. It raises to end the proof."""
+"""Is called between the steps of a proof, with the number of items that are done. It may raise to
+end the proof."""
 
 
 CheckItems: TypeAlias = Callable[[dict[bytes, bytes]], Call[list[bytes]]]
-"""Gets the contents of some items, and raises if the class reads other keys from one. Returns the
-items that the class cannot read."""
+"""Is called with the contents of some items. Raises if the class reads other keys from an item than
+are stored. Returns the items that the class cannot read."""
 
 
 class ClassProof:
-    """The proof of the reading with this fingerprint. ``new`` is its reader before the pass."""
+    """The proof for the classes whose reading has this fingerprint. ``new`` is the reader with
+    which a pass begins."""
 
     def __init__(
         self, entries: IndexEntries, stored: StoredIndex, fingerprint: str, new: IndexReader
@@ -76,7 +80,8 @@ class ClassProof:
         self._notes = self._key.notes_for(fingerprint)
 
     def reader_in(self, record: IndexReaders) -> IndexReader | None:
-        """Its reader, if the record has one for this very index."""
+        """This proof's reader in the record. None if there is none, or if it was made for an
+        earlier index of the same name."""
         found = record.readers.get(self._fingerprint)
         return found if found and found.created == self._stored.created else None
 
@@ -91,7 +96,8 @@ class ClassProof:
         except errors.DynamoKVError as error:
             if not error.no_room:
                 raise
-            # A full ring has to answer queries. It takes no new value, so a pass needs no reader.
+            # A full ring cannot store the reader, but has to answer queries. It accepts no new
+            # values either, so no notes are needed, and the pass keeps its cursor in memory.
             reader = self._new
             while reader.cursor is not None:
                 if reader.passed:
@@ -122,7 +128,8 @@ class ClassProof:
         pages = AtomicRangePages(self._notes)
         count = 0
         while not pages.over:
-            # While notes are off, none gets a new version.
+            # While the reader's notes are off, writers leave none. So a note in ``kept`` cannot
+            # have changed, and is skipped.
             notes = [
                 it for it in (yield from pages.keys(session)) if reader.noted_ms or it not in kept
             ]
@@ -146,7 +153,7 @@ class ClassProof:
         unread = yield from self._check(session, check, [*items.values()])
         kept |= {note: found[note].version for note, item in items.items() if item in unread}
         done = [note for note, item in items.items() if item not in unread]
-        with suppress(errors.QuorumError):  # the next reader deletes those that are left
+        with suppress(errors.QuorumError):  # the next call deletes the notes that are left
             yield from together(
                 [calls.delete(self._notes, it, version=found[it].version) for it in done]
             )
@@ -185,7 +192,8 @@ class ClassProof:
         return reader._replace(passed=reader.passed + len(names), cursor=cursor), unread
 
     def _advanced(self, done: IndexReader, found: IndexReader | None) -> IndexReader:
-        """The reader after a step. If it was given up meanwhile, its pass begins again."""
+        """The reader to store after a step. ``done`` is the step's result, and ``found`` is the
+        reader that is stored now. If that reader was removed meanwhile, the pass begins again."""
         if found is None or found.cursor is None:
             return found or self._new
         if done.cursor is not None and done.passed <= found.passed:

@@ -2,8 +2,8 @@
 
 Before a class may rely on an index, it has to read every item, which is slow. But two classes with
 the same reading get the same keys from each item, however much their other fields differ. So that
-pass is needed once for each reading, and not for each deploy. The reading's ``fingerprint`` is its
-name in the ring (``index_readers.py``).
+pass is needed once for each reading, and not for each deploy. The ring knows a reading by its
+``fingerprint`` (``index_readers.py``).
 
 The reading also reveals two mistakes that no item shows, because they concern future writes: a
 class that stores the field as another type, and a class that has renamed it. Say that the index is
@@ -12,8 +12,10 @@ on ``email``, and the ring has recorded a class with the fields ``name`` and ``e
 - A class with only ``name`` has *lost* the field. It may be the older class of a rolling deploy.
 - A class with ``name`` and ``mail`` has *renamed* it, because it also has a field that is new.
 
-A *member* is one class of a union. Members are compared by their fields, because their names may
-change. A *path* is an indexed field, such as ``"address.city"``.
+In this file, a *member* is one class of a union, and not a member of the ring. Members are compared
+by their fields, because a class's name may change. A *path* is an indexed field, such as
+``"address.city"``. A *kind* groups the stored types that give the same keys: ``int`` and ``float``
+are both of the kind "number".
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ from dynamokv.api.indexes.index_definitions import Index
 from dynamokv.api.typed.field_readings import ANY, FieldReading, field_readings
 
 MISSING: Final = "missing"
-"""Stands among the stored types of a path for an item that lacks the field."""
+"""A pseudo-type in the list of a path's stored types. It stands for an item without that field."""
 
 _KINDS: Final = {
     **dict.fromkeys(("bool", "int", "float", "decimal"), "number"),
@@ -37,24 +39,27 @@ _KINDS: Final = {
     "uuid": "UUID",
     "datetime": "time",
 }
-"""The kind of key of a stored type, if it has another name. Equal numbers are the same key."""
+"""The kind of each stored type whose kind is not simply its own name. All numeric types share one
+kind, because equal numbers are the same key."""
 
 _UNSORTED: Final = ("timedelta", "fraction", "function-plain")
-"""pydantic's schemas whose values are stored as text that sorts in another order. IP addresses are
-"function-plain"."""
+"""The pydantic schemas whose values are stored as text, where the text sorts differently from the
+values. "function-plain" is the schema of IP addresses."""
 
 ByPath: TypeAlias = dict[str, list[str]]
 """Names of types or kinds, for each path of an index."""
 
 Members: TypeAlias = dict[str, list[list[list[str]]]]
-"""For each path of an index, ``names`` and ``optional`` of each member's ``FieldReading``."""
+"""For each path of an index, and each member of the class: the names of its fields, and the names
+of its optional fields (``names`` and ``optional`` of ``FieldReading``)."""
 
 
 class ClassReading:
     """One class, as one index sees it.
 
     Attributes:
-        types: the stored types that the class reads as they are, unless it has ``conversions``.
+        types: for each path, the stored types that the class reads unchanged. This holds only if
+            the class has no ``conversions``.
         conversions: its validators, aliases and options that may change an indexed field.
     """
 
@@ -86,19 +91,21 @@ class ClassReading:
 
     @property
     def kinds(self) -> ByPath:
-        """The kinds of key that the class stores, such as "text". Empty for a field that it
-        lacks."""
+        """For each path, the kinds of key that the class stores, such as "text". The list is empty
+        if the class lacks the field."""
         return {path: kinds_of(types) for path, types in self.types.items()}
 
     def completed_kinds(self, recorded: ByPath) -> ByPath:
-        """The recorded kinds of an index, and this class's where those are empty. A path that only
-        a serializer stores stays empty, until a later class declares its type."""
+        """For each path, the kinds that the ring has ``recorded``, or this class's kinds if none
+        are recorded. A path that only a serializer stores stays empty, until a later class declares
+        its type."""
         declared = self.kinds | {path: [] for path in self.undeclared}
         return {path: recorded.get(path) or own for path, own in declared.items()}
 
     @property
     def members(self) -> Members:
-        """What the ring keeps of the class, to notice a later rename."""
+        """The field names of each member. The ring records them, so that a later rename is
+        noticed."""
         return {
             path: [[[*it.names], [*it.optional]] for it in members]
             for path, members in self._fields.items()
@@ -120,9 +127,11 @@ class ClassReading:
 
     @property
     def unsorted(self) -> list[str]:
-        """The paths whose stored text has another order than their values. A partition key needs no
-        order. It counts here only if it is a ``timedelta``, because a query would pass that, and
-        not the text."""
+        """The paths whose values are stored as text that sorts differently from the values.
+
+        The index's partition key needs no order. It is listed only if it is a ``timedelta``,
+        because a query would pass a ``timedelta``, while the index has its text.
+        """
         found = []
         for position, path in enumerate(self._paths):  # the first path is the partition key
             refused = _UNSORTED if position else ("timedelta",)
@@ -131,7 +140,8 @@ class ClassReading:
         return found
 
     def retyped(self, kinds: ByPath) -> str | None:
-        """A path at which the class stores none of these kinds, if there is one."""
+        """A path at which the class stores none of the given ``kinds``. None if there is no such
+        path."""
         for path, own in self.kinds.items():
             theirs = kinds.get(path, [])
             if own and theirs and ANY not in own + theirs and not {*own} & {*theirs}:
@@ -139,7 +149,8 @@ class ClassReading:
         return None
 
     def lost(self, recorded: Members) -> list[str]:
-        """The paths that a member of the recorded class declares, and its successor does not."""
+        """The paths that a member of the recorded class declares, while the corresponding member of
+        this class does not."""
         return [
             path
             for path, members in self._fields.items()
@@ -159,8 +170,8 @@ class ClassReading:
 
 
 def whole_fingerprint(schema: Any) -> str:
-    """Changes with any field of a class. Addresses in memory, which pydantic also puts into the
-    names of definitions, are left out."""
+    """A hash that changes if any field of a class changes. It leaves out memory addresses, which
+    differ between processes. pydantic also puts such addresses into the names of definitions."""
     text = re.sub(r"0x[0-9a-fA-F]+|:\d{6,}", "", repr(schema))
     return xxh3_64_hexdigest(text.encode(errors="replace"))
 
@@ -171,9 +182,12 @@ def kinds_of(types: Iterable[str]) -> list[str]:
 
 
 def may_lack(recorded: Members, steps: list[str], plain: object) -> bool:
-    """Whether a value may be stored as it is: it has the field at this path, or the recorded class
-    would read no key from it either. False if that class requires the missing field, or has a
-    default for it."""
+    """Whether ``plain`` may be stored, judged by its field at the path ``steps``.
+
+    True if the value has the field. If it lacks the field, True only if the recorded class would
+    read no key from the value either. So False if that class requires the field, or has a default
+    for it.
+    """
     names = set[str]()
     for depth, step in enumerate(steps):
         if type(plain) is not dict:
@@ -190,8 +204,8 @@ def may_lack(recorded: Members, steps: list[str], plain: object) -> bool:
 
 
 def _types_read_by(members: list[FieldReading]) -> list[str]:
-    """The stored types that some member reads as they are. An item that lacks the field is read as
-    it is too, unless a member fills in a default."""
+    """The stored types that some member reads unchanged. They include ``MISSING``, unless a member
+    fills in a default for a missing field."""
     types = {name for member in members for name in member.types}
     has_default = any(member.has_default and member.types for member in members)
     return sorted(types if has_default else types | {MISSING})
@@ -205,8 +219,12 @@ def _has_lost(path: str, own: list[set[str]], theirs: list[set[str]]) -> bool:
     """Whether a member of the recorded class (``theirs``) declares the path, and its successor in
     this class (``own``) does not. Each member is given as the set of its fields.
 
-    That is so if fewer members declare the path. It is also so if more members lack it, while one
-    that declared it has no successor: a member with at least its fields, or with only some of them.
+    There are two such cases:
+
+    - Fewer members declare the path than before.
+    - More members lack the path than before, and an old member that declared it has no successor. A
+      successor is a member that declares the path, and whose fields are a superset or a subset of
+      the old member's fields.
     """
     now = [member for member in own if path in member]
     before = [member for member in theirs if path in member]

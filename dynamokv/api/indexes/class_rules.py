@@ -1,19 +1,22 @@
 """Refuses a class or a value that changes the name or the type of an indexed field.
 
-An index by fields works on stored names and values. After a rename, new items would get no entries.
-After a change from text to ``UUID``, a unique value would be free again. No stored item shows that
-in advance, so class and value are compared with what the ring knows of the index's class.
+An index by fields works on stored names and values. After a rename, new items would be missing from
+the index. After a change from text to ``UUID``, a unique value could be taken a second time, as a
+``UUID``. No stored item shows that in advance. So a writer's class (``type=``) and its values are
+compared with what the ring knows of the classes that have used the index.
 
 That knowledge is the index's *record*. It has the fields of the latest class, and for each indexed
 field its *kinds* of key, such as "text" or "number". A *reading* says the same of the writer's own
-class. An indexed field is *lost* if the record has it and the class does not. It is *renamed* if
-the class also has a field that the record lacks.
+class. A *path* is an indexed field, such as ``"address.city"``. An indexed field is *lost* if the
+record has it and the class does not. It is *renamed* if the class also has a field that the record
+lacks.
 
 Rules:
-    - A class that only lacks the field is the older one of a deploy. It may write a value unless
-      the index's class would read a default from it, which no query would find.
-    - A schema cannot tell what a class's own serializer stores, or a writer without a class. So
-      each of their values is checked.
+    - A class that has lost a field without renaming it is taken for the older class of a rolling
+      deploy. It may write a value without the field, unless the recorded class would fill in a
+      default there. No query would find the item by that default.
+    - No schema tells what a class's own serializer stores, or what a writer without a class stores.
+      So each value of such writers is checked.
 """
 
 from __future__ import annotations
@@ -45,7 +48,8 @@ class ClassRules:
 
     Attributes:
         lost: the paths of the lost fields.
-        renamed: by the path of a renamed field, whether a serializer may still store the old one.
+        renamed: for the path of each renamed field, whether a serializer may still store the field
+            under its old name.
         looks_at_values: False if the class alone shows that ``check_value`` passes.
     """
 
@@ -57,7 +61,7 @@ class ClassRules:
         self._members = record.members
         self._has_serializer = bool(reading and reading.has_serializer)
         own = reading.kinds if reading else {}
-        # The index's kinds at the paths where this writer may store others.
+        # For each path at which this writer may store another kind of key, the index's kinds.
         self._other_kinds = {
             path: kinds
             for path, kinds in record.kinds.items()
@@ -101,7 +105,8 @@ class ClassRules:
         )
 
     def _check_kind(self, path: str, item: bytes, before: bytes, after: bytes) -> None:
-        """Refuse a new key that the index has as another kind, such as a UUID as text."""
+        """Refuse a new key of the wrong kind that could be converted to the index's kind. An
+        example is the text of a UUID, in an index of ``UUID`` values."""
         steps, kinds = path.split("."), self._other_kinds[path]
         had = _values_at(steps, plain_in(self._entries, before)) or []
         for key in _values_at(steps, plain_in(self._entries, after)) or []:
@@ -119,14 +124,17 @@ class ClassRules:
         """Refuse a value that lacks an indexed field, although a class would read one from it."""
         steps, items = path.split("."), self._entries.items
         plain = plain_in(self._entries, after)
-        if path in self.renamed:  # an update keeps the old field, also if the serializer does not
+        # An update keeps the old field even if the class drops it. So for a renamed field, look at
+        # what the class itself would store.
+        if path in self.renamed:
             plain = plain_in(self._entries, calls.encode(items, calls.decode(items, after)))
         if _values_at(steps, plain) is not None:
             return
         # An older class may go on writing an item that lacked the field before.
         has_lacked = before and _values_at(steps, plain_in(self._entries, before)) is None
         is_checked = path in self.renamed or (path in self.lost and not has_lacked)
-        # The application sees a value there, which the class's serializer does not store.
+        # Hidden: the application's object has a value in the field, but the class's serializer does
+        # not store it.
         is_hidden = _attribute_at(steps, calls.decode(items, after)) is not None
         if is_hidden or (is_checked and not may_lack(self._members, steps, plain)):
             raise errors.UsageError(self._no_longer_stored(path))
@@ -149,8 +157,8 @@ def misfit_of(entries: IndexEntries, reading: ClassReading) -> str:
 
 
 def plain_in(entries: IndexEntries, content: bytes) -> Any:
-    """The stored value. None if there is none, or it has another serializer, which is no value that
-    an index by fields takes."""
+    """The stored value, decoded without a class. None if there is no value, or if it was written by
+    a serializer other than the default, which an index by fields cannot read."""
     with suppress(errors.SerializationError):
         return calls.decode(entries.scope, content) if content else None
     return None
@@ -164,7 +172,8 @@ def types_in(entries: IndexEntries, content: bytes) -> Types:
 
 
 def _values_at(steps: list[str], plain: Any) -> list[Any] | None:
-    """The stored value at a path, or its elements, without None. None if a field is missing."""
+    """The stored value at a path, as a list of one value, or of its elements if it is a collection.
+    Values that are None are left out. Returns None if a field on the path is missing."""
     for step in steps:
         if type(plain) is not dict:
             return []
@@ -176,7 +185,8 @@ def _values_at(steps: list[str], plain: Any) -> list[Any] | None:
 
 
 def _attribute_at(steps: list[str], value: Any) -> object:
-    """What the application sees at a path of its object; None if that has no such field."""
+    """The value that the application's object has at a path. None if the object has no such field,
+    or the field is an empty collection."""
     from dynamokv.api.typed.differences import fields_of  # it imports pydantic
 
     for step in steps:

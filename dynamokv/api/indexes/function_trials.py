@@ -1,16 +1,18 @@
-"""Tries the function of an index, and the class that feeds it, on the stored entries.
+"""Checks that an index's function, with the bucket's class, still yields the stored entries.
 
-A function that gives an item other keys than the index has would miss that item in queries, and
-take its unique value twice. So each process tries its function on a sample, at its first use.
+An *entry* is the key by which an index points at an item. If a function gives an item other keys
+than its entries have, queries would miss that item, and its unique value could be taken twice. So
+each process tries its function on a sample of the items, at its first use.
 
-The keys also change if the class reads a field differently, perhaps of a single item. No schema
-tells which fields a function uses. So a pass over all items follows any change of the class
-(``class_proofs.py``). ``create_index`` finishes that pass. A write or query only advances the pass,
-and goes on even if the pass is unfinished. Otherwise each new field in the class would stop the
-application until all items were read.
+The keys also change if the class (``type=``) reads a field differently, and that may affect just a
+single item. No schema tells which fields a function uses. So a pass over all items follows any
+change of the class (``class_proofs.py``). ``create_index`` finishes that pass. A write or query
+only advances the pass, and goes on even if the pass is unfinished. Otherwise each new field in the
+class would stop the application until all items were read.
 
-Rule: an item that the bucket object cannot read, or for which the function raises, proves nothing.
-A later class may have written it, and a query that meets it raises.
+Rule: an item that the bucket object cannot read, or for which the function raises, does not count
+against the function. The class of a later deploy may have written that item, and a query that meets
+it raises anyway.
 """
 
 from __future__ import annotations
@@ -37,8 +39,9 @@ class FunctionTrial:
     """The trial of one bucket object on an index by a function.
 
     Attributes:
-        problem: the text of the error for a query or a write; empty if they pass.
-        is_final: the trial had items to go by, and passed. Any other is repeated now and then.
+        problem: the text of the error that a query or a write raises; empty if they may proceed.
+        is_final: the sample had indexed items, and showed no problem. A trial that is not final is
+            repeated now and then.
     """
 
     def __init__(self, session: Access, entries: IndexEntries, stored: StoredIndex) -> None:
@@ -74,16 +77,20 @@ class FunctionTrial:
                 yield from proof.pass_items(self._session, partial(self._compare, listed={}), pace)
 
     def check_write(self, item: bytes, after: bytes) -> None:
-        """Raise ``UsageError`` for a problem. A class that can read none of the indexed items may
-        only share their bucket, so it can write values that the index leaves out."""
+        """Raise ``UsageError`` if the trial has found a problem.
+
+        There is one exception. A class that can read none of the indexed items may just share the
+        bucket with the class of those items. So it may write values that get no entry in the index.
+        """
         if self.problem and (
             self._reads_indexed_items or self._entries.present_entries(item, after)
         ):
             raise errors.UsageError(self.problem)
 
     def _compare(self, items: dict[bytes, bytes], listed: dict[bytes, bytes]) -> Call[list[bytes]]:
-        """Compare the entries that the function gives these items with the stored ones. For some
-        items, ``listed`` has an entry that points at them. Returns the items that prove nothing."""
+        """Compare the entries that the function gives these items with the stored entries. For some
+        items, ``listed`` has an entry that points at them. Returns the items that could not be
+        compared, because ``_entries_of`` gives None for them."""
         entries = self._entries
         results = {item: self._entries_of(item, content) for item, content in items.items()}
         wanted = {item: own for item, own in results.items() if own is not None}
@@ -92,7 +99,8 @@ class FunctionTrial:
         found = yield from contents_by_name(self._session, entries.scope, names)
         for item, own in wanted.items():
             has_all = all(entries.points_at(found.get(it, b""), item) for it in own)
-            # One of its entries is missing, or the function gives none although the index has one.
+            # Suspect: an entry of the item is missing, or the function gives the item no entry
+            # although the index has one for it.
             is_suspect = not has_all if own else item in listed
             differs = partial(self._differs, item, listed.get(item))
             if is_suspect and (
@@ -104,7 +112,8 @@ class FunctionTrial:
         return [*items.keys() - wanted.keys()]
 
     def _differs(self, item: bytes, listed: bytes | None, space: Workspace) -> bool:
-        """Looks again in a transaction, because a write or a drop may have come in between."""
+        """Whether a suspect item really has wrong entries. This runs in a transaction, because a
+        write or a drop of the index may have come between the earlier reads."""
         entries = self._entries
         catalog = catalog_in(entries.items, space[catalog_name(entries.items)].content)
         own = self._entries_of(item, space[item].content)
@@ -117,7 +126,8 @@ class FunctionTrial:
         return entries.points_at(space[listed].content, item)
 
     def _entries_of(self, item: bytes, content: bytes) -> set[bytes] | None:
-        """None if the item is gone, the class cannot read it, or the function raises."""
+        """The entries that the function gives an item. None if the item is gone, the class cannot
+        read it, or the function raises."""
         with suppress(errors.UsageError):
             return self._entries.entries_of(item, content) if content else None
         return None
@@ -132,4 +142,4 @@ class FunctionTrial:
 
 
 class _Differs(Exception):
-    """Ends a comparison, whose problem is noted."""
+    """Ends a comparison early, after ``problem`` has been set."""

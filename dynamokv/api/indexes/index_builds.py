@@ -10,16 +10,18 @@ before the fence. It goes through the bucket in steps::
     _add              write the missing entries, and list the items again to see which changed
 
 To *examine* an item or an entry is to check and repair it in a transaction, as the base class does
-for ``check_index``. That is slow, so it is kept for the doubtful cases.
+for ``check_index``. That is slow, so the build examines only the doubtful cases.
 
 Rules:
     - An entry is only a pointer, so it is added without a transaction, if it is missing. An item
       whose entry exists and differs is examined.
-    - An item may change before its old entry is added. The second listing finds it, and that entry
-      is examined. After the death of a builder, the next one examines the entries of its last step.
-    - In a unique index, the checkpoint never passes a duplicate, which would lack its entry once
-      the other item is deleted. The pass goes on all the same, since only an entry keeps a new item
-      from taking a value.
+    - An item may change after it was listed, so that the build adds an entry for its old value. The
+      second listing finds such an item, and the added entry is examined. If a builder dies before
+      that listing, the next builder examines the entries of the dead builder's last step.
+    - In a unique index, the checkpoint never moves past a *duplicate*: an item whose value another
+      item has taken. Otherwise the duplicate would be left without an entry once the other item is
+      deleted. The build still adds the entries of the remaining items, since only an entry keeps a
+      new item from taking their values.
     - An index is ready only if it has every item. So the checkpoint also stops at an *odd* item,
       whose value cannot be indexed, and the next ``create_index`` looks at that item again.
 """
@@ -58,15 +60,15 @@ from dynamokv.wire.messages.atomic import Action
 T = TypeVar("T")
 
 ADDING_BYTES_MAX: Final = 256 * limits.KiB
-"""The most bytes of entry names in a checkpoint. If the builder dies, a stale entry that is not
-named there stays, which only wastes its room."""
+"""The most bytes of entry names in a checkpoint. If the builder dies, the next builder examines
+only the entries that are named there. Any other outdated entry stays, which only wastes room."""
 
 DUPLICATES_MAX: Final = 100
 DUPLICATES_SHOWN: Final = 5
-"""The duplicates that a build remembers, and those in the text of its error."""
+"""How many duplicates a build remembers, and how many of them the text of its error shows."""
 
 POLL_SECONDS_MAX: Final = 0.5
-"""The longest pause of a caller that waits for another one's build."""
+"""The longest pause between two polls of a caller that waits while another caller builds."""
 
 
 class IndexBuild(IndexCheck):
@@ -80,7 +82,7 @@ class IndexBuild(IndexCheck):
         last_entries: the entries of its latest step, which a concurrent drop may have missed.
     """
 
-    _margin_ms = MARGIN_MS // 2  # the time to live of an added entry rests on this process's clock
+    _margin_ms = MARGIN_MS // 2  # how long an entry must outlive its item; allows for clock error
 
     def __init__(
         self, session: Access, index: FoundIndex, progress: Progress, persistence: Persistence
@@ -90,8 +92,8 @@ class IndexBuild(IndexCheck):
         self._items = self._entries.items  # the scope of the indexed bucket
         self._raw_scope = HeldKeys(ask, self._items, until=0).scope  # takes storage names as keys
         self._shared = SharedCheckpoint(self._items, self._entries.index.name)
-        # All items before its ``position``, a row key, have their entries; that is empty at the
-        # start. Its ``adding`` names the entries of the step under way.
+        # The checkpoint's ``position`` is a row key, which is empty at the start. All items before
+        # it have their entries. The checkpoint's ``adding`` names the entries of the present step.
         self._checkpoint = BuildCheckpoint()
         self.last_entries: list[bytes] = []
 
@@ -101,7 +103,7 @@ class IndexBuild(IndexCheck):
         has_led = False
         while (yield from self._is_building()):
             found = yield from self._persist(self._shared.read)
-            if found.left_out:  # an earlier release has passed odd items
+            if found.left_out:  # an earlier release has skipped odd items, so start again
                 found = BuildCheckpoint(adding=found.adding, saved_ms=found.saved_ms)
             self._checkpoint = found
             self._tally = found.tally()
@@ -141,11 +143,12 @@ class IndexBuild(IndexCheck):
             if not ((yield from self._remove_stale()) and (yield from self._fill())):
                 return
             if self._tally.duplicates or self._tally.left_out:
-                # All other values are entered now, and the cure may need new ones.
+                # All other items have their entries now. So let the index accept new unique values
+                # again, which the application may need to mend the offending items.
                 if stored.awaits_rebuild:
                     yield from self._change(lambda it: it.with_unfinished(stored))
                 raise self._violation() if self._tally.duplicates else self._incomplete()
-        except Exception:  # also of ``progress``
+        except Exception:  # including an error of the caller's ``progress`` function
             with suppress(errors.DynamoKVError):  # so that the next caller need not wait
                 yield from self._shared.save(self._checkpoint, goes_on=False)
             raise
@@ -170,11 +173,12 @@ class IndexBuild(IndexCheck):
         yield from self._persistence.wait(0.0, f"{self._tally.counts['items']:,} items are done")
 
     def _remove_stale(self) -> Call[bool]:
-        """Examine the entries that a dead builder, or an earlier release, may have left. False
-        if this builder has given way."""
+        """Examine the entries that a dead builder, or an earlier release, may have left. False if
+        this builder should stop, because the index is ready or another builder is ahead."""
         entries = self._entries
         yield from self._examine_all(self._checkpoint.adding, self._fault_of_entry)
-        # A builder has reached the items, so it has finished the pass over the entries.
+        # A checkpoint with a position shows that some builder has reached the pass over the items.
+        # So that builder has already finished the following pass over the entries.
         if self._checkpoint.position:
             return True
         pages = Pages(entries.scope, entries.stem, of_items=True)
@@ -187,7 +191,8 @@ class IndexBuild(IndexCheck):
         return True
 
     def _fill(self) -> Call[bool]:
-        """Make the pass over the items. False if this builder has given way."""
+        """Make the pass over the items. False if this builder should stop, because the index is
+        ready or another builder is ahead."""
         tally = self._tally
         saved = self._checkpoint.position
         items = SettledItems(self._session, self._items, self._persistence, saved)
@@ -261,8 +266,8 @@ class IndexBuild(IndexCheck):
             yield from self._examine_all(suspects, self._fault_of_entry)
 
     def _changed(self, heads: dict[bytes, bytes]) -> Call[list[bytes]]:
-        """The items that were written since the listing. ``heads`` has their records as they were
-        listed, without values."""
+        """The items that were written since the listing. For the row key of each item, ``heads``
+        has its stored record as it was listed, without the value."""
         start = min(heads)
         last = max(heads)
         items = self._items
@@ -284,7 +289,7 @@ class IndexBuild(IndexCheck):
         return [row[ROW_PREFIX_BYTES:] for row, head in heads.items() if now.get(row) != head]
 
     def _incomplete(self) -> errors.UnfinishedIndex:
-        """The error for the odd items that it has met."""
+        """The error for the odd items that the build has met."""
         count = self._tally.counts["odd"]
         return errors.UnfinishedIndex(
             f"the index {self._stored.name!r} stays unfinished, because it cannot take {count:,} "
@@ -294,7 +299,7 @@ class IndexBuild(IndexCheck):
         )
 
     def _violation(self) -> errors.UniqueViolation:
-        """The error for the duplicates that it has met."""
+        """The error for the duplicates that the build has met."""
         found = [*self._tally.duplicates.items()][:DUPLICATES_MAX]
         name = self._entries.index.name
         error = errors.UniqueViolation(name, *whole_key(found[0][1]))

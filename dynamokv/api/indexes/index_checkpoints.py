@@ -1,11 +1,12 @@
 """The checkpoint of an index's build, by which its callers share the work.
 
 Many hosts may call ``create_index`` at their start. One of them builds, and saves a checkpoint at
-each step. The others wait, and one goes on from there if the checkpoint stops changing.
+each step. The others wait. If the checkpoint stops changing, one of them goes on from there.
 
 Rules:
     - The checkpoint is not a lock. Two builders do no harm, so a wrong clock only costs work.
-    - A builder gives way only to one that has got further. So even the slowest build ends.
+    - A builder stops for another builder only if that builder has got further. So even the slowest
+      build ends.
     - A checkpoint is valid only in the ring that saved it, and only while the bucket's catalog (the
       key that lists its indexes) has the same version. A checkpoint that a restore has brought back
       says nothing about the restored entries.
@@ -26,7 +27,8 @@ from dynamokv.util.classes import NamedTuple
 FORMAT: Final = 1
 
 PATIENCE_MS: Final = 3000
-"""After this time without a checkpoint, a builder counts as dead. A step takes under a second."""
+"""After this time without a new checkpoint, a builder counts as dead. A step of a build takes under
+a second."""
 
 KEPT_MS: Final = 7 * 86_400_000
 """After this time, the checkpoint of an abandoned build expires."""
@@ -36,12 +38,15 @@ class BuildCheckpoint(NamedTuple):
     """How far a build is.
 
     Attributes:
-        position: the row before which all items have their entries; empty at the start.
-        counts: up to there, the numbers of items, of missing entries, of stale entries, and of
-            items that cannot be indexed.
-        left_out: empty, unless an earlier release has passed items that cannot be indexed.
-        adding: the entries that the next step adds. Some may be stale if its builder dies.
-        saved_ms: the time of its builder; 0 if that has stopped.
+        position: a row key, in the order in which a build lists the items. All items before it have
+            their index entries. It is empty at the start.
+        counts: four numbers for the items before ``position``: items, missing entries, stale
+            entries, and items that cannot be indexed.
+        left_out: empty, unless an earlier release has skipped items that cannot be indexed.
+        adding: the entries that the next step adds. If the builder dies in that step, some of them
+            may be left pointing at items that have changed.
+        saved_ms: the builder's wall time when it saved the checkpoint; 0 if it has stopped
+            building.
     """
 
     position: bytes = b""
@@ -65,7 +70,7 @@ class SharedCheckpoint:
 
     def __init__(self, items: Scope, name: str) -> None:
         prefix = atomic_name(BUILD_BUCKET, b"")
-        # The key is the stem of the index's entries, which names the bucket and the index.
+        # The key is the common prefix of the index's entries, which names the bucket and the index.
         self._key = place_of_entries(items, name)[1]
         self._scope = catalogs_of(items)._replace(prefix=prefix, ttl_ms=KEPT_MS)
         self._version = 0
@@ -73,7 +78,8 @@ class SharedCheckpoint:
         self.tag: list[object] = []
 
     def read(self) -> Call[BuildCheckpoint]:
-        """The checkpoint. If none is stored that counts, it is that of a build at its start."""
+        """The stored checkpoint. If there is none with the right ``tag``, an empty checkpoint, with
+        which a build starts."""
         # The stored value is a list: the format, the tag, and then the checkpoint's fields.
         found = yield from calls.read(self._scope, self._key, default=None, timeout=None)
         if found.version != self._version:
@@ -90,8 +96,8 @@ class SharedCheckpoint:
         return max(watched_ms, clock.wall_ms() - found.saved_ms) < PATIENCE_MS
 
     def save(self, checkpoint: BuildCheckpoint, *, goes_on: bool = True) -> Call[bool]:
-        """Replace the checkpoint that was last read. False if another caller has done so. Unless
-        this builder ``goes_on``, the next caller takes over at once."""
+        """Replace the checkpoint that was last read. False if another caller has replaced it first.
+        With ``goes_on=False``, the checkpoint tells the next caller to take over at once."""
         saved = checkpoint._replace(saved_ms=self._scope.clock.wall_ms() if goes_on else 0)
         value = [FORMAT, self.tag, *saved]
         done = yield from calls.write(self._scope, self._key, value, version=self._version)

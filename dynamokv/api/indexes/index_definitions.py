@@ -18,7 +18,8 @@ from dynamokv.api.generics import V
 from dynamokv.errors import UsageError, repr_of
 
 ELEMENTS_MAX: Final = 100
-"""The distinct elements of a list in an index by ``each``. One transaction holds their entries."""
+"""The most distinct elements that a list may have in an index by ``each``. Each element needs a key
+in the index, and one transaction has to lock all these keys."""
 
 
 class Index(Generic[V]):
@@ -27,12 +28,13 @@ class Index(Generic[V]):
 
     A field is named by its path, such as ``"address.city"``, and may hold anything that
     ``sort_key`` takes. If a field is missing or None, or the value is no dict, the index leaves the
-    item out. A write of anything else, such as a dict in that field or a list on the way to it,
-    raises ``UsageError``.
+    item out. A write raises ``UsageError`` if the field holds something that ``sort_key`` refuses,
+    such as a dict, or if the path leads through a list.
 
-    Fields are those of the stored value: for a dataclass or a pydantic model, what a bucket without
-    ``type`` reads. They need the default serializer; with another one, use ``key``. A ``type`` that
-    would make the index wrong, as by renaming or retyping its field, gets ``UsageError``.
+    Fields are those of the stored value. For a dataclass or a pydantic model, these are the fields
+    that a bucket without ``type`` would read. An index by fields needs the default serializer; with
+    another serializer, use ``key``. A ``type`` that would make the index wrong, for example by
+    renaming the field or changing its type, gets ``UsageError``.
 
     Args:
         name: what ``query`` and ``check_index`` call it.
@@ -46,8 +48,8 @@ class Index(Generic[V]):
         sort_by: the field, or a list of fields, by which the matches are sorted.
         unique: a write raises ``UniqueViolation`` if another item has the same keys, including
             those of ``sort_by``.
-        staged: for ``indexes=`` in the deploy before the one that calls ``create_index``. Writes
-            then pass while the index does not exist, also if it is unique.
+        staged: set it in ``indexes=`` if only a later deploy will call ``create_index``. Writes are
+            then accepted while the index does not exist yet, even if it is unique.
     """
 
     def __init__(
@@ -99,8 +101,9 @@ class Index(Generic[V]):
 
 
 def keys_in(index: Index[Any], value: object) -> list[tuple[Any, Any]]:
-    """The pairs of partition key and sort key that a value has in an index. Without a sort key,
-    that is ``()``. For a value that cannot be indexed, this may raise anything."""
+    """The pairs of partition key and sort key that a value has in an index. If the index has no
+    sort key, ``()`` stands in its place. For a value that cannot be indexed, this may raise
+    anything."""
     if index.key is not None:
         keys = index.key(value)
         if isinstance(keys, tuple) and len(keys) != 2:
@@ -112,8 +115,8 @@ def keys_in(index: Index[Any], value: object) -> list[tuple[Any, Any]]:
         found: Any = value
         for step in steps:
             if type(found) is not dict or step not in found or (found := found[step]) is None:
-                # A list on the way to the field is an error. But if it is empty, or is the whole
-                # value, the item is only left out.
+                # A list on the way to the field is an error. But if the list is empty, or is the
+                # item's whole value, the item is only left out.
                 if type(found) is list and found and found is not value:
                     raise TypeError(
                         f"{'.'.join(steps)!r} leads through a list, and a path only through "
@@ -129,7 +132,8 @@ def keys_in(index: Index[Any], value: object) -> list[tuple[Any, Any]]:
         return [(first, second)]
     if not isinstance(first, (list, tuple, set)):
         raise TypeError(f"{index.each!r} must be a list, not a {type(first).__name__}")
-    # Within one zone, ``==`` takes the two passes of a repeated hour for the same.
+    # When daylight saving time ends, an hour is repeated. ``==`` takes two times of one zone for
+    # equal even if they lie in different runs of that hour, so ``fold`` is compared too.
     elements = {(it, getattr(it, "fold", 0)) for it in first if it is not None}
     if len(elements) > ELEMENTS_MAX:
         raise ValueError(f"{len(elements):,} distinct elements, the limit is {ELEMENTS_MAX}")

@@ -7,12 +7,14 @@ An *entry* is an atomic item in a reserved bucket (``docs/formats/indexes.md``):
     sort key        the item's sort key in the index, a space, and a tie-breaker from its own key
     value           the stored key of the item
 
-A unique index has no tie-breaker, so two items with the same value compete for one entry. This
-module also looks an index up by its name.
+A unique index has no tie-breaker, so two items with the same value compete for one entry.
+
+This module also looks an index up by its name.
 
 A ``KeyCopy`` is the *state* of a key in a transaction: its version, content and expiry. Its
 ``ttl_ms`` is 0 unless the transaction has set one. ``space[name]`` is the state that the
-transaction sees, and makes it read that key.
+transaction sees, and adds the key to the transaction's reads. A *storage name* is a key with the
+prefix of its bucket.
 
 Rules:
     - A write changes an item and its entries in one transaction (``index_upkeep``).
@@ -20,10 +22,11 @@ Rules:
       refused. An odd item that is stored already can be replaced or deleted, and blocks no write of
       another item. One exception: an item that a bucket object cannot decode keeps its unique
       value, because that object may just have another ``type``.
-    - An entry is only a pointer. It counts if the present value of its item has this very entry. So
-      one that is *stale*, as a build may leave it, neither shows nor blocks anything.
-    - An entry expires a little after its item. It has other owners, whose clocks may differ, and it
-      must not vanish while the item exists.
+    - An entry is only a pointer. It counts only if the present value of its item still yields this
+      entry. Otherwise it is *stale*. A build may leave a stale entry, but no query shows it, and it
+      blocks no unique value.
+    - An entry expires a little after its item. The entry is stored on other members, whose clocks
+      may differ, and it must not vanish while the item exists.
 """
 
 from __future__ import annotations
@@ -68,7 +71,8 @@ class IndexEntries:
 
     Attributes:
         index: the definition.
-        items, scope: the settings of the bucket, and those of all entries.
+        items: the options for requests to the indexed bucket.
+        scope: the options for requests to the reserved bucket that has all entries.
         stem: what the partition keys of its entries begin with.
     """
 
@@ -129,7 +133,8 @@ class IndexEntries:
 
     @property
     def misfit(self) -> str:
-        """How the error for a class or function that would make the index wrong begins."""
+        """The start of the error message for a class or function that would make the index
+        wrong."""
         typed = self.items.serializer
         kind = f" with type={typed.value_type.name}" if type(typed) is TypedSerializer else ""
         return f"{self.index} does not suit the bucket {self.items.bucket!r}{kind}"
@@ -152,8 +157,9 @@ class IndexEntries:
         return self.items.prefix + key
 
     def may_have_outlived_item(self, entry: KeyCopy) -> bool:
-        """An entry outlives its item by ``MARGIN_MS``. So one that is about to expire may point at
-        an item that is gone, or that was stored again with other keys, without any fault."""
+        """Whether an entry is about to expire. An entry outlives its item by ``MARGIN_MS``. So it
+        is no fault if such an entry points at an item that is gone, or was stored again with other
+        keys."""
         return 0 < entry.expires_ms <= self.scope.clock.wall_ms() + 2 * MARGIN_MS
 
     def points_at(self, entry_content: bytes, item: bytes) -> bool:
@@ -161,7 +167,7 @@ class IndexEntries:
         return bool(entry_content) and self.item_in(entry_content) == item
 
     def pointer_to(self, item: bytes, state: KeyCopy) -> KeyCopy:
-        """The state of the entry of an item in this state."""
+        """The state of an entry that points at ``item``, given the item's ``state``."""
         return KeyCopy(
             version=1,
             content=calls.encode(self.scope, split_name(item)[1]),
@@ -186,8 +192,10 @@ class IndexEntries:
         is_unique = self.is_unique
         changes = {}
         new = old = self.present_entries(item, before.content)
-        # If only the expiry changes, an odd item passes. But a complete index by a function has no
-        # odd item: this process cannot compute its entries, which would then expire without it.
+        # A write that changes only the expiry keeps the version, and is allowed for an odd item.
+        # But a complete index by a function has no odd items. If the function fails there, the
+        # fault is in this process, and the write must raise: otherwise the item would get a new
+        # expiry, and its entries would not.
         if after.version != before.version or (is_complete and self.index.key):
             new = self.entries_of(item, after.content)
         keeps_expiry = not after.ttl_ms and after.expires_ms == before.expires_ms
@@ -205,14 +213,16 @@ class IndexEntries:
                 self._check_decoding(space, entry, item)
             if not is_unique or (holder := self.holder_of(space, entry)) in (None, item):
                 changes[entry] = pointer
-            # A duplicate from before the index may keep its value.
+            # Another item holds the entry. That is allowed only if this item already had the same
+            # value, as a duplicate from before the index was created.
             elif holder and entry not in old:
                 raise errors.UniqueViolation(self.index.name, *whole_key(holder))
         return changes
 
     def _check_decoding(self, space: Workspace, entry: bytes, item: bytes) -> None:
         """Raise ``UsageError`` if the entry points at another item that cannot be decoded for the
-        index's function. That item would count as odd, and lose its unique value."""
+        index's function. Without this check, that item would count as odd, and lose its unique
+        value."""
         if self.index.key is None or not (pointer := space[entry].content):
             return
         if (other := self.item_in(pointer)) != item and (content := space[other].content):
@@ -223,8 +233,9 @@ class IndexEntries:
 
 
 def _serves(found: KeyCopy, pointer: KeyCopy) -> bool:
-    """Whether an entry points at the same item as this pointer, for at least as long. It may end
-    ``MARGIN_MS`` before the pointer, because it then still lasts as long as the item."""
+    """Whether the entry ``found`` can stay in place of ``pointer``: it points at the same item, and
+    lasts long enough. It may expire up to ``MARGIN_MS`` before ``pointer`` would, because it then
+    still lasts as long as the item."""
     lasts = not found.expires_ms or 0 < pointer.expires_ms <= found.expires_ms + MARGIN_MS
     return found.content == pointer.content and lasts
 
@@ -233,7 +244,7 @@ class FoundIndex(NamedTuple):
     """An index of a bucket object.
 
     Attributes:
-        stored: its state and its identity.
+        stored: the index's definition and state, as the bucket's list of indexes has them.
     """
 
     entries: IndexEntries
@@ -241,8 +252,9 @@ class FoundIndex(NamedTuple):
 
 
 def index_named(scope: Scope, name: str, timeout: Duration | None = None) -> Call[FoundIndex]:
-    """The stored index with this name, in whatever state, by the present catalog.
-    Mistakes in the arguments raise ``UsageError`` at once, and an unknown name in the call."""
+    """The stored index with this name, in whatever state, from a fresh read of the bucket's
+    *catalog* (its list of indexes). Mistakes in the arguments raise ``UsageError`` at once. An
+    unknown name raises it when the returned call runs."""
     check_whole_bucket(scope)
     if not isinstance(name, str):
         raise errors.UsageError(f"pass the name of an index, not {errors.repr_of(name):.60}")
@@ -254,7 +266,8 @@ def index_named(scope: Scope, name: str, timeout: Duration | None = None) -> Cal
 
 
 def index_in(catalog: BucketCatalog, scope: Scope, name: str) -> FoundIndex:
-    """``index_named`` by this catalog. A declaration only supplies the function of an index."""
+    """Like ``index_named``, but with this catalog. A declaration in ``indexes=`` only supplies the
+    function of an index, and does not make the index exist."""
     declared = next((it for it in scope.indexes if it.name == name), None)
     stored = catalog.named(name)
     if stored is None or stored.is_dropped:
@@ -271,8 +284,9 @@ def index_in(catalog: BucketCatalog, scope: Scope, name: str) -> FoundIndex:
 
 
 def check_declaration(declared: Index | None, stored: StoredIndex, scope: Scope) -> None:
-    """Raise ``UsageError`` if a bucket object lacks the function of a stored index, or declares
-    another index under its name, on which the application would rely in vain."""
+    """Raise ``UsageError`` if a bucket object lacks the function of a stored index. Also raise if
+    it declares a different index under the same name, because the application would then rely on an
+    index that does not exist."""
     if stored.field is None and stored.each is None:
         if declared is None or declared.unique != stored.unique:
             unique = ", unique=True" if stored.unique else ""
@@ -293,19 +307,22 @@ def check_declaration(declared: Index | None, stored: StoredIndex, scope: Scope)
 
 
 def whole_bucket(scope: Scope) -> Scope:
-    """These settings for the keys of their bucket, also if they are those of ``ordered``."""
+    """These options for the whole bucket, even if they come from ``ordered`` and so cover only one
+    partition key."""
     prefix = atomic_name(split_name(scope.prefix)[0], b"")
     return scope._replace(prefix=prefix, kind=ORDINARY, key_bytes_max=KEY_BYTES_MAX, intercept=None)
 
 
 def place_of_entries(scope: Scope, name: str) -> tuple[Scope, str]:
-    """``scope`` and ``stem`` of ``IndexEntries``, which need no more of an index than its name."""
+    """The ``scope`` and ``stem`` that ``IndexEntries`` has. They depend only on the bucket and the
+    index's name."""
     entries = catalogs_of(scope)._replace(prefix=atomic_name(INDEX_BUCKET, b""))
     return entries, sort_key(shown(split_name(scope.prefix)[0]), name)
 
 
 def check_serializer(scope: Scope, index: Index) -> None:
-    """Raise ``UsageError`` if this index could take no value of this bucket object."""
+    """Raise ``UsageError`` for an index by fields in a bucket object without the default
+    serializer, because the index could read none of its values."""
     if index.key is None and scope.untyped().serializer is not CBOR:
         raise errors.UsageError(f"{index} cannot read this bucket's values: {_FIELDS_NEED_CBOR}")
 

@@ -1,4 +1,7 @@
-"""A listing of the catalogs of all buckets, for the commands and the live page."""
+"""Lists the indexes of all buckets, for the commands and the live status page.
+
+Each bucket with indexes or feeds has a *catalog*, the key that lists them.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,8 @@ from dynamokv.api.plumbing.sessions.access import Access
 
 
 def stored_indexes(session: Access, scope: Scope) -> Call[list[dict[str, Any]]]:
-    """The ``bucket`` and the fields of each ``StoredIndex``, sorted by bucket and name."""
+    """One dict for each index, with its ``bucket`` and the fields of its ``StoredIndex``. The dicts
+    are sorted by bucket and name."""
     return [
         {"bucket": bucket} | it._asdict()
         for bucket, catalog in (yield from all_catalogs(session, scope)).items()

@@ -1,21 +1,24 @@
 """The readers of an index: the classes that rely on it, and what each has read.
 
-A class may rely on an index only if it reads from each item the keys that are stored. Only the
-class's own code can tell, so the class has to read every item. Reading the bucket once is not
-enough: during a deploy, an older class goes on writing, and so may a script without any class. So
-the ring keeps a *reader* for each reading of a class (``class_readings.py``)::
+A class (``type=``) may rely on an index only if it reads from each item the keys that are stored.
+Only the class's own code can tell, so the class has to read every item. Reading the bucket once is
+not enough: during a deploy, an older class goes on writing, and so may a script without any class.
+So the ring keeps a *reader* for each class, which tracks the items that the class has yet to
+check::
 
-    items from before the reader was added     its pass reads them, and saves its cursor
+    items from before the reader was added     a *pass* reads them all, and saves its cursor
     items that other writers store later       each leaves a *note* for the reader, in its commit
 
-Classes that read the indexed fields alike have the same *reading*, which a fingerprint names. All
-readers of an index are stored in one key, its *record*. Other processes learn of a change there
-through the bucket's *fence*: owners refuse writers that know only an earlier version of the
-bucket's catalog.
+Classes that read the indexed fields alike have the same *reading* (``class_readings.py``), and
+share one reader, which is named by the reading's fingerprint. All readers of an index are stored in
+one key, the index's *record*. Other processes learn of a change in the record through the bucket's
+*fence*. That is the lowest version of the bucket's *catalog* (its list of indexes) that a writer
+must know: owners refuse any other writer, which then loads the catalog and the record again.
 
-A writer leaves no note if the stored types show that the reader takes the item as it is. That is
-the usual case, so notes are off until a writer needs one. While they are off, a reader whose pass
-is done makes no request. ``docs/formats/indexes.md`` has the format.
+A writer leaves no note if the item's stored types show that the reader's class will read it
+unchanged. That is the usual case, so a reader's notes are *off* until a writer needs to leave one.
+While they are off, a class whose pass is done need not ask for notes. ``docs/formats/indexes.md``
+has the format.
 
 Rules:
     - A change that concerns other processes raises the catalog's version in the same transaction,
@@ -24,8 +27,8 @@ Rules:
       may have died before it did so.
     - A pass counts only for the index for which it was made, which ``created`` identifies. It does
       not count for one that is built again after a loss of data, since notes may be lost too.
-    - Clocks decide only when notes are turned off, and when a reader is given up. A wrong clock
-      costs another pass, but never a note.
+    - Clocks decide only when notes are turned off, and when a reader is removed as abandoned. A
+      wrong clock may cause another pass, but never a missed note.
 """
 
 from __future__ import annotations
@@ -64,22 +67,25 @@ READERS_MAX: Final = 16
 items again if it is still in use."""
 
 NOTES_ON_MS: Final = 600_000
-"""After this time, a reader turns its notes off. A writer that is still there turns them on again,
-which takes a change of the ring record."""
+"""After this time, a reader turns its notes off. A writer that still needs to leave notes turns
+them on again. That raises the fence, and so changes the ring record that all members share."""
 
 ABANDONED_MS: Final = 86_400_000
-"""A reader that has not turned its notes off for this long is given up, with its notes."""
+"""If a reader has not turned its notes off for this long, its class seems to be out of use. The
+reader and its notes are then removed."""
 
 
 class IndexReader(NamedTuple):
-    """One reading that relies on an index.
+    """How far the items of an index have been checked, for all classes that share one reading.
 
     Attributes:
-        types: the stored types that it reads as they are. None if it may convert any value.
-            Empty in an index by a function, whose writers leave no notes.
+        types: for each indexed field, the stored types that the classes read unchanged. None if
+            they may convert any value. Empty for an index by a function, whose writers leave no
+            notes.
         created: the identity of the index for which its pass counts, ``StoredIndex.created``.
         passed: how many items its pass has read.
-        cursor: the key of the last of these. It is empty at the start, and None at the end.
+        cursor: the key of the last item that the pass has read. It is empty at the start of the
+            pass, and None at its end.
         noted_ms: the wall time at which its notes were turned on; 0 while they are off.
     """
 
@@ -91,11 +97,12 @@ class IndexReader(NamedTuple):
 
     @classmethod
     def of(cls, reading: ClassReading, index: StoredIndex) -> IndexReader:
-        """A new one, which has read nothing."""
+        """A new reader, which has read nothing."""
         return cls(None if reading.conversions else reading.types, index.created)
 
     def takes(self, types: dict[str, set[str]]) -> bool:
-        """Whether it is certain to read an item with these stored types as it is."""
+        """Whether the reader's classes are certain to read an item with these stored types
+        unchanged, so that the item needs no note."""
         return self.types is not None and all(
             it in own or (ANY in own and it != MISSING)
             for path, own in self.types.items()
@@ -107,11 +114,12 @@ class IndexReaders(NamedTuple):
     """What the ring knows about the classes of one index. It is empty until a class uses it.
 
     Attributes:
-        kinds: the kinds of key of the first class that declares each path. No writer may use
-            others instead.
-        members: the fields of the latest class that has not lost an indexed one.
-        readers: by the fingerprints of their readings, the oldest first.
-        version: of the catalog. From that version on, each process obeys this record.
+        kinds: for each indexed field, its kinds of key, such as "text" or "number". The first class
+            that declares the field sets them, and no writer may replace them by other kinds.
+        members: the field names of the latest class that has kept all indexed fields. A union has
+            one list of names for each of its classes.
+        readers: the readers, by the fingerprints of their readings, the oldest first.
+        version: a version of the catalog. Each process that knows this version obeys this record.
     """
 
     kinds: ByPath
@@ -120,7 +128,8 @@ class IndexReaders(NamedTuple):
     version: int = 0
 
     def with_reader(self, fingerprint: str, reader: IndexReader | None) -> IndexReaders:
-        """With this reader in the place of any other of its fingerprint. None removes that."""
+        """A copy of the record in which this fingerprint has this reader. If ``reader`` is None,
+        the fingerprint's reader is removed."""
         changed = self.readers | {fingerprint: reader}
         readers = [(name, found) for name, found in changed.items() if found is not None]
         return self._replace(readers=dict(readers[-READERS_MAX:]))
@@ -133,7 +142,7 @@ class IndexReaders(NamedTuple):
 
 
 class ReadersKey:
-    """The key with the readers of the index of this name, and their notes."""
+    """Reads and writes the record of the index with this name, and the notes of its readers."""
 
     def __init__(self, items: Scope, name: str) -> None:
         self._items = items
@@ -161,8 +170,8 @@ class ReadersKey:
     def change(
         self, index: StoredIndex, change: Callable[[IndexReaders], IndexReaders]
     ) -> Call[IndexReaders]:
-        """Replace the record by ``change(record)``, and return that once all processes obey it.
-        Nothing is stored if the index is gone."""
+        """Replace the record by ``change(record)``, and return the new record once all processes
+        obey it. Nothing is stored if the index is gone."""
 
         def step(space: Workspace) -> IndexReaders:
             content = space[self._scope.name(self._key)].content
@@ -189,7 +198,7 @@ class ReadersKey:
         return self.notes_for(fingerprint).name(sort_key_of_note(key)), self._copy_of(key)
 
     def notes_for(self, fingerprint: str) -> Scope:
-        """The settings of a reader's notes, which are the items of one partition key."""
+        """The options for requests to a reader's notes, which are all under one partition key."""
         return self._scope.ordered(self._key + fingerprint)
 
     def delete_notes(self, session: Access, fingerprint: str) -> Call[int]:

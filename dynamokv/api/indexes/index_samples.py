@@ -1,11 +1,14 @@
-"""A sample of the items of an index.
+"""A sample of the items of an index, on which a process checks its class or function.
 
 The ring stores no code, so it cannot tell that a function or a validator has changed under its old
-name. Such a change usually concerns many items, so each process tries its code on some.
+name. Such a change usually concerns many items, so each process tries its code on a sample. This
+*trial* compares the keys that the code gives an item with the index's *entries*, the stored keys
+that point at the item.
 
-Rule: once a handle has met an item for which its code gives other keys, that *counterexample* is in
-each of its later samples, and its earlier trials no longer count. Otherwise ``create_index`` could
-refuse the code, while writes that have passed a smaller sample take a unique value twice.
+Rule: once a member or client has met an item for which its code gives other keys, that
+*counterexample* is in each of its later samples, and its earlier trials no longer count. Otherwise
+the large sample of ``create_index`` could show that the code is wrong, while writes go on because
+their small sample has missed the item. Those writes could take a unique value twice.
 """
 
 from __future__ import annotations
@@ -31,8 +34,10 @@ def sample(
 ) -> Call[tuple[dict[bytes, bytes], dict[bytes, bytes]]]:
     """Sample both entries and items, because a sample of the items alone would miss a small index.
 
-    Returns two dicts, by the storage name of an item: a sampled entry that points at it, and its
-    content. The second has the items of the first, and further ones.
+    Returns two dicts, whose keys are the storage names (bucket prefix and key) of items:
+
+    - The first has the items that the sampled entries point at, each with such an entry.
+    - The second has the stored contents of those items, and of the directly sampled items.
     """
     names = yield from _some_names(session, Pages(entries.scope, entries.stem, of_items=True), size)
     pointers = yield from contents_by_name(session, entries.scope, names)
@@ -47,8 +52,8 @@ def sample(
 
 
 def remember_counterexample(entries: IndexEntries, item: bytes, entry: bytes | None = None) -> None:
-    """Have the handle try its code on this item, before it relies on the index again. ``entry``
-    points at the item."""
+    """Have this member or client try its code on this item before it relies on the index again.
+    ``entry``, if given, is an entry that points at the item."""
     catalogs = entries.items.catalogs
     catalogs.counterexamples[entries.stem] = item, entry
     for bucket, subject in catalogs.trials.copy():
@@ -66,7 +71,7 @@ def _some_names(session: Access, pages: Pages, size: int) -> Call[list[bytes]]:
 def contents_by_name(
     session: Access, scope: Scope, names: Sequence[bytes]
 ) -> Call[dict[bytes, bytes]]:
-    """The contents of those of these keys that exist, by their storage names."""
+    """The stored content of each of these keys that exists, by its storage name."""
     keys: list[Any] = sorted({split_name(it)[1] for it in names})
     found: dict[Any, bytes] = yield from contents_of(session, scope.of_any_kind(), keys)
     return {scope.prefix + key: content for key, content in found.items()}

@@ -1,7 +1,9 @@
-"""Finds the entries of an index that is not stored.
+"""Finds the entries of an index that ``create_index`` has never stored.
 
-Earlier releases kept entries for an index that was only declared. An application that has such
-entries relies on its index, so its writes are refused until the index is created or dropped.
+An *entry* is a key by which an index points at an item. Earlier releases wrote entries even for an
+index that was only declared in ``indexes=``. If such entries exist, the application relies on that
+index, although writes no longer update it. So its writes are refused until the index is created or
+dropped.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from dynamokv.api.plumbing.sessions.access import Access
 
 
 def has_entries(session: Access, items: Scope, name: str) -> Call[bool]:
-    """Whether the ring has an entry under this name, for the bucket with the settings ``items``."""
+    """Whether the index with this name has any entry. ``items`` has the options of its bucket."""
     pages = Pages(*place_of_entries(items, name), of_items=True)
     while not (pages.over or pages.shown):
         yield from pages.names(session)

@@ -6,15 +6,18 @@ that at the first use:
 
     an index by fields          the bucket object's class is admitted (``class_admission.py``)
     an index by a function      the function is tried on the entries (``function_trials.py``)
-    a declaration alone         the ring is searched for its entries (``index_traces.py``)
+    an index never created      the ring is searched for old entries (``index_traces.py``)
 
-A trial takes requests, but a write is one step of a transaction, which cannot wait. So the step
-raises ``Untried``, and leaves in ``wanted`` what has to be done before it is repeated.
+A trial has to send requests. But a write runs as a plain function within a transaction, and cannot
+wait for their replies. So the write raises ``Untried``, and leaves in ``wanted`` what has to be
+done before the write is repeated.
 
 Rules:
-    - The handle remembers each result, so that the usual write or query makes no further request.
+    - The *handle* (the member or client) remembers each result, so that the usual write or query
+      makes no further request.
     - The calls of one handle take turns at a trial. Otherwise each write of a first batch would
-      read the whole bucket, and each call would read the same notes.
+      read the whole bucket, and each call would read the same *notes*. A note names a newly written
+      item that a class has yet to check (``index_readers.py``).
     - If a trial has found a problem, the next call repeats it, because the problem may be mended.
 """
 
@@ -45,22 +48,25 @@ from dynamokv.util.classes import NamedTuple
 T = TypeVar("T")
 
 TRIAL_SECONDS: Final = 10.0
-"""How long a result that is not final is reused. Repeating a trial may list all partitions."""
+"""How long the result of a trial is reused if it is not final, for example because the bucket was
+empty. Repeating a trial is costly, because it may list all partitions."""
 
 PROOF_SHARE: Final = 0.5
 FUNCTION_SHARE: Final = 0.1
 """The part of its timeout that a request gives to a pass over all items. For an index by fields,
-the request fails unless the pass ends in half of its timeout. For an index by a function, it
-advances the pass for a tenth, and then goes on."""
+the request fails unless the pass ends in half of the timeout. For an index by a function, the
+request advances the pass for a tenth of the timeout, and then proceeds even if the pass is
+unfinished."""
 
 RESULTS_MAX: Final = 1024
-"""If a handle has made more trials, it forgets all."""
+"""If a handle remembers more results of trials than this, it forgets them all."""
 
 Start: TypeAlias = Callable[[Access], Call[Any]]
 
 
 class Untried(errors.UsageError):
-    """A write needs a trial first. It never reaches the caller."""
+    """A write needs a trial first. This error is handled internally, and never reaches the
+    application."""
 
 
 class _Search(NamedTuple):
@@ -74,7 +80,8 @@ class IndexTrials:
     """The trials of one bucket object, during one call or one transaction.
 
     Attributes:
-        wanted: after ``Untried``, what to ``run`` once ``prepare`` is done.
+        wanted: set when a write raises ``Untried``. The caller calls ``prepare``, passes this
+            function to ``run``, and then repeats the write.
     """
 
     wanted: Start | None = None
@@ -88,7 +95,7 @@ class IndexTrials:
         self._proven: set[ClassAdmission] = set()  # the classes that this very call has proven
 
     def has_entries(self, name: str) -> bool:
-        """Whether the ring has entries for a declaration that it does not store."""
+        """Whether the ring has entries for an index that is declared, but was never created."""
         return bool(self._result(name).problem)
 
     def check_write(
@@ -141,8 +148,9 @@ class IndexTrials:
         *,
         repeats_failed: bool,
     ) -> Call[bool]:
-        """Make the trials that any write needs, for these names of declarations without an index,
-        and for these indexes. Returns whether there was one."""
+        """Make the trials that any write needs. ``declared`` names the indexes that are declared
+        but not created, and ``kept`` has the stored indexes that writes update. Returns whether any
+        trial was made."""
 
         def find_entries(name: str, session: Access) -> Call[_Search]:
             is_found = yield from has_entries(session, whole_bucket(self._scope), name)
@@ -163,8 +171,9 @@ class IndexTrials:
         return _for_a_write(self._paced(wanted))
 
     def _subject(self, entries: IndexEntries, stored: StoredIndex, version: int) -> Hashable:
-        """What a result is remembered by. An application may make its function again for each
-        request, so a function is known by the identity of its code."""
+        """The key under which the result of a trial is remembered. An application may create its
+        function again for each request, so the key has the function's code, and not the function
+        object."""
         if (function := entries.index.key) is None:
             return stored, self._class, version
         return stored, self._class, getattr(function, "__code__", None) or repr(function)
@@ -219,13 +228,15 @@ class IndexTrials:
         begun = admission.proofs_begun
         with TransactionTurn(self._scope) as turn:
             yield from self._wait_for(turn)
-            # A proof that began after this call has seen all the notes that concern this call.
+            # If another call's proof began after this call and has succeeded, it has seen all the
+            # notes that concern this call. No further proof is needed then.
             if not admission.is_proven and admission.latest_proof <= begun:
                 yield from admission.prove(session, pace)
         self._proven.add(admission)
 
     def _pace(self, share: float) -> Pace:
-        """Ends a pass after this share of a request's timeout. The next one goes on from there."""
+        """A function that ends a pass after this share of a request's timeout. The pass has saved
+        its cursor, so the next request goes on from there."""
         now = self._scope.clock.monotonic
         until = now() + share * self._scope.budget_ms / 1000
 
@@ -260,12 +271,13 @@ class IndexTrials:
 
 
 def _nothing_else(_: Access) -> Call[None]:
-    """``wanted``, if ``prepare`` is enough."""
+    """The value of ``wanted`` if the write needs nothing beyond ``prepare``."""
     yield from ()
 
 
 def _for_a_write(call: Call[T]) -> Call[T]:
-    """The same call. Its errors say that the write has written nothing."""
+    """Run a trial on behalf of a write. An error of the trial's requests becomes one that says that
+    the write has written nothing."""
     try:
         return (yield from call)
     except (errors.ReadFailed, errors.Indeterminate) as error:

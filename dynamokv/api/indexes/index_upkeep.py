@@ -1,27 +1,31 @@
-"""Index maintenance: which indexes and feeds a write has to update, or *keep*, with its item.
+"""Finds the indexes and feeds that a write has to update (to *keep*), and updates them.
 
 The bucket's *catalog* lists them. Reading it before each write would double the cost of all writes,
-also in buckets without an index. So a handle caches the catalog, and its writes name the cached
-version. The bucket's *fence* in the topology makes owners refuse an outdated version::
+even in buckets without an index. So a *handle* (a member or client) caches the catalog, and its
+writes name the cached version. The bucket's *fence*, a number in the ring record that all members
+share, makes owners refuse an outdated version::
 
     write -> the bucket's fence refuses the version -> ``learn`` loads the catalog -> write again
 
 Rules:
-    - Writers keep building and ready indexes, and not dropping ones.
+    - Writers update indexes in the states "building" and "ready", but not in the state "dropping".
     - The fence refuses any write that names an outdated catalog, so a wrong cache does no harm. If
       the ring refuses even the present version, the bucket has no fence: the creator of the index
       has died, or the last index is gone. Writes then name no version.
-    - The cache is emptied with each new topology, so also with a new ring.
-    - A declaration in ``indexes=`` only supplies a function. If the catalog lacks its name, and it
-      is unique or has entries, the application relies on an index that does not exist. Writes are
-      then refused, unless the declaration is staged.
-    - A class or function is tried on each index before it writes (``index_trials.py``). A write
-      cannot wait within its step, so it is refused as ``Untried``, and ``reload`` makes the trial.
+    - The cache is emptied whenever the ring record changes, and so also if the handle connects to a
+      new ring.
+    - A declaration in ``indexes=`` only supplies a function. If the catalog lacks the declared
+      index, although that index is unique or has entries, the application relies on an index that
+      does not exist. Writes are then refused, unless the declaration has ``staged=True``.
+    - Before a bucket object writes, a *trial* checks that its class or function suits each index
+      (``index_trials.py``). ``write`` is a plain function that cannot wait for a trial. So it
+      raises ``Untried``, and ``reload`` makes the trial.
     - A write that an index refuses is never sent, so the fence cannot tell it that its cached
       catalog is outdated. Its error is therefore raised only after the catalog was read again, and
       found unchanged. Otherwise a dropped unique index would refuse values for ever.
-    - The end of a build raises no version. So a catalog with an unfinished index is read again now
-      and then, or writes would never begin to trust that index.
+    - The end of a build does not raise the catalog's version, so the fence does not announce it. A
+      catalog with an unfinished index is therefore read again now and then. Otherwise writers would
+      never learn that the index is complete.
 """
 
 from __future__ import annotations
@@ -61,20 +65,21 @@ REFUSALS_MAX: Final = 8
 occur only while a fence changes."""
 
 PAUSE_SECONDS: Final = 0.02
-"""The pause after the third such refusal. It doubles with each further one."""
+"""The pause after the third refusal of one call by the fence. It doubles with each further
+refusal."""
 
 BUCKETS_MAX: Final = 1024
-"""If a handle knows the catalogs of more, it forgets all."""
+"""If a handle has cached the catalogs of more buckets than this, it forgets them all."""
 
 REFUSALS: Final = (errors.UsageError, errors.UniqueViolation)
-"""What a write raises if an index does not take it."""
+"""The errors that a write raises if an index refuses it."""
 
 
 class DeclaredIndexes:
     """``Scope.indexes`` of a bucket object with ``indexes=``.
 
     Attributes:
-        entries: by the name of the index.
+        entries: the ``IndexEntries`` of each declared index, by the index's name.
     """
 
     def __init__(self, scope: Scope, indexes: Iterable[Index]) -> None:
@@ -106,10 +111,12 @@ class KnownCatalog:
     """What a handle remembers of one bucket, in ``Scope.catalogs``.
 
     Attributes:
-        by_fields: the entries of the indexes that need no declaration, by name.
-        feeds: those that writers keep.
-        due: when to read the catalog again.
-        version: what writes name: that of the catalog, or 0 if the bucket has no fence.
+        by_fields: the ``IndexEntries`` of each index by fields, by name. Such an index needs no
+            declaration.
+        feeds: the feeds to which writers add their changes.
+        due: the monotonic time at which to read the catalog again.
+        version: the version that writes name. It is the catalog's version, or 0 if the bucket has
+            no fence.
     """
 
     def __init__(self, catalog: BucketCatalog, scope: Scope, version: int = 0) -> None:
@@ -137,12 +144,13 @@ class IndexUpkeep:
     """
 
     _loaded = BucketCatalog()  # what ``learn`` has last read
-    _refusals = 0  # how often in a row it has read that
+    _refusals = 0  # how many times in a row ``learn`` has read that same catalog
 
     def __init__(self, scope: Scope) -> None:
         self._scope = scope
-        # The bucket's own prefix, a length byte and its name, without any partition key. The first
-        # byte of an atomic name, less ``TO_PREFIX_BYTES``, is the length of that prefix.
+        # The bucket's own prefix, without any partition key. It consists of a length byte and the
+        # bucket's name. In an atomic bucket, that byte less ``TO_PREFIX_BYTES`` is the length of
+        # the prefix.
         self._prefix = scope.prefix[: scope.prefix[0] - TO_PREFIX_BYTES]
         self.recall()
 
@@ -165,7 +173,8 @@ class IndexUpkeep:
         return not (self.known.version or self._scope.indexes)
 
     def write(self, space: Workspace, item: bytes, after: KeyCopy) -> None:
-        """A step that changes an item and its entries. If it raises, it has written nothing."""
+        """Add the change of an item, and of its index entries, to the transaction's workspace. If
+        this raises, it has added no write."""
         changes = {item: after}
         for index in self._unstored() if self._scope.indexes else ():
             if index.unique or self.trials.has_entries(index.name):
@@ -183,7 +192,8 @@ class IndexUpkeep:
                     _check_rebuilding(entries, item, before, after.content)
             changes |= entries.changes(space, item, after, is_complete=is_complete)
         if feeds := self.known.feeds:
-            # This also reads the old value, which a put without a condition has not needed.
+            # ``space[item]`` also reads the old value, which the feed needs. A put without a
+            # condition has not read it yet.
             if after.version != space[item].version and after.content.startswith(UNFIT):
                 raise _unfit(item, after.content)
             space.feeds[item] = feeds
@@ -212,7 +222,7 @@ class IndexUpkeep:
         return kept
 
     def _make_trials(self, *, repeats_failed: bool) -> Call[bool]:
-        """Make the trials that any write needs. Returns whether there was one."""
+        """Make the trials that any write needs. Returns whether any trial was made."""
         names = [it.name for it in self._unstored() if not it.unique]
         kept = [(entries, stored) for entries, stored, _ in self._kept()]
         version = self.known.catalog.version
@@ -223,7 +233,7 @@ class IndexUpkeep:
         ``until`` is the write's deadline, in monotonic seconds."""
         self.recall()
         if self.known.version not in (0, refused_version):
-            return  # another call has learnt meanwhile
+            return  # another call has loaded a newer catalog meanwhile
         catalog = yield from self._load(until)
         self._refusals = self._refusals + 1 if catalog == self._loaded else 1
         self._loaded = catalog
@@ -246,7 +256,8 @@ class IndexUpkeep:
 
     def reload(self, until: float) -> Call[bool]:
         """After one of the ``REFUSALS``, read the catalog again, and make the trials that are
-        missing or may be outdated. Returns whether there is news, so that the write may pass."""
+        missing or may be outdated. Returns whether anything has changed, so that repeating the
+        write may succeed."""
         wanted, self.trials.wanted = self.trials.wanted, None
         if self.is_plain and not wanted:
             return False
@@ -270,7 +281,7 @@ class IndexUpkeep:
         return self.known.due < inf and self.known.due <= self._scope.clock.monotonic()
 
     def refresh(self) -> Call[None]:
-        """Read the catalog again. The write goes on without an answer."""
+        """Read the catalog again. If the read fails, the write goes on with the cached catalog."""
         now = self._scope.clock.monotonic()
         self.known.due = now + REFRESH_SECONDS
         with suppress(errors.QuorumError, errors.Overloaded):
@@ -279,13 +290,14 @@ class IndexUpkeep:
                 self._remember(catalog, 0)
 
     def _load(self, until: float) -> Call[BucketCatalog]:
-        # Only requests with equal timeouts share a message.
+        # Whole seconds, because only requests with equal timeouts can share a message.
         seconds = max(round(until - self._scope.clock.monotonic()), REQUEST_SECONDS_MIN)
         try:
-            # If the write began again under a rate limit, its first read would take the allowance.
+            # Under a rate limit, wait here. If the whole write began again instead, its first read
+            # would use up the allowance each time, and this read would never get through.
             return (yield from paced(self._scope, partial(load, self._scope, seconds), until))
         except (errors.ReadFailed, errors.Indeterminate) as error:
-            raise errors.Unavailable(*error.args) from None  # of a write: nothing was written
+            raise errors.Unavailable(*error.args) from None  # tells the writer: nothing was written
 
     def _remember(self, catalog: BucketCatalog, version: int) -> None:
         if len(catalogs := self._scope.catalogs) > BUCKETS_MAX:
@@ -318,7 +330,8 @@ UNFIT: Final = (*HEAD_KINDS, evictable.VALUE)
 
 
 def _unfit(item: bytes, content: bytes) -> errors.UsageError:
-    """The ring would evict the item without its entries, or no index could read it."""
+    """The error for a value in ``UNFIT``. The ring would evict an evictable item without its
+    entries, and no index could read a value that is stored in parts."""
     kind = "may be evicted"
     cure = "open the bucket without evict=True"
     if content.startswith(HEAD_KINDS):

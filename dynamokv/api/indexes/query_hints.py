@@ -1,15 +1,16 @@
 """Refuses a query whose arguments have other types than the entries of its index.
 
-Such a query would return a wrong result without any error.
-``start=20`` would select all of the totals ``"5"`` and ``"30"``, and the partition key ``7`` would
-not find ``"7"``.
+Such a query would return a wrong result without any error. If the index has the texts ``"5"`` and
+``"30"``, the number ``start=20`` would select both. And the partition key ``7`` would not find
+``"7"``. An *entry* is a key by which the index points at an item.
 
 Rules:
-    - Bounds are compared with each match.
-    - If the first page is empty, further requests list the partition key without bounds, and its
-      *lookalikes*: the same value in other types, and the first parts of a tuple.
-    - Those requests end once a query with the same types has listed entries, or after ``LOOKS``
-      queries. Otherwise each miss would cost twice as much.
+    - The types of the query's bounds, such as ``start``, are compared with those of each match.
+    - If the first page is empty, further requests list the partition key without bounds. They also
+      list the partition key's *lookalikes*: the same value in other types, and the first parts of a
+      tuple.
+    - A process stops making these requests once a query with the same types has found entries, or
+      after ``LOOKS`` empty queries. Otherwise each empty query would cost twice as much.
     - An error names types and no values, which may be secrets.
 """
 
@@ -31,20 +32,22 @@ from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire.messages.ranges import ListRange, RangeListed
 
 SAMPLE_KEYS: Final = 8
-"""Entries that are examined after an empty result."""
+"""How many entries each request lists to find out why a result is empty."""
 
 LOOKS: Final = 8
-"""Empty queries that are examined, for one index and the same types. One is not enough, because a
-query may find nothing under any type, and then shows no mistake."""
+"""How many empty queries are examined, for one index and the same argument types. One is not
+enough, because its value may be absent in every type, and then the mistake does not show."""
 
 LOOKALIKES_MAX: Final = 6
-"""Other partition keys that are tried for one query."""
+"""The most lookalike partition keys that are tried for one query."""
 
 _TYPES: Final = {"s": "text", "b": "bytes", "t": "time", "d": "timedelta", "u": "UUID"}
-"""By the first letter of an encoded part. All other letters are numbers."""
+"""The type of a part of an encoded sort key, by its first letter. All other letters stand for
+numbers."""
 
 SAMPLE_BUDGET_MS: Final = 500
-"""The caller's result is ready, and should not wait long for this check."""
+"""The timeout of the further requests. The caller's result is ready, and should not wait long for
+this check."""
 
 
 class QueryHints:
@@ -84,8 +87,8 @@ class QueryHints:
 
     def _use_looks(self, count: int) -> None:
         """Use up this many of the ``LOOKS``."""
-        # ``note_if_first`` is true once for each number in this process, so it counts across
-        # queries.
+        # ``note_if_first`` returns True only the first time that this process passes it a value. So
+        # each number stands for one look, which stays used up in later queries.
         unused = (it for it in range(LOOKS) if note_if_first(self._bucket, (self._shape, it)))
         for _ in range(count):
             next(unused, None)
@@ -96,8 +99,8 @@ class QueryHints:
         budget_ms = min(request.budget_ms, SAMPLE_BUDGET_MS)
         sample = request._replace(start=b"", stop=b"", limit=SAMPLE_KEYS, budget_ms=budget_ms)
         given = sort_key_parts(self._partition_key)
-        # The prefix to list for each partition key. Without bounds, the given one is known to be
-        # empty.
+        # The prefix to list for each partition key. If the query has no bounds, its own partition
+        # key is known to be empty, and is not listed again.
         names = {given: request.names[0]} if self._bounds else {}
         # ``place`` is the reserved bucket of all entries. There, the partition keys of this index
         # begin with ``stem``.
@@ -111,7 +114,7 @@ class QueryHints:
                 continue
             if parts == given:
                 mistakes = [*map(self._wrong_bound, reply.sort_keys)]
-                return mistakes[0] if all(mistakes) else ""  # an index may have several types
+                return mistakes[0] if all(mistakes) else ""  # one entry that fits is enough
             cure = "pass the same types"
             if len(parts) < len(given):
                 cure = "pass the partition key alone, and the sort key as equals="
@@ -132,7 +135,8 @@ class QueryHints:
 
 
 def _cure(argument: str, bound: str, order: str) -> str:
-    """What to do if a bound does not fit the sort key of an entry; otherwise empty."""
+    """The advice for the error message if a bound does not fit ``order``, the sort key of an entry.
+    Empty if it fits."""
     given = _types(bound)
     found = _types(order)
     if not found:
@@ -141,7 +145,8 @@ def _cure(argument: str, bound: str, order: str) -> str:
         return "pass plain values, without sort_key(), and an included end as through="
     if argument == "equals" and len(given) != len(found):
         return "pass all parts as a tuple, or the first ones as prefix=(part,)"
-    # A date precedes the times of its day. So it can begin or stop a range of those, and no more.
+    # A date sorts before the times of its day. So dates and times may be mixed in ``start`` and
+    # ``stop``, but not in the other bounds.
     alike = {"date", "time"} if argument in ("start", "stop") else set()
     if any(a != b and {a, b} != alike for a, b in zip(given, found, strict=False)):
         return "pass the same types, or convert the values in the items"
@@ -161,7 +166,8 @@ def _described(encoded: str) -> str:
 
 
 def _is_encoded_twice(encoded: str) -> bool:
-    """Whether this is one text, which came from ``sort_key`` itself."""
+    """Whether this encodes a single text that is itself a result of ``sort_key``. The caller has
+    then encoded an argument that should be plain."""
     # Within a text, ``sort_key`` escapes ``!`` as ``$21``.
     if _types(encoded) != ["text"] or "$21" not in encoded or not is_sort_key(encoded):
         return False

@@ -1,18 +1,18 @@
-"""A listing of a bucket's items that no write from before its fence can change any more.
+"""Lists a bucket's items so that no write from before a new index or feed can be missed.
 
-Once a bucket's *fence* is raised, owners refuse any writer that does not update the new index or
-feed itself. The backfill of an index, and the copy into a feed, have to see each write from before
-that. A quorum listing is not enough: a Paxos proposal may have reached only one owner, and be
-chosen later. So this listing asks all owners, and wherever they differ on a key, it has Paxos
-decide that key.
+Once a bucket's *fence* is raised in the ring record that all members share, owners refuse any
+writer that does not update the new index or feed itself. The backfill of an index, and the copy
+into a feed, have to see each write from before the fence. A quorum listing is not enough: a Paxos
+proposal may have reached only one owner, and be chosen later. So this listing asks all owners, and
+wherever they differ on a key, it has Paxos decide that key.
 
 Rules:
-    - An owner answers the listing only under a topology with the fence, and so accepts no earlier
-      proposal afterwards. An absent owner delays the build. A value that all owners have needs no
-      read.
-    - Any other key is read. The read waits for a transaction that has locked the key. If the owners
-      differ, it also has the value chosen under a new ballot, which rules out older proposals. A
-      read of a missing key writes nothing, so such a key is locked and released instead.
+    - An owner answers the listing only once it knows of the fence. So it accepts no proposal from
+      before the fence afterwards. An absent owner delays the listing.
+    - A value on which all owners agree is taken from the listing. Any other key is read, and the
+      read waits for a transaction that has locked the key.
+    - If the owners differ, the read also runs a new Paxos ballot, which rules out older proposals.
+      But a read of a missing key writes nothing, so such a key is locked and released instead.
 """
 
 from __future__ import annotations
@@ -90,8 +90,12 @@ class SettledItems:
         return page
 
     def take(self) -> Call[tuple[dict[bytes, bytes], dict[bytes, KeyCopy], bytes]]:
-        """List the items of one step. Returns their *heads*, the records without values, by row;
-        the states of the items that exist; and the position at which the next step begins."""
+        """List the items of one step. Returns three things:
+
+        - the *head* of each listed row, which is its stored record without the value;
+        - the version, content and expiry of each item that exists;
+        - the position at which the next step begins.
+        """
         heads = dict[bytes, bytes]()
         states = dict[bytes, KeyCopy]()
         size = 0
@@ -103,8 +107,9 @@ class SettledItems:
                 item = row[ROW_PREFIX_BYTES:]
                 value = records.only_value(record)  # None if the owners have different ones
                 heads[row] = records.without_values(record)
-                # ``latest`` gives the version, content and expiry of the atomic key. They count as
-                # listed unless a transaction holds the key (``INTENT``), or it has expired.
+                # ``latest`` gives the version, content and expiry of the atomic key. They are
+                # trusted unless a transaction has locked the key (``INTENT``), or the key has
+                # expired.
                 agreed = value and latest(record)
                 if agreed and agreed.content[:2] != INTENT and not 0 < agreed.expires_ms <= wall_ms:
                     states[item] = KeyCopy(agreed.version, agreed.content, agreed.expires_ms)
@@ -119,11 +124,12 @@ class SettledItems:
 
     def _settle(self, item: bytes, *, is_disputed: bool) -> Call[KeyCopy]:
         """The state of an item, which no proposal from before the fence can change any more."""
-        # ``again`` keeps the read from the fast path, and from an owner's copy under a lease.
+        # ``again`` makes the read run a Paxos ballot. Otherwise it might take a shortcut, such as
+        # answering from the copy of a single owner.
         found = yield from ask(self._raw_scope, item, None, Action.READ, again=is_disputed)
         if found.content or not is_disputed:
             return KeyCopy.found_by(found)
         scope = self._raw_scope
-        # A transaction that writes the key as it is, and so only holds and releases it.
+        # A transaction that writes the key unchanged, and so only locks and releases it.
         hold = run_step(scope, scope.budget_ms, lambda it: it.writes.setdefault(item, it[item]))
         return (yield from hold)

@@ -8,8 +8,8 @@ commits.
 The writes of each key wait in a queue. The first write of each key's queue also joins the queue of
 its bucket. The first write in the bucket's queue is the *leader*. It takes the other writes of that
 queue, and with each of them the later writes of the same key. It applies them in turn to one
-workspace, and makes one attempt to commit that. Meanwhile the next writes gather. A leader that
-finds no other write commits alone, at once.
+*workspace* (the transaction's reads and writes), and makes one attempt to commit that. Meanwhile
+the next writes gather. A leader that finds no other write commits alone, at once.
 
 Rules:
     - A shared commit gives a write either its answer or ``Indeterminate``. After any other error
@@ -17,17 +17,19 @@ Rules:
     - A shared commit waits for no key and no rate limit. A write that needs a held key is left
       out, and waits outside the bucket's queue. A write that commits alone also leaves that queue
       as soon as it has to pause.
-    - A slow leader soon loses its turn, and the next commit begins beside it. But a write behind a
-      backlog is more patient. On a busy machine, more commits at once would all time out.
+    - A slow leader soon loses its turn, and the next commit begins beside it. But a write that
+      finds the bucket's queue long waits longer before it takes the turn. On a busy machine, more
+      commits at once would all time out.
     - If a write is left out, so are the later ones of its key. Otherwise they would overtake it.
     - If a commit has several writes of one key, each value still gets its own version, or
       ``compare_and_set`` would overlook a write. The last value gets the version that the hold
-      returns, and the earlier ones get the numbers just below it. These must be above the version
-      that was read. The read of a missing key does not show the version of its delete, so a commit
-      gives such a key only one new value.
-    - If the leader is cancelled, another caller sends its requests again, and goes on.
-    - The attempt is undone if a caller has left before all keys are held. Otherwise that write
-      could be applied after its caller's next one.
+      returns, and the earlier values get the numbers just below it. These numbers must be above the
+      version that was read. This cannot be checked for a missing key, because its read does not
+      show the version of its delete. So a commit gives a missing key only one new value.
+    - If the leader's caller is cancelled, the caller of another write repeats the leader's
+      outstanding requests, and finishes the commit.
+    - The attempt is undone if the caller of any of its writes stops waiting before all keys are
+      held. Otherwise that write could be applied after the same caller's next write.
     - Only writes with similar deadlines share a commit, and only those of one event loop, or of
       threads without one. So no write depends on a longer timeout, or on a loop that is blocked.
 """
@@ -57,21 +59,24 @@ from dynamokv.wire.messages.atomic import Action, AtomicDone, AtomicRequest
 T = TypeVar("T")
 
 ATTEMPTS: Final = 3
-"""The shared commits that a write may try, before it commits alone."""
+"""How many shared commits a write may try, before it commits alone."""
 
 BYTES_MAX: Final = 256 * limits.KiB
 """A commit whose values have reached this size takes no further write. Large values gain little by
 sharing, and delay the others."""
 
 PREPARE_SECONDS: Final = 1.5
-"""The most time for reading and holding the keys, or half of the timeout. If the owners of one key
-do not answer, the other writes need the rest of their time to commit alone."""
+"""The most time that a shared commit spends on reading and holding its keys. It never spends more
+than half of the timeout on that. If the owners of one key do not answer, the other writes need the
+rest of their time to commit alone."""
 
 JOIN_SECONDS: Final = 0.0
-"""A leader's pause before it takes writes. It costs no time, but lets the rest of a batch queue."""
+"""A leader's pause before it takes writes. A pause of zero only yields control, which lets the rest
+of a batch join the queue."""
 
 RETURN_SECONDS: Final = 0.001
-"""How long a leader keeps its turn after it has served other threads."""
+"""How long a leader keeps its turn after it has committed the writes of other threads. Meanwhile
+those threads can queue their next writes."""
 
 GRACE_SECONDS: Final = REQUEST_SECONDS_MIN + 2 * CLEANUP_SECONDS
 """How long after its deadline a transaction may end."""
@@ -87,10 +92,12 @@ class SharedWrite:
 
     Attributes:
         until: its deadline.
-        answer: once it has one. It is an error only if the outcome is unknown.
-        attempts: the shared commits that have taken it.
-        goes_alone: the last shared commit has found that this write may fail.
-        blocked_by: a key that it needs, and that the last shared commit has found held.
+        answer: its result, or None until it has one. It is an error only if the outcome is unknown.
+        attempts: how many shared commits have taken it.
+        goes_alone: the last shared commit has found that this write may fail, so it has to commit
+            alone.
+        blocked_by: a key that this write needs, and that the last shared commit has found held by
+            another transaction.
         has_left: its caller waits no longer.
     """
 
@@ -116,16 +123,19 @@ class SharedWrite:
         self.until = until
         self.loop = running_loop()
         self.thread = get_ident()
-        # The commit that has this write, or None for its own caller. It is empty while the write
-        # is on offer. ``setdefault`` is atomic, so of two threads only one gets the write.
+        # A slot for whoever has this write: a commit, or None for the write's own caller. The dict
+        # is empty while the write is *on offer*, so that a leader may take it. It is a dict because
+        # ``setdefault`` is atomic, so of two threads only one gets the write.
         self._owner: dict[None, SharedCommit | None] = {None: None}
 
     def wait_for_key(self) -> Call[AtomicDone | None]:
-        """Wait behind the earlier writes of its key. Returns the answer, if it has got one."""
+        """Wait behind the earlier writes of its key. Returns the answer if a shared commit has made
+        this write meanwhile."""
         return self._wait(self.key_turn)
 
     def commit(self, alone: Callable[[float], Call[AtomicDone]]) -> Call[AtomicDone]:
-        """Commit with other writes, or else by ``alone``, which gets the deadline."""
+        """Commit together with other writes. If that is not possible, call ``alone`` with the
+        deadline, which commits this write by itself."""
         for _ in range(ATTEMPTS):
             if name := self.blocked_by:
                 yield from self._wait_until_free(name)
@@ -141,8 +151,8 @@ class SharedWrite:
                 if not (others := self._writes_to_share_with(turn)):
                     return (yield from _leaving_at_pause(turn, alone(self.until)))
                 yield from SharedCommit(self, others).lead()
-                # The callers that were served often write again at once. The first of them would
-                # commit alone, if this turn did not last until the others are back.
+                # The callers whose writes were just committed often write again at once. Keep the
+                # turn until they are back in the queue, or the first of them would commit alone.
                 are_threads = any(it.thread != self.thread for it in others)
                 yield RETURN_SECONDS if are_threads else NEXT_ROUND_SECONDS
                 if done := self._outcome():
@@ -154,7 +164,7 @@ class SharedWrite:
         self.blocked_by = None
         now = self.scope.clock.monotonic
         began = now()
-        yield IN_GROUPS  # the rest of a batch goes first, which is no part of a default timeout
+        yield IN_GROUPS  # let the rest of a batch go first; a default timeout excludes this wait
         if self.key_turn.timeout is None:
             self.until += now() - began
         yield from HeldKeys(ask, self.scope, self.until).wait_for(name, until_free=True)
@@ -168,7 +178,8 @@ class SharedWrite:
         return turn
 
     def _wait(self, turn: TransactionTurn) -> Call[AtomicDone | None]:
-        """Be on offer until the turn has come. If a commit has taken the write, wait for that."""
+        """Offer this write to leaders until its turn has come. If a commit takes the write
+        meanwhile, wait for that commit."""
         timed_out = None
         try:
             self._owner.clear()
@@ -202,7 +213,8 @@ class SharedWrite:
 
     @property
     def seconds_left(self) -> float:
-        """Until its deadline. A default timeout begins again while a write is queued."""
+        """The seconds until its deadline. While a write with the default timeout is queued, it has
+        the whole timeout left."""
         if self.key_turn.timeout is None and not self._owner:
             return self.scope.budget_ms / 1000
         return self.until - self.scope.clock.monotonic()
@@ -218,7 +230,8 @@ class SharedWrite:
         return self._owner.setdefault(None, commit) is commit
 
     def give_back(self, commit: SharedCommit) -> None:
-        """The commit has ended. Wake the caller, unless it has to wait on for its key."""
+        """Return this write to its caller after the commit has ended. Wake the caller, unless the
+        write still has to wait in the queue of its key."""
         self.attempts += 1
         if self.answer:
             self._owner[None] = None
@@ -239,8 +252,9 @@ class SharedCommit:
         others: the writes that it may take, each with those behind it in the queue of its key.
 
     Attributes:
-        _answers: of the writes that are applied to the workspace, with provisional versions.
-        _may_commit: all keys are held, and the attempt is not known to have lost.
+        _answers: the answer of each write that is applied to the workspace. Their versions are
+            provisional.
+        _may_commit: all keys are held, and the attempt is not known to have been aborted.
     """
 
     def __init__(self, leader: SharedWrite, others: list[SharedWrite]) -> None:
@@ -249,7 +263,7 @@ class SharedCommit:
         self._until = self._now() + leader.seconds_left
         self._writes: list[SharedWrite] = []
         self._others = others
-        self._firsts: list[SharedWrite] = []  # of each key that it has taken
+        self._firsts: list[SharedWrite] = []  # the first taken write of each key
         self._answers: dict[SharedWrite, AtomicDone] = {}
         self._may_commit = self._is_over = False
         self._why_unknown: tuple[Any, ...] = 1, 0, (), "the call that made its commit has stopped"
@@ -267,7 +281,8 @@ class SharedCommit:
                 raise
 
     def follow(self, write: SharedWrite) -> Call[None]:
-        """Wait until the commit has ended, and take it over from a caller that has left."""
+        """Wait until the commit has ended. If the caller that sends its requests stops, take
+        over."""
         while not self._is_over:
             seconds = max(self._until - self._now(), 0) + GRACE_SECONDS
             with TransactionTurn(write.scope, seconds) as turn:
@@ -275,7 +290,10 @@ class SharedCommit:
                 try:
                     yield from turn.wait(write.scope, self._now() + seconds)
                 except errors.Overloaded:
-                    write.has_left = True  # ``may_commit`` looks at this after setting its flag
+                    # Set ``has_left`` before reading ``_may_commit``. The method ``may_commit``
+                    # sets its flag before it reads ``has_left``, so at least one side notices the
+                    # other.
+                    write.has_left = True
                     if not self._may_commit:
                         raise
                     write.answer = write.answer or errors.Indeterminate(*self._why_unknown)
@@ -284,7 +302,8 @@ class SharedCommit:
                     yield from self._drive()
 
     def _drive(self) -> Call[None]:
-        """Run the attempt. It outlives this call, if that is closed while it waits."""
+        """Run the attempt. If this call is closed while it waits, the attempt stays, so that
+        another caller can resume it."""
         try:
             reply = _to_repeat(self._step)
             while not self._is_over:
@@ -294,7 +313,7 @@ class SharedCommit:
             self._end()
         except GeneratorExit:
             raise
-        except BaseException:  # of a signal handler, after which ``_step`` may be outdated
+        except BaseException:  # raised by a signal handler, so ``_step`` may be outdated
             self._steps.close()
             self._end()
             raise
@@ -346,7 +365,7 @@ class SharedCommit:
                 self._firsts.append(first)
         for first in self._firsts:
             for write in takewhile(take, first.key_turn.offers_behind()):
-                write.upkeep.recall()  # the first one may have loaded the catalog meanwhile
+                write.upkeep.recall()  # the key's first write may have learnt of new indexes
                 by_key[first.item].append(write)
         return by_key
 
@@ -400,7 +419,8 @@ class SharedCommit:
         space = self._space
         if not self._answers:
             return
-        # With a primary, the commit has two phases, and ``may_commit`` is asked between them.
+        # The *primary* is the key that decides the transaction. Naming one gives the commit two
+        # phases, and ``may_commit`` is asked between them.
         space.primary = min(
             (it.item for it in self._answers if it.item in space.writes), default=b""
         )
@@ -416,10 +436,11 @@ class SharedCommit:
             write.goes_alone |= write.item == commit.lost_at
 
     def may_commit(self) -> bool:
-        """Asked when all keys are held. From then on, the outcome may be unknown."""
+        """Whether to commit, which is asked once all keys are held. From then on, a caller that
+        stops waiting cannot know whether its write was applied."""
         space = self._space
         self._keys.until = self._until
-        self._may_commit = True  # first: a caller that leaves from now on cannot know its outcome
+        self._may_commit = True  # set before ``has_left`` is read, so no leaving caller is missed
         if any(it.has_left for it in self._answers):
             self._may_commit = False
         for write in self._firsts:
@@ -443,7 +464,8 @@ class _Commit(Commit):
 
 
 def _leaving_at_pause(turn: TransactionTurn, call: Call[T]) -> Call[T]:
-    """The same call. It leaves a queue when it pauses, as it does after meeting another writer."""
+    """Run this call, and give up the ``turn`` in the queue as soon as the call pauses. A call
+    pauses after a conflict with another writer, for example."""
     with closing(call):
         try:
             step = next(call)
