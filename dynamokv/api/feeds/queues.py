@@ -1,8 +1,9 @@
 """The keys of a feed in the atomic bucket ``dynamokv.feeds``, and what they hold.
 
-A feed has several *queues*, and all changes of a key go to the same one. A *record* has the changes
-of one transaction for one queue. Its name begins with a time, its *stamp*, so a queue is a range
-of an ordered bucket. Each queue also has two permanent keys:
+A feed delivers the changes of a bucket to its consumers, the *followers*. It has several *queues*,
+and all changes of a key go to the same queue. A *record* has the changes of one transaction for one
+queue. A record's name begins with a time, its *stamp*, so a queue is a range of an ordered bucket.
+Each queue also has two permanent keys:
 
     floor       no record with a lower stamp may commit any more
     position    who reads the queue, and what was acknowledged
@@ -11,10 +12,11 @@ One more key, the *roster*, lists the followers of the feed.
 
 Rules:
     - All names contain the feed's id. So no slow caller can touch a later feed of the same name.
-    - A record's name has its size, so a listing measures a backlog, and bounds a batch.
-    - A few records, drawn by their size, have a *sample*: a key of the same name in a second list.
-      That short list gives the size of a long backlog. A counter would be one hot key for all
-      writers, and would drift whenever one dies.
+    - A record's name includes the record's size. So a listing of the names is enough to measure the
+      *backlog* (the records that await acknowledgement), and to limit the size of a batch.
+    - A few records have a *sample*: a key of the same name in a second list. They are chosen at
+      random, large records more often. That short list gives the size of a long backlog. A counter
+      would be one hot key for all writers, and would drift whenever a writer dies.
     - The floor, the position and the roster have a fixed size from the start. A full ring lets no
       value grow. If these had to grow, a follower could not acknowledge changes, which is how it
       frees room.
@@ -49,23 +51,24 @@ PART_BYTES: Final = 960 * limits.KiB
 largest size."""
 
 ROW_BYTES: Final = 256
-"""About what a record takes in the ring beside its changes."""
+"""Roughly the bytes that a record takes in the ring in addition to its changes."""
 
 BATCH_RECORDS_MAX: Final = 128
-"""Records of one queue in one batch. The position has room for their names."""
+"""The most records of one queue in one batch. The queue's position has room for that many names."""
 
 QUEUES_TOGETHER: Final = 4
-"""Queues under one partition key. They have the same owners, so a commit holds their records in one
-request. A feed with more queues spreads over more members."""
+"""How many queues share one partition key. Such queues have the same owners, so a commit locks
+their records in one request. A feed with more queues spreads over more members."""
 
 WAKE_SECONDS: Final = 1.0
-"""The timeout of a message to the followers. With more, a silent owner would let them pile up."""
+"""The timeout of a message that wakes the followers. With a longer timeout, these messages would
+pile up while an owner of the channel does not answer."""
 
 ID_DIGITS: Final = 16
 """The hexadecimal digits of a feed's id, in the partition keys of its queues."""
 
 NOBODY: Final = bytes(8)
-"""In place of the token of a follower."""
+"""Stands where a follower's token (its random id) would be, if there is no follower."""
 
 _NAME: Final = Struct(">Q8sIHB?")
 _POSITION: Final = Struct(">8sQH")
@@ -75,9 +78,11 @@ class RecordName(NamedTuple):
     """The sort key of a record.
 
     Attributes:
-        stamp: a hybrid time, which is not above the version of any of its changes.
+        stamp: a time of the ring's hybrid clock, which also gives keys their versions. The stamp is
+            not above the version of any of the record's changes.
         size, changes: the bytes of its encoded changes, and their number.
-        sample_bits: 0, unless it has a sample. That stands for 2 ** ``sample_bits`` bytes.
+        sample_bits: 0 if the record has no sample. Otherwise the sample of the record stands for
+            ``2**sample_bits`` bytes of the backlog.
         is_copy: its changes are copies of existing items.
     """
 
@@ -112,9 +117,9 @@ class QueuePosition(NamedTuple):
     """How far a queue is acknowledged.
 
     Attributes:
-        reader: the token of the follower that has the queue.
-        start: no record has a lower stamp, or ever will.
-        done: the records of the last acknowledged batch, which may not be deleted yet.
+        reader: the token of the follower that reads the queue at present.
+        start: no unacknowledged record has a lower stamp, or ever will.
+        done: the records of the last acknowledged batch. Their keys may still exist.
     """
 
     reader: bytes = NOBODY
@@ -144,13 +149,13 @@ class RecordList(NamedTuple):
     prefix: str
 
     def key_of(self, record: RecordName) -> bytes:
-        """The storage name."""
+        """The storage name of this record's key: the key with the prefix of its bucket."""
         return self.scope.prefix + (self.prefix + record.encode().hex()).encode()
 
 
 class RecordPages(RangePages):
     """A listing of records or samples by their stamps, ``start <= stamp < stop``. It may also name
-    some that are deleted, or whose transaction will be aborted."""
+    records that are already deleted, or whose transaction will be aborted."""
 
     def __init__(self, keys: RecordList, start: int, stop: int | None = None, *, size: int) -> None:
         end = None if stop is None else f"{keys.prefix}{max(start, stop):016x}"
@@ -176,7 +181,7 @@ class FeedQueue:
     Attributes:
         records: the list of its records.
         samples, copy_samples: the samples of its changes, and of its copies of existing items.
-        floor, position: storage names.
+        floor, position: the storage names (bucket prefix and key) of its two permanent keys.
     """
 
     def __init__(self, scope: Scope, number: int) -> None:
@@ -206,10 +211,11 @@ class Feed:
     """The keys of one feed of the bucket with the settings ``items``.
 
     Attributes:
-        scope: takes storage names as keys.
+        scope: the options for requests to the feed's keys, which are passed as whole storage names.
         roster: the storage name of the list of its followers.
-        channel: the name of the channel that wakes them.
-        is_kept: False once a writer has found it lost. Commits then add no records.
+        channel: the name of the publish/subscribe channel that wakes the followers.
+        is_kept: False once a writer has found that the feed is lost (given up). Commits then add no
+            records to it.
     """
 
     def __init__(self, items: Scope, stored: StoredFeed) -> None:
@@ -240,8 +246,9 @@ class Feed:
         return delete_keys(self.scope, [key for it in records for key in queue.keys_of(it)])
 
     def wake_followers(self, records: Iterable[tuple[int, RecordName]] = ()) -> None:
-        """Announce new records to the followers, each with its queue. Without any, they look at
-        everything. Nobody waits for that, since a lost message only causes a delay."""
+        """Announce new records to the followers, each with the number of its queue. If no record is
+        named, the followers look at everything. The caller does not wait for the message to be
+        sent, since a lost message only causes a delay."""
         news = [[number, name.encode()] for number, name in records]
         self.in_background(publish(self.scope, self.channel, news, WAKE_SECONDS))
 

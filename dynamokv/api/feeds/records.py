@@ -3,7 +3,8 @@
 If a writer added its change after the commit, a crash in between would lose the change. So the
 changes are written by the same transaction as the items. A *record* has the changes of one commit
 for one queue of a feed, and its name begins with a time, its *stamp*. A queue's *floor* is the
-least stamp that may still commit; followers raise it behind what they have read.
+least stamp that may still commit. The feed's consumers, its *followers*, raise the floor as they
+read.
 
 A commit *holds* (locks) its keys before it decides. Its steps, with the methods of this file::
 
@@ -11,12 +12,14 @@ A commit *holds* (locks) its keys before it decides. Its steps, with the methods
 
 Rules:
     - A record is a held key of its transaction. As a plain write, it would deliver aborted changes.
-    - Records are held after the items, and contain the versions that those holds have returned.
-      Only these give the order of a key's changes. The old version cannot: it is 0 after a delete.
-    - The floor is read after the records are held. So a follower that has raised the floor either
-      lists a record, or that record's transaction loses.
-    - A record of deletes is marked, so that a full ring takes it (``records/receipts.py``). The
-      record needs only the room that the deleted values had.
+    - Records are held after the items, because holding an item returns its new version, which the
+      record contains. Only the new versions give the order of a key's changes. An item's old
+      version cannot give that order, because it is 0 after a delete.
+    - The floor is read after the records are held. So if a follower raises the floor past a record,
+      either the follower's listing shows that record, or the record's transaction sees the new
+      floor and aborts.
+    - A record that has only deletes is marked, so that a full ring accepts it
+      (``records/receipts.py``). The record needs only the room that the deleted values had.
 """
 
 from __future__ import annotations
@@ -38,22 +41,24 @@ from dynamokv.wire.messages.atomic import VALUE, Action, integer_in
 
 SAMPLES_MIN: Final = 256
 """A few records are also noted in a second list, as *samples* from which a backlog's size is
-estimated. A full backlog has this many, up to twice as many, which gives its size to about 6 %."""
+estimated. A backlog at its limit has between this many samples and twice as many. The estimate is
+then accurate to about 6 %."""
 
 
 class _NewRecord:
-    """The changes of one attempt for one queue."""
+    """The record that one attempt to commit writes to one queue."""
 
     def __init__(self, feed: Feed, queue: FeedQueue) -> None:
         self.feed = feed
         self.queue = queue
-        self.items: list[bytes] = []  # of each change
+        self.items: list[bytes] = []  # for each change, the storage name of its item
         self.changes: list[list[Any]] = []
         self.has_only_deletes = True
         self.lowest_version = 0
 
     def add(self, item: bytes, old: bytes, new: KeyCopy, later_writes: int) -> None:
-        """Add a change, which ``later_writes`` of its item follow in the same commit."""
+        """Add a change. ``later_writes`` counts the writes of the same item that come after this
+        change in the same commit."""
         self.items.append(item)
         self.changes.append([split_name(item)[1], old, new.content, new.expires_ms, later_writes])
         self.has_only_deletes &= not new.content
@@ -72,8 +77,8 @@ class _NewRecord:
         return self.keys
 
     def contents(self, versions: list[int]) -> dict[bytes, KeyCopy]:
-        """The value of each of its keys. Only the first key has the versions. The key of a sample
-        comes after all parts of the data, and so gets none."""
+        """The value of each of the record's keys. Only the first key has the versions. The key of a
+        sample comes after all parts of the data, so it gets no data."""
         mark = [True] if self.has_only_deletes else []
         contents = {}
         for at, key in enumerate(self.keys):
@@ -83,7 +88,8 @@ class _NewRecord:
 
 
 class CommitRecords:
-    """The records of one attempt. It adds their keys to the workspace's writes.
+    """The records of one attempt to commit. The constructor adds their keys to the transaction's
+    writes, which ``space`` collects.
 
     Attributes:
         keys: their storage names. There are none if the attempt changes no item of a feed.
@@ -94,15 +100,16 @@ class CommitRecords:
         self._space = space
         by_queue: dict[bytes, _NewRecord] = {}
         for item, feeds in space.feeds.items():
-            # An unread item was first written under a catalog without the feed, and the fence
-            # refuses that.
+            # A write to a bucket with a feed always reads its item. So an unread item was written
+            # before this process knew of the feed, and the owners will refuse that write.
             if item not in space.writes or item not in space.reads:
                 continue
             changes = self._changes_of(item)
             for feed in feeds if changes else ():
                 if feed.is_kept:
                     queue = feed.queue_of(item)
-                    # Writes of one commit may have loaded the catalog separately, so go by names.
+                    # Writes of one commit may have loaded the bucket's list of feeds separately,
+                    # and so have different objects for one queue. The floor's name identifies it.
                     if queue.floor not in by_queue:
                         by_queue[queue.floor] = _NewRecord(feed, queue)
                     for change in changes:
@@ -124,8 +131,9 @@ class CommitRecords:
         ]
 
     def fill(self) -> bool:
-        """Give the records their contents, once all items are held. Returns False if a stamp is
-        above the versions of its changes, or far below them. The attempt then has to lose."""
+        """Give the records their contents, once all items are held. Returns False if a record's
+        stamp is above the versions of its changes, or far below them. The attempt then has to
+        abort."""
         for it in self._records:
             versions = [self._space.versions[item] for item in it.items]
             it.lowest_version = min(versions)
@@ -134,7 +142,8 @@ class CommitRecords:
         return all(verdicts)
 
     def are_above_floors(self) -> Call[bool]:
-        """Whether no follower has passed a record. Ask once the records are held."""
+        """Whether each record's stamp is still at or above the floor of its queue. Call this once
+        the records are held."""
         reads = dict.fromkeys([it.queue.floor for it in self._records], PLAIN)
         found = all_done((yield from self._held.send_all(reads, Action.READ)))
         floors = [integer_in(it.content) if it.content else 0 for it in found]
@@ -145,7 +154,8 @@ class CommitRecords:
         return all(verdicts)
 
     def announce(self) -> Call[None]:
-        """After the commit, wake the followers, and check the bound if a sample was added."""
+        """After the commit, wake the followers. If a sample was added, also check whether the
+        feed's backlog has exceeded its limit."""
         for roster, feed in self._feeds.items():
             records = [it for it in self._records if it.feed.roster == roster]
             feed.wake_followers([(it.queue.number, it.name) for it in records])

@@ -1,14 +1,16 @@
 """The consumer group of a feed: its followers share the queues by a list in one key, the *roster*.
 
-Each follower has an entry with a lease, which it renews. All derive the same ``assignment`` from
-the live entries. A follower hands over a queue that is assigned to another, and takes an assigned
-one once its last reader has let go, or has no live entry.
+Each follower has an entry in the roster, with a lease that it renews. All followers derive the same
+``assignment`` of queues from the live entries. A follower hands over a queue that is assigned to
+another follower. It takes a queue that is assigned to itself once the queue's last reader has
+handed it over, or no longer has a live entry.
 
 Rules:
     - The roster only spreads the work. A queue's reader acknowledges by compare-and-set, so a
       wrong clock or an outdated roster causes repeats, and loses nothing.
-    - A lease ends by the wall clock, or when another follower has seen no renewal for its length.
-      So a dead follower whose clock was ahead blocks its queues no longer than any other.
+    - A lease ends by the wall clock, or when another follower has seen no renewal for a whole lease
+      length. So even if a dead follower's clock was ahead, its queues are blocked for one lease
+      length at most.
 """
 
 from __future__ import annotations
@@ -26,13 +28,15 @@ from dynamokv.util import gil
 from dynamokv.util.classes import NamedTuple
 
 FOLLOWERS_MAX: Final = 32
-"""A roster has room for twice as many followers as a feed can have queues. Further ones wait."""
+"""A roster has room for twice as many followers as a feed can have queues. Further followers wait
+until there is room."""
 
 RENEWALS: Final = 4
-"""How often a lease is renewed in its length."""
+"""How many times a lease is renewed within one lease length."""
 
 LEAVE_SECONDS: Final = 1.0
-"""The timeout of the requests of a follower that closes. Its lease ends in any case."""
+"""The timeout of the requests by which a closing follower leaves the roster. It can be short,
+because the follower's lease ends even if they fail."""
 
 _ENTRY: Final = Struct(">8sQIH")
 
@@ -63,8 +67,9 @@ def live_followers(feed: Feed) -> Call[list[RosterEntry]]:
 
 
 def assignment(entries: list[RosterEntry], queues: int) -> list[bytes | None]:
-    """For each queue, the token of its reader: the follower with the fewest queues so far, and
-    among equals the oldest."""
+    """For each queue, the token of its reader. Of the followers that may read the queue, that is
+    the follower with the fewest queues so far. In a tie, the follower that entered the roster first
+    wins."""
     counts = Counter[bytes | None]()
     readers = []
     for number in range(queues):
@@ -80,7 +85,8 @@ class Roster:
     Attributes:
         live: the tokens of all followers, as last read.
         assigned: the numbers of the queues that this follower is to read.
-        due: the monotonic time at which a lease has to be renewed, or that of another ends.
+        due: the monotonic time at which ``refresh`` is needed next, because this follower's lease
+            has to be renewed, or another follower's lease ends.
     """
 
     def __init__(self, feed: Feed, queues: Collection[int], lease_ms: int) -> None:
@@ -95,7 +101,8 @@ class Roster:
         self.assigned: set[int] = set()
 
     def refresh(self) -> Call[None]:
-        """Read the roster. Enter it or renew the lease, and remove the dead."""
+        """Read the roster. Add this follower or renew its lease, and remove the entries whose
+        leases have ended."""
         feed = self._feed
         while True:
             found = yield from calls.read(feed.scope, feed.roster, b"", None)
@@ -144,7 +151,8 @@ class Roster:
     def _replace(
         self, version: int, before: list[RosterEntry], after: list[RosterEntry]
     ) -> Call[bool]:
-        """A compare-and-set. The others are told if it changes who follows."""
+        """Write the roster by compare-and-set. If that adds or removes a follower, wake the other
+        followers."""
         feed = self._feed
         timeout = LEAVE_SECONDS if self._has_left else None
         value = encode_roster(after)

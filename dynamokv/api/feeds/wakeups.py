@@ -1,7 +1,7 @@
-"""Wakes a follower when a writer says on the feed's channel that it has added records.
+"""Wakes a feed's consumer (a *follower*) when a writer announces new records on the feed's channel.
 
-A channel may lose messages, and a writer may die before it sends one. So this is only a hint, and
-the follower also polls now and then.
+A channel may lose messages, and a writer may die before it sends its message. So a message is only
+a hint, and the follower also polls now and then.
 """
 
 from __future__ import annotations
@@ -23,15 +23,17 @@ from dynamokv.errors import DynamoKVError
 from dynamokv.wire.messages.channels import decode_message, is_message
 
 News: TypeAlias = tuple[int, RecordName] | None
-"""A record with the number of its queue. None says that anything may have changed."""
+"""The number of a queue, and the name of a new record in it. None says that anything may have
+changed."""
 
 NEWS_MAX: Final = 256
-"""Named records that wait for the follower. With more, it lists its queues."""
+"""The most announced records that are remembered until the follower takes them. Further ones are
+replaced by None, which makes the follower list its queues."""
 
 
 class Wakeups:
-    """The listener of one follower. ``is_reliable``, ``take``, ``wait`` and ``close`` are for any
-    thread, and the rest runs on the scheduler."""
+    """The listener of one follower. Any thread may use ``is_reliable``, ``take``, ``wait`` and
+    ``close``. The other methods run on the scheduler's thread."""
 
     def __init__(self, scheduler: Scheduler, channel: bytes, now: Callable[[], float]) -> None:
         self.scheduler = scheduler
@@ -54,7 +56,8 @@ class Wakeups:
         return {self._news.pop() for _ in range(len(self._news))}
 
     def wait(self, seconds: float, future: Future) -> Action:
-        """Set the future when there is news, or after these seconds. Returns what ends the wait."""
+        """Complete the future when there is news, or after these seconds. Returns a function that
+        ends the wait early."""
         self.scheduler.post(partial(self._wait, seconds, future))
         return partial(self.scheduler.post_if_open, self._wake)
 
@@ -70,7 +73,8 @@ class Wakeups:
         self._wake()
 
     def on_silence(self, seconds: float, why: str) -> None:
-        """The follower has to poll more often."""
+        """The ring has stopped confirming the subscription. Wake the follower, which now has to
+        poll more often."""
         self._wake()
 
     def on_error(self, error: DynamoKVError) -> None:
@@ -82,7 +86,8 @@ class Wakeups:
         if not (self._is_listening or self._is_closed or self.scheduler.closed):
             self._is_listening = True
             self.scheduler.on_close[self._close] = None
-            # With the usual hold time, the polls of an idle follower would cost 1 % of a core.
+            # The subscription is a series of long polls. They are made as long as possible, because
+            # at their usual length an idle follower would cost 1 % of a core.
             channels = Channels.of(self.scheduler, self._now)
             channels.listen(self._channel, self, CHANNEL_HOLD_SECONDS_MAX)
 
@@ -108,7 +113,8 @@ class Wakeups:
 
 
 def _news_in(record: bytes) -> list[News]:
-    """The records that a message names. Anyone can publish, so it may be anything."""
+    """The records that a message names. Anyone can publish on the channel, so the message may be
+    malformed. It then names no records."""
     with suppress(DynamoKVError, TypeError, ValueError, struct.error):
         if not is_message(record):
             return []

@@ -1,4 +1,4 @@
-"""Rollback of a large write that has failed or was cancelled: its parts go in the background.
+"""Deletes, in the background, the parts of a large write that has failed or was cancelled.
 
 A value over 1 MiB is written as *parts*, and then as a *head* under its own key, which names them.
 Parts without a head are garbage.
@@ -6,10 +6,10 @@ Parts without a head are garbage.
 Rules:
     - The fault that made the write fail may make the deletes fail too. They are repeated until the
       parts have expired, or until a later *sweep* for unused parts can find them (``calls.py``).
-    - A request of the write may still be under way. So the parts are deleted once more after its
-      timeout.
-    - A head that was sent may have been written, despite the error. The parts are then deleted only
-      after that timeout, and only if the key holds something else.
+    - A request of the write may still be under way, and store a part later. So the parts are
+      deleted once more after that request's timeout.
+    - If the head was sent, it may have been written despite the error. The parts are then deleted
+      only after that timeout, and only if the key does not hold this head.
 """
 
 from __future__ import annotations
@@ -31,9 +31,11 @@ class AbandonedParts:
     """The parts of a large entry that one write has sent.
 
     Args:
-        scope: of the bucket of parts.
-        seconds: until they, or the lease of their writer, have expired.
-        are_used: finds out whether the key holds their head. None if no head was sent.
+        scope: the options for requests to the bucket of parts.
+        seconds: how long to retry. After that time the parts have expired, or a sweep can find
+            them.
+        are_used: finds out whether the entry's key holds the head of these parts. None if no head
+            was sent.
     """
 
     def __init__(
@@ -52,14 +54,15 @@ class AbandonedParts:
         self._task = Task(scheduler, self._roll_back())
 
     def delete_soon(self) -> None:
-        """Begin. Any thread may call, and none waits."""
+        """Begin the rollback in the background, and return at once. Any thread may call this."""
         # A forked child's copy of the scheduler does not run.
         if not self._scheduler.is_inherited:
             self._scheduler.post_if_open(self._task.start)
 
     def _roll_back(self) -> Call[None]:
         scheduler = self._scheduler
-        # ``on_close`` is an ordered set of callbacks. So closing the handle ends a pause early.
+        # The scheduler runs the callbacks in ``on_close`` when the member or client closes. This
+        # one ends a pause of the task early.
         scheduler.on_close[self._task.wake] = None
         with suppress(DynamoKVError):
             if self._are_used is None:

@@ -4,12 +4,13 @@ Such a value needs several keys, but must change all at once. So a write stores 
 fresh names, and then switches to them by one write. An entry has these atomic keys
 (``docs/formats/large-entries.md``):
 
-    head    under the entry's own key. It names the parts by a random token, and so commits them
+    head    under the entry's own key: names the parts by a random token, and so commits them
     parts   the pieces of the value, in a reserved bucket
     label   beside the parts: the entry's key, the token, and the number of parts
     lease   beside the parts, only during a write: says that the writer may still be at work
 
-A *sweep* lists labels, and deletes the parts of the entries that were replaced. A write is::
+A *sweep* lists labels, and deletes the parts of the entries that were replaced. To *extend* parts
+is to give them a later expiry. A write has these steps::
 
     parts -> lease -> pending label -> extend the parts -> head -> label -> end the lease -> sweep
 
@@ -18,22 +19,25 @@ before the head, and is marked by a negative number of parts. In the answer to a
 says that the key has a value.
 
 Rules:
-    - Parts never change. So a reader gets the whole value of one write, or misses a part. It then
-      follows the new head, or deletes the broken one, so that ``add`` finds the key free.
-    - Parts get a later expiry before their head does, and an earlier one after it. So a call that
-      stops at any step leaves a head whose parts last as long as it does. A reader extends parts
-      that would still expire too early.
-    - Parts expire soon until all are written, so most killed writers leave nothing. Before a writer
-      extends them, it takes a lease and writes a pending label, by which a sweep finds them.
+    - Parts never change. So a reader either gets the whole value of one write, or finds a part
+      missing. In that case it follows the key's new head, if there is one. Otherwise it deletes the
+      broken head, so that ``add`` finds the key free.
+    - If the expiry moves later, the parts are changed before the head. If it moves earlier, they
+      are changed after the head. So a call that stops at any step leaves a head whose parts last as
+      long as it does. A reader extends parts that would still expire too early.
+    - Until all parts are written, they have a short time to live. So a writer that is killed
+      usually leaves nothing behind. Before a writer extends the parts, it takes a lease and writes
+      a pending label, by which a sweep can find them.
     - A write that ends before its label is rolled back (``abandoned.py``).
-    - If the head of a cache entry never expires, its parts still do, unless reads renew them. A
-      write of a small value does not notice that it replaces a head, so parts without an expiry
-      might never be deleted.
-    - A label is written after its head, and names the key. So the parts of a label whose key holds
-      something else are garbage, whatever the clocks say, and a sweep deletes them. A pending label
-      counts only once its lease has expired, because until then its head may still come.
-    - A key is swept after each large write, and after a small write or a delete by a process that
-      has seen it large. Small entries cost no request.
+    - If the head of a cache entry never expires, its parts still do, unless reads renew them. The
+      reason is that a write of a small value does not notice that it replaces a head. Parts without
+      an expiry might then never be deleted.
+    - A final label is written after its head, and names the key. So if that key now holds something
+      else, the label's parts are garbage, whatever the clocks say, and a sweep deletes them. A
+      sweep skips a pending label until its lease has expired, because until then the head may still
+      come.
+    - A key is swept after each large write. It is also swept after a small write or a delete, if
+      the process has seen a head in that key. Other small entries cost no extra request.
     - Parts and labels may be evicted if their head may. A read does not touch the label, so the
       label may be evicted first. The only harm is that replaced parts then wait for their own
       eviction.
@@ -89,17 +93,19 @@ UNCOMMITTED_SECONDS: Final = 600.0
 """The first time to live of parts, and a writer's lease: far longer than any write takes."""
 
 UNREAD_SECONDS: Final = 7 * 86400.0
-"""The time to live of the parts of a cache entry without an expiry. A read renews them once half of
-it is over."""
+"""The time to live of the parts of a cache entry without an expiry. A read renews the parts once
+half of this time is over."""
 
 MARGIN_SECONDS: Final = 5.0
 """Parts outlast their head by this much, because they are written before it."""
 
 EXPIRE_ATTEMPTS_MAX: Final = 32
-"""Attempts to set the expiry of a large entry. One fails only if a whole write overtakes it."""
+"""The most attempts to set the expiry of a large entry. An attempt fails only if another write
+replaces the entry meanwhile."""
 
 SEEN_MAX: Final = 4096
-"""The keys that one handle remembers as large. Forgetting one only postpones a sweep."""
+"""The most keys that one member or client remembers as large. Forgetting a key only postpones a
+sweep."""
 
 _PARTS_AT_ONCE: Final = limits.CALLS_AT_ONCE_BYTES // heads.PART_BYTES
 
@@ -110,7 +116,8 @@ class LargeEntries:
     """The large entries of one atomic bucket. Any thread may use it.
 
     Attributes:
-        seen: the storage names that this handle has seen with a head, in any bucket.
+        seen: the storage names (bucket prefix and key) that this member or client has seen with a
+            head, in any bucket.
     """
 
     def __init__(self, session: Access, scope: Scope) -> None:
@@ -120,8 +127,8 @@ class LargeEntries:
         self._parts = scope.atomic(PARTS_BUCKET, None, None)._replace(serializer=CBOR, ttl_ms=0)
 
     def whole(self, key: Key, found: m.AtomicDone) -> Call[m.AtomicDone]:
-        """What a read has found, with the whole value in place of a head. If a part is missing,
-        it is what the key holds by then."""
+        """Return ``found``, the answer to a read, with the whole value in place of a head. If a
+        part is missing, return what the key holds by then."""
         # The first byte of the content says whether it is a head (``KINDS``) or a ``VALUE``.
         while found.content[:1] in KINDS:
             self._note_as_large(key)
@@ -149,8 +156,10 @@ class LargeEntries:
         """Store an encoded value, and return the result of ``commit``. Raises as a write does.
 
         Args:
-            commit: writes the head to the key, or finds that it may not.
-            stand_in: the start of the head, which readers that know no parts take for the value.
+            commit: is called with the head, and writes it to the key if the write's condition
+                holds.
+            stand_in: the first bytes of the head. An earlier release that knows no parts decodes
+                them as the value.
             is_lasting: without a ``ttl``, the parts stay even if nobody reads them.
         """
         head, parts = heads.split(data, gil.urandom(heads.TOKEN_BYTES), is_lasting=is_lasting)
@@ -195,8 +204,8 @@ class LargeEntries:
         return outcome
 
     def extend(self, head: Head, expires_ms: int) -> Call[bool]:
-        """Let the parts stay at least as long as a head with this expiry, before the head gets it.
-        Returns whether all of them exist."""
+        """Let the parts stay at least until ``expires_ms``. Call this before the head gets that
+        expiry. Returns whether all parts exist."""
         for names in _groups(part_names(head.token, head.parts)):
             found = yield from together([ask(self._parts, it, None, Action.READ) for it in names])
             parts = zip(names, found, strict=True)
@@ -214,7 +223,8 @@ class LargeEntries:
         version = 0
         extended = None
         for _ in range(EXPIRE_ATTEMPTS_MAX):
-            # The ring touches a head only if it has this version, and any other value at once.
+            # The ring sets the expiry of a small value at once. It sets that of a head only if the
+            # request names the head's version, so the first attempt just fetches the head.
             done = yield from ask(
                 scope, key, timeout, Action.TOUCH, expected=version, ttl_ms=ttl_ms
             )
@@ -270,7 +280,7 @@ class LargeEntries:
                         yield from self._delete([label])
 
     def are_more_than(self, count: int) -> Call[bool]:
-        """Whether a sweep of all keys has more entries to check."""
+        """Whether a sweep of all keys would have to check more than ``count`` labels."""
         pages = Pages(self._parts, self._label_prefix(None))
         while count >= 0 and not pages.over:
             count -= len((yield from pages.names(self._session)))
@@ -296,7 +306,8 @@ class LargeEntries:
     def _release(self, token: bytes, parts: _NamedParts, seconds: float | None) -> Call[None]:
         """End the lease of a write."""
         if not (yield from atomic_calls.delete(self._parts, _lease_name(token))):
-            # This process was paused for longer than its lease, so a sweep may have taken them.
+            # The lease is gone: this process was paused for longer than it lasts. A sweep may have
+            # deleted the parts meanwhile, so store them again.
             for group in _groups(parts):
                 yield from self._put_parts(group, seconds)
 
@@ -330,7 +341,8 @@ class LargeEntries:
         self, names: list[str], seconds: float, are_used: Callable[[], Call[bool]] | None
     ) -> None:
         """Roll a write back in the background: delete the keys ``names``, and retry for up to
-        ``seconds``. If its head was sent, they stay if ``are_used`` finds it stored."""
+        ``seconds``. If the write's head was sent, the keys stay if ``are_used`` finds that head
+        stored."""
         with suppress(DynamoKVError):  # The handle is closed.
             scheduler = self._session.scheduler()
             AbandonedParts(scheduler, self._parts, names, seconds, are_used).delete_soon()
@@ -392,14 +404,15 @@ def _lease_name(token: bytes) -> str:
 
 
 def _lifetime(head: Head, ttl: float | None) -> float | None:
-    """The time to live of the parts of a head that has this one."""
+    """The time to live of the parts of a head whose own time to live is ``ttl``."""
     if ttl:
         return ttl + MARGIN_SECONDS
     return None if head.is_lasting else UNREAD_SECONDS
 
 
 def _groups(parts: Sequence[T]) -> list[Sequence[T]]:
-    """As many parts at a time as a process sends at once. More would only wait, and time out."""
+    """Split parts into groups of as many as a process sends at once. Further requests would only
+    wait, and time out."""
     return [parts[at : at + _PARTS_AT_ONCE] for at in range(0, len(parts), _PARTS_AT_ONCE)]
 
 

@@ -1,14 +1,14 @@
 """Clearing a cache: a small one key by key, a large one by a *clear mark*.
 
-Deleting key by key takes longer the more keys a cache has. A mark is a note in the topology that
-hides all keys with a prefix at once. The members delete the hidden keys later
-(``protocol/extensions/clearing/``). Entries over 1 MiB also have parts in another bucket, which
-``LargeEntries.sweep`` deletes once their keys are gone.
+Deleting key by key takes longer the more keys a cache has. A mark is a note in the ring record,
+which all members share. It hides all keys with a prefix at once. The members delete the hidden keys
+later (``protocol/extensions/clearing/``). Entries over 1 MiB also have parts in another bucket,
+which ``LargeEntries.sweep`` deletes once their keys are gone.
 
 Rules:
     - If the ring can make no mark, even a large cache is cleared key by key.
-    - A call that has asked for a mark ends with one, or fails. If it deleted the keys instead, the
-      mark might still come, and clear what was written after the call.
+    - A call that has asked for a mark either gets the mark, or fails. If it deleted the keys
+      instead, the mark might still come, and clear what was written after the call.
     - A call does not rely on the mark of another call, which may not be in force yet. So it also
       lists and clears the keys that such a mark hides.
     - Without a mark, the call deletes the parts of large entries itself. With a mark, the members
@@ -38,7 +38,8 @@ SMALL_ROWS: Final = 10_000
 or listing that many rows, takes about as long as making a mark."""
 
 TIMEOUTS: Final = 3
-"""The time limit of a clear, in request timeouts: the ring may need another leader first."""
+"""The time limit of a clear, as a multiple of the request timeout. It is longer than one request,
+because the ring may first need a new leader to change the ring record."""
 
 PAUSE_SECONDS: Final = 0.05
 
@@ -46,14 +47,16 @@ FEW_LARGE: Final = 16
 """The most large entries of a small cache. Deleting one takes several round trips."""
 
 TIDYING_STEPS: Final = 8 * FEW_LARGE
-"""The round trips that the clear of a small cache spends on deleting parts. The bucket may have
-many more large entries, of other cached functions or from before an earlier clear."""
+"""The most round trips that the clear of a small cache spends on deleting parts, before it leaves
+the rest to the background. The bucket may have many more large entries than this cache, from other
+cached functions or from before an earlier clear."""
 
 
 def clear_cache(
     session: Access, scope: Scope, prefix: bytes = b"", lengths: Sequence[int] = ()
 ) -> Call[None]:
-    """Delete the keys with this prefix. ``lengths``: only those whose rest has such a length."""
+    """Delete the keys with this prefix. If ``lengths`` is given, delete only the keys whose
+    remainder after the prefix has one of these lengths."""
     pages = Pages(scope, prefix, with_hidden=True)
     keys = list[Key]()
     may_mark = True
@@ -84,8 +87,9 @@ def _needs_mark(pages: Pages, keys: int, large: LargeEntries) -> Call[bool]:
 def mark_cleared(scope: Scope, prefix: bytes = b"", lengths: Sequence[int] = ()) -> Call[bool]:
     """Clear these keys by a mark. False if the ring can make none now; then nothing has changed.
 
-    The first request, with ``after=0``, only fetches a version. The next ones name it, and ask for
-    a mark that is later. So a request that is repeated clears nothing again.
+    The first request, with ``after=0``, only fetches a version. The next requests name that
+    version, and ask for a mark that is later than it. So if a request is repeated, it finds its
+    mark, and does not clear a second time.
     """
     request = ClearRequest(
         id=0,

@@ -1,7 +1,7 @@
 """Bounded encoding of cache entries, by the serializers of Django and cachelib.
 
 Rules:
-    - Pickling stops at the limit of an entry. Otherwise a value that is too large to be cached
+    - Pickling stops at the size limit of an entry. Otherwise a value that is too large to be cached
       would be copied first, and might take the process over its memory limit.
     - Nothing is unpickled here. That is left to the serializers.
     - A value that is too large becomes an ``Unencoded``, which each write refuses with
@@ -49,13 +49,15 @@ def by_json(serializer: Serializer, value: object) -> Any:
 
 def by_any(serializer: Any, value: object) -> Any:
     """The encoding by an application's serializer. Raises ``ValueTooLarge``."""
-    # Refuses a value that repeats shared parts so often that the serializer might never finish.
+    # Refuse a value that refers to the same objects so often that the serializer, which writes them
+    # out each time, might never finish.
     check_for(serializer, value, BYTES_MAX)
     return serializer.dumps(value)
 
 
 class _BoundedOutput:
-    """A file for pickle, which passes it large buffers without a copy."""
+    """A file object that collects the output of pickle, and raises once that exceeds the limit.
+    Pickle passes it large buffers without copying them, so it can refuse them before any copy."""
 
     def __init__(self, mark: bytes) -> None:
         self.pieces: list[Any] = [mark] if mark else []

@@ -4,8 +4,8 @@ A key takes at most 1 MiB. So a larger value is cut into *parts*, which are stor
 The value's own key gets a *head*, which names the parts.
 
 Rules:
-    - Only a value that the store refuses is compressed or split. All others keep their bytes, and
-      so their cost.
+    - Only a value that is too large for one key is compressed or split. All other values are stored
+      as usual, at no extra cost.
     - The head is under the entry's own key. So any delete or overwrite of that key ends the entry.
     - A head begins with a *stand-in*, a short value. A reader of an earlier release that knows no
       parts decodes the stand-in in place of the real value. In this release, a call that reads no
@@ -28,10 +28,12 @@ from dynamokv.records.part_names import PARTS_BUCKET as PARTS_BUCKET
 from dynamokv.util.classes import NamedTuple
 
 BYTES_MAX: Final = 32 * limits.MiB + 4096
-"""An encoded value: 32 MiB, and room for what a serializer adds. A reader holds it in memory."""
+"""The size limit of an encoded value: 32 MiB, and room for what a serializer adds. A reader holds
+the whole value in memory."""
 
 KIND: Final = HEAD_KINDS[0]
-"""Begins the content of an atomic key with a head, as ``VALUE`` begins that with a value."""
+"""The first byte of an atomic key's content if that is a head. The content of an ordinary value
+begins with ``VALUE`` instead."""
 
 KINDS: Final = HEAD_KINDS
 """The first bytes of all heads, also of those that may be evicted."""
@@ -39,7 +41,8 @@ KINDS: Final = HEAD_KINDS
 TOKEN_BYTES: Final = 16
 
 NONE: Final = b"\xf6"
-"""The stand-in of adapters: the null of CBOR. It is a miss in cachelib and Celery."""
+"""The stand-in that adapters use: None, encoded in CBOR. cachelib and Celery take None for a
+missing entry."""
 
 UNDECODABLE: Final = b"\xff"
 """The stand-in of cached functions, where None is a valid result. It cannot be decoded, so a
@@ -48,19 +51,21 @@ reader that knows no parts computes the result again."""
 _SAMPLES: Final = 16
 _SAMPLE_BYTES: Final = 8192
 _PAYING_RATIO: Final = 0.9
-"""A value is compressed if samples of it shrink to this share. Trying all of it takes a second."""
+"""A value is compressed if samples of it shrink to this share of their size. Samples are used
+because compressing a whole value may take a second."""
 
 
 class Head(NamedTuple):
     """What the key of a large entry holds.
 
     Attributes:
-        token: random, and in the names of the parts. So no two writes share a part.
-        parts: their number.
-        is_lasting: without an expiry, the parts stay even if nobody reads them.
-        size: of the encoded value, before compression.
+        token: random bytes that are in the names of the parts. So no two writes share a part.
+        parts: the number of parts.
+        is_lasting: if the entry has no expiry, the parts stay even if nobody reads them.
+        size: the bytes of the encoded value, before compression.
         is_evictable: the ring may evict the head, its parts and its label, each by itself. The
-            *label* is a key beside the parts that names their entry, so that unused ones are found.
+            *label* is a key beside the parts that names their entry, so that unused parts can be
+            found.
     """
 
     token: bytes
@@ -72,7 +77,8 @@ class Head(NamedTuple):
     is_evictable: bool = False
 
     def content(self, stand_in: bytes) -> bytes:
-        """The content of the key. ``stand_in`` is a CBOR item, or a byte that begins none."""
+        """The content of the key. ``stand_in`` is one value in CBOR, or a byte that is invalid in
+        CBOR."""
         kind = evictable.HEAD if self.is_evictable else KIND
         # The last field, ``is_evictable``, is not packed, because the first byte says it.
         return kind + stand_in + HEAD_FIELDS.pack(HEAD_FORMAT, *self[:-1]) + HEAD_TRAILER

@@ -27,7 +27,7 @@ NO_VALUE: Final = object()
 """Stands for the value of a missing key. As a new value, it deletes the key."""
 
 UNCHANGED: Final = object()
-"""As a new value: write nothing."""
+"""Returned as the new value by the function that ``change_entry`` calls, to write nothing."""
 
 
 def change_entry(
@@ -38,13 +38,13 @@ def change_entry(
     ttl: float | None = None,
     keeps_expiry: bool = True,
 ) -> T:
-    """Replace a value atomically by one that is never evicted.
+    """Replace a value atomically. The ring never evicts the new value.
 
     Args:
         change: takes the value, and returns the new one and the result of this call. It runs again
             if another write came first.
-        ttl: of the new value; None for no expiry.
-        keeps_expiry: ``ttl`` counts only if the key has no value yet.
+        ttl: the time to live of the new value; None for no expiry.
+        keeps_expiry: an existing value keeps its expiry, so ``ttl`` applies only to a new key.
     """
     scope = bucket._scope
 
@@ -73,7 +73,7 @@ def _content(bucket: LargeBucket, value: Any) -> bytes:
 
 class _LargeAttempts(Attempts):
     """Attempts that see whole values in place of heads. The base class repeats a read and a
-    conditional write until one succeeds, and sends both through ``_ask``."""
+    conditional write until the write succeeds. It sends both through ``_ask``."""
 
     def __init__(self, bucket: LargeBucket, key: Key) -> None:
         super().__init__(bucket._session, bucket._scope, key, None)
@@ -100,7 +100,8 @@ class _LargeAttempts(Attempts):
         if found.version != version:
             return found._replace(applied=False)
         # The parts must last as long as the head. So if the head keeps the expiry of an existing
-        # value (``applied``, for a read), they get the time that is left. 0 means no expiry.
+        # value, they get the time that is left. ``found.applied`` says that the key has a value,
+        # and 0 means no expiry.
         seconds = ttl_ms / 1000
         if keeps_expiry and found.applied:
             left_ms = found.expires_ms and max(1, found.expires_ms - self._scope.clock.wall_ms())

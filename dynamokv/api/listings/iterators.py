@@ -1,13 +1,14 @@
 """The iterators that ``keys``, ``items`` and ``query`` return.
 
-A generator is always true, so ``if tokens.query("secret", guess)`` would admit any guess. These
-iterators behave like generators in all but that test.
+A generator is always true, even if it is empty. So ``if tokens.query("secret", guess)`` would admit
+any guess. These iterators behave like generators, except in such a truth test.
 
 Rules:
-    - A blocking listing is true if it has, or had, a result. The test reads ahead, and takes
-      nothing away.
-    - An asyncio listing cannot wait in a test. So the test raises ``TypeError``.
-    - Both pass for generators with ``isinstance``. FastAPI, for one, encodes only those as lists.
+    - A blocking listing is true if it has, or had, a result. The truth test reads ahead, but
+      consumes no result.
+    - An asyncio listing cannot await anything in a truth test. So the test raises ``TypeError``.
+    - ``isinstance`` takes both for generators. Some libraries need that: FastAPI, for example,
+      encodes a generator as a list, but no other iterator.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ def paged_async(
 
 
 class PagedIterator(Generator[T, None, None]):
-    """The results in ``pages``, one by one. A page without any is an empty list."""
+    """The results in ``pages``, one by one. A page without results has to be an empty list."""
 
     def __init__(self, pages: Generator[Iterable[T], None, None]) -> None:
         self.pages = pages
@@ -97,7 +98,7 @@ class PagedIterator(Generator[T, None, None]):
 
 
 class AsyncPagedIterator(AsyncGenerator[T, None]):
-    """The results in ``pages``, one by one. A page without any is an empty list."""
+    """The results in ``pages``, one by one. A page without results is an empty list."""
 
     def __init__(self, pages: AsyncGenerator[Iterable[T], None]) -> None:
         self.pages = pages
@@ -127,7 +128,7 @@ class AsyncPagedIterator(AsyncGenerator[T, None]):
         """As for a generator."""
         self._left = iter(())
         await self.pages.athrow(*error)
-        raise StopAsyncIteration  # pages catch no exception, so they had ended before
+        raise StopAsyncIteration  # reached only if ``pages`` had ended: it catches no exception
 
     async def aclose(self) -> None:
         """As for a generator."""

@@ -1,7 +1,8 @@
-"""Listings: the keys of a store or bucket, page by page, and what follows from them.
+"""Listings: the keys of a store or bucket, page by page, and the counts and clears that use them.
 
-Keys come ordered by partition, which is a hash, and then by name. This order is fixed when the ring
-is founded. So the last key of a page is enough to resume after it, in any process and at any time.
+Keys come ordered by partition, which is a hash of the key, and then by name. This order is fixed
+when the ring is founded. So the last key of a page is enough to resume after it, in any process and
+at any time.
 
 Rules:
     - A page has a bounded size, and only a few are read ahead (``read_ahead.py``). So a listing
@@ -9,9 +10,10 @@ Rules:
     - A call that deletes what it lists also lists the keys that have expired by this process's
       clock. For readers whose clocks are behind it, those keys still have their values.
     - A listing shows one kind of key: ordinary ones, the items of ordered buckets, or counters.
-    - An atomic key that is listed with siblings is *undecided*: they are Paxos proposals, and the
-      newest one may never be chosen. So the key is read, to learn whether it exists. A key that a
-      transaction has locked is read too, or the listing would show an insert that is then aborted.
+    - If an atomic key is listed with several versions (siblings), it is *undecided*: the versions
+      are Paxos proposals, and the newest may never be chosen. So the key is read, to learn whether
+      it exists. A key that a transaction has locked is read too, or the listing would show an
+      insert that is then aborted.
 """
 
 from __future__ import annotations
@@ -43,29 +45,35 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Action
 
 COUNTED: Final = 4096
-"""The sample from which the number of keys is estimated. The standard error is then 1.6 %."""
+"""How many keys are listed as a sample, to estimate the number of all keys. The standard error is
+then 1.6 %."""
 
 FULL_PAGE_ROWS: Final = 8 * limits.SCAN_PAGE_ITEMS
-"""What a full page adds to ``Pages.rows``, even if it shows few rows because most are deleted."""
+"""The least that a full page adds to ``Pages.rows``. A full page may show few rows, because it
+leaves out deleted ones."""
 
 _GONE: Final = object()
 
 _ATOMIC: Final = row_keys.atomic_name(b"", b"")[0]
-"""Added to the length of the bucket's name in the storage name of an atomic key."""
+"""The first byte of a storage name is the length of the bucket's name. For an atomic key, this
+number is added to it."""
 
 
 class Pages(ExpiringPages):
     """One listing of keys, and how far it is.
 
-    A *storage name* is a key behind the prefix of its bucket, and a *row* is a storage name behind
-    the number of its partition. Members list rows, with their records but without the values.
+    A *storage name* is the prefix of a bucket, followed by a key. A *row* is the number of a
+    partition, followed by a storage name. Members list rows, each with its stored *record* (its
+    versions and expiries), but without the values.
 
     Args:
-        prefix: of the keys. If it is bytes, all keys are shown as bytes.
-        after: a key; those up to it are left out.
-        with_hidden: also list the keys whose values only their expiry or a clear mark hides.
-        of_items: list the items whose partition keys have the prefix, by their stored keys.
-        spans: list only these partitions.
+        prefix: list only the keys that begin with it. If it is bytes, all keys are shown as bytes.
+        after: list only the keys that come after this key.
+        with_hidden: also list the keys that still store a value, although they have expired, or a
+            clear has marked them for deletion.
+        of_items: list the items of ordered buckets, whose partition keys begin with ``prefix``.
+            Each is shown by its stored key, which has both partition key and sort key.
+        spans: list only these ranges of partitions.
 
     Attributes:
         start: where the next page begins; empty for the first one.
@@ -106,7 +114,8 @@ class Pages(ExpiringPages):
         # The records of the last page by their rows; empty if none of them can expire.
         self._heads: dict[bytes, bytes] = {}
         self._ahead: ReadAhead | None = None
-        # A page whose undecided keys are being read. If that fails, the next call takes it again.
+        # The page whose undecided keys are being read. If those reads fail, the next call resumes
+        # with this page.
         self._taken: m.Scanned | m.Page | None = None
 
     def names(self, session: Access, skipped: int = 0) -> Call[list[bytes]]:
@@ -123,11 +132,13 @@ class Pages(ExpiringPages):
         if (page := self._taken) is None:
             _, page = yield from self._ahead.next_page()
             self.start = page.following
-            # A page that ends inside a partition is full, perhaps of dead rows that it leaves out.
+            # A page that ends inside a partition is full. It may still show few keys, because it
+            # leaves out deleted rows.
             is_full = row_keys.is_data_row(page.following)
             self.rows += max(len(page.keys), FULL_PAGE_ROWS if is_full else 0)
-            # Leave out the keys of other kinds; ``_kind`` is None if all are wanted. Only items and
-            # counters have the separator, so one search spares the usual page a check of each key.
+            # Leave out the keys of other kinds; ``_kind`` is None if all are wanted. Only the names
+            # of items and counters contain ``SEPARATOR``. So if one search of the whole page finds
+            # none, the keys need not be checked one by one.
             if self._kind and (self._kind is ITEM or key_kinds.SEPARATOR in b"".join(page.keys)):
                 page = self._of_own_kind(page)
         keys = page.keys
@@ -181,15 +192,16 @@ class Pages(ExpiringPages):
         return kind is self._kind
 
     def skip_neighbours(self, name: bytes) -> None:
-        """If the next page begins among the items of this name's partition key, or among the
-        counters of its bucket, leave those out."""
+        """Skip the keys that are stored next to this item or counter, if the next page would begin
+        among them. For an item, these are the other items of its partition key. For a counter, they
+        are the other counters of its bucket."""
         shared = name.removesuffix(key_kinds.own_key(name))
         is_marked = key_kinds.kind_of(name) is not ORDINARY
         if is_marked and self.start.startswith(shared, row_keys.ROW_PREFIX_BYTES):
             self.skip_to(row_keys.prefix_range(row_keys.partition_of(self.start), shared)[1])
 
     def skip_to(self, position: bytes) -> None:
-        """Say that the rows before a later position in the present partition are not needed."""
+        """Skip the rows before ``position``, which lies further on in the present partition."""
         assert self._ahead is not None
         self._ahead.skip_to(position)
 
@@ -273,7 +285,8 @@ def _is_undecided(row: bytes, record: bytes) -> bool:
 
 def buckets(session: Access, scope: Scope, atomic: bool) -> Call[list[Key]]:
     """The names of all ordinary buckets with keys, or of all atomic ones, sorted by their bytes."""
-    # The resolvers of other buckets are unknown, and most show a value beside a newer delete.
+    # A resolver decides which of a key's concurrent versions count. Each bucket's own resolver is
+    # unknown here. Most resolvers keep a value even beside a newer delete, as ``keep_all`` does.
     scope = scope._replace(resolver=latest if atomic else keep_all)
     found = yield from bucket_prefixes(session, scope)
     lasting = filterfalse(row_keys.is_transient_name, found)
@@ -282,7 +295,8 @@ def buckets(session: Access, scope: Scope, atomic: bool) -> Call[list[Key]]:
 
 
 def bucket_prefixes(session: Access, scope: Scope, keys_max: int = sys.maxsize) -> Call[set[bytes]]:
-    """The storage prefixes of the buckets with keys, as far as ``keys_max`` keys show them."""
+    """The storage prefixes of the buckets that have keys. The search stops after about ``keys_max``
+    keys."""
     pages = Pages(scope._replace(prefix=b"").of_any_kind())
     found: set[bytes] = set()
     while not pages.over and keys_max > 0:
@@ -307,8 +321,9 @@ def _bucket_prefix(name: bytes) -> bytes:
 def estimated_count(session: Access, scope: Scope) -> Call[int]:
     """The number of keys, and of the items of ordered buckets.
 
-    The members' own counts cover most partitions (``tallies.py``). In the others, keys are sampled.
-    Items are all listed there, because one partition may have any share of them.
+    The members' own counts cover most partitions (``tallies.py``). In the other partitions, the
+    number of keys is estimated from a sample. But all their items are listed, because items are not
+    spread evenly: one partition may have any share of them.
     """
     count, spans = yield from tallied(session.running().state, scope)
     if not spans:
@@ -322,7 +337,7 @@ def estimated_count(session: Access, scope: Scope) -> Call[int]:
 
 def _extrapolated_count(session: Access, scope: Scope, spans: list[Span]) -> Call[int]:
     """The number of keys in some spans, estimated from those in the first partitions. Hashing
-    spreads the keys evenly over all partitions, so every part of them is a fair sample."""
+    spreads the keys evenly over all partitions, so any set of partitions is a fair sample."""
     pages = Pages(scope, spans=spans)
     partitions = [it for start, until in spans for it in range(row_keys.partition_of(start), until)]
     count = 0
@@ -345,8 +360,9 @@ def clear_bucket(session: Access, scope: Scope, prefix: Key = "") -> Call[int]:
 def pages_to_clear(session: Access, scope: Scope, prefix: Key) -> Call[list[Pages]]:
     """What a clear deletes: the keys with this prefix, and without a prefix also all items.
 
-    A prefix never selects partition keys, because "1" would select "10" and "17" too. If one begins
-    with it, this raises ``UsageError``: the caller may expect its items to be deleted.
+    A prefix never selects partition keys, because "1" would select "10" and "17" too. If a
+    partition key begins with the prefix, this raises ``UsageError``, because the caller may expect
+    the items of that partition key to be deleted.
     """
     keys = Pages(scope, prefix, with_hidden=True)
     if not prefix:

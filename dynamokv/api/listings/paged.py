@@ -5,11 +5,12 @@ A caller may take minutes for one page, and a key on that page may expire meanwh
 the listing goes back to that key, and reads on from there.
 
 Rules:
-    - The result is read again, and not just dropped. Its key may have been renewed, only a part of
-      a set may have expired, and a range still owes the caller its ``limit``.
-    - The first result after going back is handed out unchecked, because it has just been read.
-      Otherwise a clock that is ahead of the ring's, which decides the expiry of an atomic key,
-      would read that key in a loop.
+    - An expired result is read again, and not just dropped. There are three reasons. Its key may
+      have been renewed. If it is a set, only some of its elements may have expired. And a range
+      with a ``limit`` has to return another result in its place.
+    - The first result after going back is handed out unchecked, because it has just been read. The
+      ring's clock decides when an atomic key expires. So without this rule, a process whose clock
+      is ahead would read the same key again and again.
 """
 
 from __future__ import annotations
@@ -45,7 +46,8 @@ class ExpiringPages(Paged, ABC):
 
     Attributes:
         expiries: for the keys of the last page, the wall-clock time in milliseconds at which their
-            results change. It is 0, or left out, for never. The call that reads a page fills it.
+            results change. A result that never changes has 0, or is left out. The call that reads a
+            page fills this dict.
     """
 
     def __init__(self, scope: Scope) -> None:
@@ -63,7 +65,8 @@ class ExpiringPages(Paged, ABC):
         return self._checked(page, trusts_first) if any(self.expiries.values()) else page
 
     def noting_expiries(self, value_of: ValueOf = calls.value_of) -> ValueOf:
-        """``value_of`` for the batch that reads a new page. It also fills ``expiries``."""
+        """Wrap ``value_of``, the function that decodes each record of a batch read, so that it also
+        fills ``expiries``. Call this for each new page."""
         expiries = self.expiries = {}
         wall_ms = self._scope.clock.wall_ms()
 
@@ -97,7 +100,8 @@ class ExpiringPages(Paged, ABC):
 
 
 def next_expiry_ms(record: bytes, wall_ms: int) -> int:
-    """When the first of the values that a record has at ``wall_ms`` expires; 0 for never."""
+    """The earliest expiry after ``wall_ms`` among the values of a stored record; 0 if there is
+    none."""
     if not record:
         return 0
     _, heads = records.version_heads(record)

@@ -12,8 +12,8 @@ Rules:
     - Lanes behind the first one stop when they hold ``PAGES_AHEAD`` pages. So memory is bounded.
     - Only an error of the first lane is raised, and the call can then be repeated. After any error,
       the scan goes on with one lane.
-    - Partitions with few rows share a lane. Otherwise listing an empty store would take as many
-      requests as there are partitions.
+    - If partitions have few rows, more of them share a lane. Otherwise listing an empty store would
+      take as many requests as there are partitions.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from dynamokv.records.keys import ordinary_range, partition_of, partition_range
 from dynamokv.wire import messages as m
 
 LANES: Final = 4
-"""Requests under way: enough to keep the members of a small ring busy."""
+"""The most requests under way: enough to keep the members of a small ring busy."""
 
 PAGES_AHEAD: Final = 8
 """Pages that a lane holds at most. A page has up to 1 MiB, and one record more."""
@@ -38,7 +38,8 @@ FIRST_WIDTH: Final = 8
 """Partitions of the first lane."""
 
 LANE_KEYS: Final = 4 * limits.SCAN_PAGE_ITEMS
-"""The keys for which a lane is widened: about half of a page from one replica."""
+"""A lane is given as many partitions as are expected to have this many keys. That is about half of
+a page from one replica."""
 
 _LOAD_REFUSALS: Final = (m.FailedCode.OVERLOADED, m.FailedCode.RATE_LIMITED)
 
@@ -47,7 +48,8 @@ Span = tuple[bytes, int]
 
 
 class _Lane:
-    """The part of a span that is still to be read, and the pages before it with their starts."""
+    """One lane. ``start`` and ``until`` are the part that is still to be read. ``pages`` has the
+    pages that are read but not yet handed out, each with its start position."""
 
     def __init__(self, start: bytes, until: int) -> None:
         self.start = start
@@ -64,8 +66,8 @@ class ReadAhead:
 
     Args:
         request: makes the ``Scan`` or ``ReadPage`` for a span.
-        skips_atomic: a page that ends among the atomic keys of a partition is followed by the next
-            partition.
+        skips_atomic: if a page ends among the atomic keys of a partition, skip the rest of them,
+            and go on with the next partition.
     """
 
     def __init__(
@@ -98,8 +100,8 @@ class ReadAhead:
         return page
 
     def skip_to(self, position: bytes) -> None:
-        """Leave out the rows before a later position in the present partition, unless they are
-        read already."""
+        """Skip the rows before ``position``, which lies further on in the present partition.
+        Nothing is skipped if the next page has been read already."""
         if not self._lanes[0].pages:
             self._lanes[0].start = position
 
@@ -116,8 +118,9 @@ class ReadAhead:
                 self._at_once = 1
             else:
                 self._take(lane, reply)
-        # If the first lane was refused for load beside other lanes, they may have caused that load.
-        # So its error is not raised, and ``next_page`` repeats its request alone.
+        # If the first lane was refused because of load while other lanes were read too, those lanes
+        # may have caused the load. So the error is not raised, and ``next_page`` repeats the first
+        # lane's request alone.
         first = replies[0]
         if type(first) is m.Failed and (len(lanes) == 1 or first.code not in _LOAD_REFUSALS):
             raise error_of(first)
@@ -130,7 +133,8 @@ class ReadAhead:
         return _Lane(start, until)
 
     def _take(self, lane: _Lane, page: m.Scanned | m.Page) -> None:
-        """Keep a page, and fit the width of later lanes to one page."""
+        """Keep a page. Also adjust how many partitions later lanes get, so that a lane needs about
+        one page."""
         # ``following`` is where the next page starts. Within a partition, the atomic keys come
         # after the ordinary ones.
         last = partition_of(page.following)
@@ -139,8 +143,9 @@ class ReadAhead:
         covered = partition_of(page.following) - partition_of(lane.start)
         lane.pages.append((lane.start, page))
         lane.start = page.following
-        # Widen later lanes if this one has ended without filling its page, the more the emptier it
-        # was. If it needs a further page, narrow them to the partitions that this page has covered.
+        # If this lane has ended without filling its page, widen later lanes: the emptier the page,
+        # the wider. If this lane needs a further page, narrow later lanes to as many partitions as
+        # this page has covered.
         if len(page.keys) < limits.SCAN_PAGE_ITEMS and lane.is_read:
             self._width = max(self._width, covered * LANE_KEYS // (len(page.keys) + 1))
         elif not lane.is_read:

@@ -2,8 +2,8 @@
 
 Each member tells for each of its partitions how many keys the bucket has there, with a hash of
 their names (``records/bucket_counts.py``). If a majority of a partition's owners says the same,
-then a listing at a quorum would show these keys. The other partitions have to be listed: those in
-which the owners differ, some key expires, or too few owners answer.
+then a listing at a quorum would show these keys. A partition still has to be listed in three cases:
+its owners differ, one of its keys has an expiry, or too few of its owners answer.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ ANSWER_MS: Final = 500
 """The wait for a member that hangs. The others' answers are usually enough."""
 
 SPANS_MAX: Final = 16
-"""Partitions that have to be listed are joined into this many spans, since each costs a request."""
+"""Partitions that have to be listed are joined into at most this many *spans* (ranges of
+partitions), since each span costs a request."""
 
 
 def tallied(state: ProcessState, scope: Scope) -> Call[tuple[int, list[Span]]]:
@@ -66,13 +67,15 @@ def _answers(state: ProcessState, scope: Scope, members: list[NodeId]) -> Call[l
         )
         for member in members
     ]
-    # A failure only leaves more to the listing, which raises if the trouble concerns it too.
+    # Failures are ignored, and only leave more partitions to be listed. The listing raises if it
+    # meets the same trouble.
     return [codec.decode(it.document) for it in replies if type(it) is StatusReply]
 
 
 def _agreed(answers: list[dict[str, Any]]) -> list[int | None]:
-    """For each partition, what a majority of its owners says, or None. Only the answers under the
-    newest topology count, because the others may be those of former owners."""
+    """For each partition, what a majority of its owners says, or None. Only the members that know
+    the newest version (``epoch``) of the ring record count, because the others may be former
+    owners."""
     if not answers:
         return []
     newest = max(answers, key=lambda it: it["epoch"])
