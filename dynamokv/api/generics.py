@@ -3,8 +3,9 @@
 The default of ``V`` is ``Any``, so that ``Bucket`` means ``Bucket[Any]`` to a strict type checker.
 Only type checkers see the default, because ``typing`` has none before Python 3.13.
 
-A store without ``type=`` returns ``Any``, not ``Any | None``, which would make its callers check
-for None. Its overloads are those with ``self: Store[Never]``: only ``Any`` matches ``Never``.
+A read from a store without ``type=`` returns ``Any``, and not ``Any | None``, which would make its
+callers check for None. The overloads for such a store are annotated ``self: Store[Never]``. That
+selects ``Store[Any]``, because no other type of value matches ``Never``.
 """
 
 from typing import TYPE_CHECKING, Any

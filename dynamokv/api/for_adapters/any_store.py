@@ -15,16 +15,18 @@ from dynamokv.api.plumbing.sessions.lazy import LazySession
 from dynamokv.api.plumbing.sessions.lifecycle import Life
 
 STARTUP_WAIT_SECONDS: Final = 3.0
-"""How long a start waits for the join. A ring refuses wrong settings sooner, and a liveness probe
-with the defaults of Kubernetes allows ten times as long."""
+"""How long an application's start waits for its member to join the ring. That is long enough for a
+ring to refuse wrong settings. It is also a tenth of the time that a liveness probe allows with the
+defaults of Kubernetes."""
 
 calls_wait_for_join: Final = ContextVar("calls_wait_for_join", default=False)
-"""True in an application's start-up code, and in the tasks that it starts. A server runs request
-handlers in other contexts."""
+"""Whether an awaited call waits until the member has joined. True in an application's start-up
+code, and in the tasks that this code starts. False in request handlers, which a server runs in
+other contexts."""
 
 
 def join_error(store: object) -> Exception | None:
-    """What has ended the background join of this store without success, or None."""
+    """The error with which this store's background join has failed, or None."""
     session = getattr(store, "_session", None)
     join = session.joining if isinstance(session, (RingConnection, LazySession)) else None
     return join.error if join is not None and join.life is Life.FAILED else None
@@ -39,5 +41,6 @@ class MayBeGuest:
 
 
 def actual_handle(store: BlockingStore) -> BlockingStore:
-    """A ``Client`` with the same session for a guest that uses the seeds, or else the store."""
+    """The handle that an adapter should hand out. For a guest that uses the seeds, that is a
+    ``Client`` on the same connection. For any other store, it is the store itself."""
     return store._actual() if isinstance(store, MayBeGuest) else store

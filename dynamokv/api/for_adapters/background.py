@@ -1,9 +1,9 @@
 """Members that join in the background, so that the server around them can open its port.
 
-The start waits for ``startup_wait``, which is enough if the ring is up and has little to copy.
-After that, ``status()`` says what the member waits for, and other calls raise ``Unavailable`` until
-it serves. Only the awaited calls of start-up code wait for the join, because that code cannot
-retry.
+The start waits for the join for at most ``startup_wait`` seconds, which is enough if the ring is up
+and the member has little data to copy. After that, ``status()`` says what the member waits for, and
+other calls raise ``Unavailable`` until the member serves. Only the awaited calls of the
+application's start-up code wait for the join, because that code cannot retry.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from dynamokv.util.durations import Duration
 from dynamokv.wire.status import Status
 
 CHILD_WAIT_SECONDS: Final = 1.0
-"""A child that was forked during a background join waits this long for its own join. The member may
-serve by then, and attaching to it takes far less."""
+"""A child that was forked during a background join waits this long for its own connection. The
+host's shared member may serve by then, and attaching to it takes far less than this time."""
 
 
 def _checked(startup_wait: Duration | None) -> float | None:
@@ -35,8 +35,8 @@ def _checked(startup_wait: Duration | None) -> float | None:
 class _Joining(RealMember):
     """A member that reports on itself before it has joined.
 
-    ``view_join`` calls a function with the ``ConnectionState`` of a join that is under way or has
-    failed. At other times it returns None, and the base class answers.
+    While a join is under way or has failed, the session's ``view_join`` calls the given function
+    with the join's ``ConnectionState``. At other times it returns None, and the base class answers.
     """
 
     def status(self) -> Status:
@@ -83,8 +83,9 @@ class BackgroundNode(_Joining, Node):
         super().__init__(address, **settings)
 
     def _new_session(self, seconds: float) -> RingConnection:
-        """Make a connection. A shared member makes another one in each forked child, where
-        ``_first`` is the parent's. If that was not open yet, the child waits only briefly."""
+        """Make a connection. The handle of a shared member makes another connection in each forked
+        child. There, ``_first`` is the parent's connection. If that was not open at the fork, the
+        child waits only briefly."""
         session = super()._new_session(seconds)
         if self._first is None:
             self._first = session
@@ -99,7 +100,8 @@ def _member(join: ConnectionState) -> MemberRuntime:
     runtime = join.starting
     if join.life is Life.FAILED:
         raise join.refusal()
-    # ``StillJoining`` is an ``Unavailable``: one answer was needed, none came, and no owner failed.
+    # ``StillJoining`` is an ``Unavailable``. Its arguments say that one answer was needed, that
+    # none came, and that no owner failed.
     if runtime is None or runtime.closed:
         raise StillJoining(1, 0, (), "joining: this member is opening its store")
     if not isinstance(runtime, MemberRuntime):

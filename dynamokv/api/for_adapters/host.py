@@ -4,21 +4,24 @@ The processes of a host share one member, which one of them runs. Web workers an
 such as ``manage.py migrate``, load the same settings. If a command started the member, the ring
 would gain a member that vanishes seconds later. So a handle begins as a *guest*, which only uses
 the member, and ``contrib/boot.py`` makes it a *server* by ``keep_open`` once it knows that the
-process is a web server. Each ``HostState`` has a connection of its own::
+process is a web server. The *seeds* are the addresses, from the settings, at which the ring is
+found. Each ``HostState`` has a connection of its own::
 
     GUEST ── the member to which it was attached stops ──> DETOUR
       │                                                      │
       └─────────────── keep_open ──> SERVER <── keep_open ───┘
 
-After ``keep_open``, a guest that is connected stays one until the member serves.
+After ``keep_open``, a guest that is connected goes on using that connection until the member
+serves.
 
 Rules:
-    - A *server* runs the member whenever no other process does. It starts it in the background, so
-      it boots while the other hosts are down. Its calls wait for the member for ``timeout``.
-    - A *guest*, such as a command, attaches to the member. If that does not run, or stops, the
-      guest is a client of the seeds. So it never joins a ring, which would be left with a dead
-      member when the command ends.
-    - A guest runs the member itself where the ring has no other host, as on a laptop.
+    - A *server* runs the member whenever no other process does. It starts the member in the
+      background, so that the server can boot while the other hosts are down. Its calls wait up to
+      ``timeout`` seconds for the member.
+    - A *guest*, such as a command, attaches to the member. If the member does not run, or stops,
+      the guest is a client of the seeds. So a guest never joins a ring, which would be left with a
+      dead member when the command ends.
+    - As an exception, a guest runs the member itself if the ring has no other host, as on a laptop.
     - A client has no ``address``, ``node_id`` or status of its own. So a guest that is asked about
       its member becomes a server. Django's guests may not become servers in this way, so the
       adapter hands out a ``Client`` for a guest that uses the seeds.
@@ -68,11 +71,12 @@ class HostState(Enum):
     """Which connection the next call of a handle uses."""
 
     GUEST = auto()
-    """It is attached to the member of its host. If that did not run, it has its ``Fallback``."""
+    """The handle is attached to the member of its host. If no member was running when the handle
+    opened, it uses its ``Fallback``."""
     DETOUR = auto()
-    """A guest that has lost the member uses its ``Fallback`` from then on."""
+    """A guest whose link to the member has broken uses its ``Fallback`` from then on."""
     SERVER = auto()
-    """It uses the member, and runs it whenever no other process does."""
+    """The handle uses the member, and runs it whenever no other process does."""
 
 
 class Fallback(Enum):
@@ -97,8 +101,15 @@ def member_of_host(config: NodeConfig, timeout: float, *, last_resort: bool = Fa
 
 
 def is_missed(config: NodeConfig) -> bool:
-    """Whether no process runs this member, and starting it would add no unexpected member to a
-    ring: it has run before and keeps its place at an exit, or is the only member, or is a seed."""
+    """Whether this member should run, but no process runs it.
+
+    It should run if starting it would add no unexpected member to a ring. That is so in three
+    cases:
+
+    - It has run before, and did not leave the ring at its exit (``leave_on_exit`` is off).
+    - It is the only member.
+    - It is a seed.
+    """
     directory = _directory(config)
     has_place = directory.was_used() and not config.leave_on_exit
     is_known = has_place or _is_alone(config) or config.address in config.seeds
@@ -113,12 +124,13 @@ def _is_alone(config: NodeConfig) -> bool:
 
 
 def _directory(config: NodeConfig) -> SharedDirectory:
-    """For looking only: a process that attaches creates nothing."""
+    """The member's shared directory, for inspection only. With ``"attach"``, no file is created."""
     return SharedDirectory(replace(config, shared="attach"))
 
 
 class HostNode(Node, MayBeGuest):
-    """A handle whose calls about the member itself first make sure that there is one."""
+    """A handle that makes sure that its host's member runs before any call about that member, such
+    as ``status()``."""
 
     _policy: HostPolicy
 
@@ -154,13 +166,13 @@ class HostNode(Node, MayBeGuest):
 
 
 class HostPolicy(SharingPolicy):
-    """Chooses the connection of each call by the ``HostState``. The server's connection is this
-    policy's own, ``current``. Each of the other two has a plain policy.
+    """Chooses the connection of each call by the ``HostState``. The connection of ``SERVER`` is
+    this policy's own, ``current``. ``GUEST`` and ``DETOUR`` each have a plain ``SharingPolicy``.
 
     Args:
         timeout: how long a server's calls wait for the member.
-        last_resort: a guest also runs the member if no seed answers. It may be a server that was
-            not recognised, and the ring may have to be founded.
+        last_resort: a guest also runs the member if no seed answers. The process may be a web
+            server that was not recognised as such, and it may have to found the ring.
     """
 
     def __init__(self, config: NodeConfig, timeout: float, last_resort: bool) -> None:
@@ -176,7 +188,8 @@ class HostPolicy(SharingPolicy):
         super().__init__(
             *self._policy_arguments(HostState.SERVER, partial(open_shared, config, JOIN_SECONDS))
         )
-        # The session takes local reads from ``interim`` until the server has a connection.
+        # Until the server has a connection, the session uses ``interim`` for the reads that it
+        # answers within this process.
         self._guest = self.interim = SharingPolicy(
             *self._policy_arguments(HostState.GUEST, self._open_as_guest)
         )
@@ -200,11 +213,13 @@ class HostPolicy(SharingPolicy):
         return make, THREAD_NAME, (state, key_of(self._config, self._timeout))
 
     def serve_after(self, timer: Timer) -> None:
-        """This timer will call ``keep_open``. In a forked child, the next call after it does."""
+        """Remember the timer that will call ``keep_open``. A forked child has lost the timer's
+        thread, so there the first call after the timer's time calls ``keep_open``."""
         self._timer, self._serves_from = timer, monotonic() + timer.interval
 
     def open_now(self) -> None:
-        """A guest that may run the member becomes a server, and waits for that member."""
+        """Open the connection. With ``last_resort``, a guest first becomes a server, and waits for
+        its member."""
         if self._last_resort:
             self.keep_open()
             if not super().open_soon().wait(self._timeout):
@@ -266,8 +281,9 @@ class HostPolicy(SharingPolicy):
         return await open_shared(config, self._timeout, hooks)
 
     def _state(self) -> HostState:
-        """The state for the next call. It is read from the connections, and not stored: other
-        handles share them, and a fork ends them. ``_persists`` is set by ``keep_open``."""
+        """The state for the next call. It is derived from the connections, and not stored, because
+        other handles share those connections, and a fork ends them. ``_persists`` is set by
+        ``keep_open``."""
         if not self._persists and monotonic() >= self._serves_from:
             self.keep_open()
         if self._persists and (not self._guest.opened or super().open_soon().has_started):
@@ -277,7 +293,8 @@ class HostPolicy(SharingPolicy):
         return HostState.DETOUR if is_detoured else HostState.GUEST
 
     def _of_guest(self) -> SharingPolicy | None:
-        """The policy for the next call, unless that uses the server's connection."""
+        """The policy of ``GUEST`` or ``DETOUR`` that the next call uses. None if the call uses the
+        server's connection."""
         if (state := self._state()) is HostState.SERVER:
             return None
         return self._detour if state is HostState.DETOUR else self._guest
@@ -300,7 +317,8 @@ class HostPolicy(SharingPolicy):
         return guest.open_soon() if (guest := self._of_guest()) else super().open_soon()
 
     def wait_until_open(self, seconds: float | None = None) -> bool:
-        """Wait for that connection. A server raises ``JoinTimeout`` if its member is too late."""
+        """Wait for the connection of the next call. A server raises ``JoinTimeout`` if its member
+        is not ready in time."""
         if guest := self._of_guest():
             return guest.wait_until_open(seconds)
         if not super().wait_until_open(self._timeout if seconds is None else seconds):
@@ -328,6 +346,6 @@ class HostPolicy(SharingPolicy):
 
 
 def _has_lost_member(guest: SharingPolicy) -> bool:
-    """Whether the guest has attached to the member, and its link to that is down now."""
+    """Whether the guest has attached to the member, and its link to the member is down now."""
     runtime = guest.choose().running() if guest.opened else None
     return isinstance(runtime, WorkerRuntime) and not runtime.core.linked

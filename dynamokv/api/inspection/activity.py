@@ -1,16 +1,18 @@
 """What ``dynamokv top`` shows: the hot keys and slow calls of a whole ring.
 
-Members count keys only while they are asked, so this module polls all of them, and adds up their
-answers. An answer has the counts of three kinds ("local" reads, other "reads", and "writes"), and
-slow calls. Each slow call comes with its *blame*: what it has waited for, and at which members.
+Members count keys only while they are being asked for the counts. So this module polls all members,
+and adds up their answers. An answer has three kinds of counts ("local" reads, other "reads", and
+"writes"), and slow calls. Each slow call comes with its *blame*: what it has waited for, and at
+which members.
 
 Rules:
-    - A question makes a member ask its workers and clients, whose counts are in its next answer. So
-      a complete count takes two questions.
-    - If a call waited for a "peer", that peer is asked what it has waited for, such as its disk. A
-      client knows only that it waited for the "ring", so the owners of its key are asked.
-    - The partition keys with the most items are searched for once, in the time between the
+    - A question makes a member ask its clients, and its *workers* (the other processes of its host
+      that share it). Their counts are in the member's next answer. So a complete count takes two
       questions.
+    - If a call has waited for another member (the cause "peer"), that member is asked what it has
+      waited for, such as its disk. A client knows only that it has waited for the ring (the cause
+      "ring"), so the owners of the call's key are asked.
+    - One search for the partition keys with the most items runs in the time between the questions.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from dynamokv.runtime.calls.sampling import KeyCounts
 from dynamokv.wire.messages.inspection import InspectTopic, SlowCall
 
 ROUND_SECONDS: Final = 1.0
-"""The longest time between two questions, which keep the members sampling."""
+"""The longest time between two questions. Members stop counting if the questions stop."""
 
 REPORT_SECONDS: Final = 0.1
 """The time that workers and clients get to send their counts."""
@@ -58,7 +60,8 @@ class RingActivity:
         self._counts.clear()
 
     def measure(self, seconds: float) -> Call[dict[str, Any]]:
-        """The rates in these seconds since ``begin`` or the last result, and the slow calls."""
+        """Wait until these seconds have passed since ``begin`` or the last result. Returns the
+        rates in that period, and the slow calls."""
         while (left := self._since + seconds - REPORT_SECONDS - self._now()) > ROUND_SECONDS:
             yield from self._spend(ROUND_SECONDS)
             yield from self._poll()
@@ -88,7 +91,7 @@ class RingActivity:
         yield until - self._now()
 
     def _collect(self) -> Call[float]:
-        """Fetch all counts, and return the time up to which they go."""
+        """Fetch all counts, and return the time at which their period ends."""
         yield from self._poll()
         yield REPORT_SECONDS
         until = self._now()
@@ -154,8 +157,9 @@ class RingActivity:
             if blames := [it["blame"] for it in answers.values() if it["blame"]]:
                 cause, members = blames[0]
             elif cause == "ring":
-                # No owner has seen a wait. The cause is the GIL if the caller's process has
-                # computed much meanwhile. Otherwise it is the owners that are silent, if any.
+                # No owner reports a wait. If the caller's process has used much CPU time meanwhile,
+                # the cause is the GIL. Otherwise the cause is the owners that have not answered, if
+                # there are any.
                 absent = [it for it in members if it not in answers]
                 own = cause_in_caller(call)
                 return ("peer", absent) if absent and own == "unknown" else (own, [])

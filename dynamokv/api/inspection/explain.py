@@ -1,9 +1,15 @@
 """``kv.explain(key)``: what each owner holds of a key, and whether a get would be local.
 
-All members are asked, because any may have hints. The answer of each has its ``epoch``, the key's
-``partition`` and ``owners``, its own ``copy`` with a ``digest`` of that, and its ``hints``. In a
-``copy``, ``warning`` says why it counts in no quorum, if so, and ``read`` says whether that member
-reads the key locally, and why.
+All members are asked, because any member may have *hints*: writes that it keeps for an owner that
+was down. Each answer has:
+
+- ``epoch``: the version of the ring record that the member knows;
+- the key's ``partition`` and ``owners``;
+- the member's own ``copy`` of the key, and a ``digest`` of that copy;
+- the member's ``hints``.
+
+If a copy counts in no quorum, its ``warning`` says why. Its ``read`` says whether that member reads
+the key locally, and why.
 """
 
 from __future__ import annotations
@@ -34,7 +40,7 @@ def explain(store: BaseStore, key: Key, timeout: Duration | None) -> Call[dict[s
     newest = max(answers.values(), key=lambda it: it["epoch"])
     owners = newest["owners"]
     digests = [answers[it]["digest"] for it in owners if it in answers]
-    # The intents of transactions that hold the key.
+    # The versions that stand for a transaction's lock on the key.
     held = [
         version
         for owner in owners
@@ -78,8 +84,9 @@ def _read_here(
     process = store._session.running()
     level = Consistency.QUORUM if is_atomic_name(name) else scope.level
     is_regional = level in process.state.ring.regional
-    # Only a bucket with ``max_stale`` has this attribute. It first looks into the process's cache,
-    # ``Copies``, and after a miss asks at least a majority, whatever its own level is.
+    # Only a bucket with ``max_stale`` has this attribute. Such a bucket first looks into the
+    # process's cache, ``Copies``. After a miss it asks at least a majority, whatever its own
+    # consistency level is.
     if max_stale := getattr(store, "_max_stale", None):
         copies = store._session.parts().get(Copies)
         if copies is not None and not is_regional and copies.has(name, max_stale):
@@ -87,7 +94,7 @@ def _read_here(
         level = level if level == Consistency.ALL else Consistency.QUORUM
     if is_regional:
         return {"local": False, "why": "with several regions, this level reads under no lease"}
-    # A worker reads at the member of its host.
+    # A worker, a process that shares the member of its host, reads at that member.
     member = getattr(process.core, "member", process.state.node_id)
     needed = replicas_needed(level, len(owners))
     copy = answers[member]["copy"] if member in answers else None

@@ -25,9 +25,10 @@ class HintHolders(NamedTuple):
 
 
 def hint_holders(store: BaseStore, patience: float) -> Call[HintHolders]:
-    """Ask all members. ``patience`` is as for ``Inquiry``."""
+    """Ask all members. A question may wait ``patience`` seconds for a rate limit."""
     inquiry = Inquiry(store._session.running().state, ANSWER_MS, patience)
-    # The answer about any key names the targets of all the member's hints.
+    # Ask about an arbitrary key. Each answer lists as ``hinted`` all members for which its sender
+    # keeps hints.
     answers = yield from inquiry.ask_all(InspectTopic.KEY, name_of(b"", b"-"))
     return HintHolders(
         sorted(inquiry.address_of(it) for it, answer in answers.items() if answer.get("hinted")),

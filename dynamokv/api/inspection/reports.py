@@ -1,10 +1,10 @@
 """The calls that ask a member for its status and its metrics.
 
 Rules:
-    - ``healthy``, ``ready`` and ``not_ready_because`` refer to the caller's default level, which
-      may differ from the member's own.
-    - A member judges ``LOCAL_QUORUM`` for its own region. A client asks the members in turn, so it
-      asks again until one of its region has answered.
+    - ``healthy``, ``ready`` and ``not_ready_because`` refer to the caller's default consistency
+      level, which may differ from the member's own.
+    - A member reports on ``LOCAL_QUORUM`` for its own region. A client's requests go to the members
+      in turn, so it asks again until a member of the client's region has answered.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def status_in(document: Mapping[str, Any], level: int) -> Status:
     """The status in a member's answer, for a caller with this default level.
 
     ``healthy_at`` and ``ready_at`` list the levels at which the member is healthy or ready.
-    ``split`` describes a rival ring, if the member knows one.
+    ``split`` is set if the member knows of a rival ring, and describes that ring.
     """
     found: Status = document["status"].copy()
     found["healthy"] = level in document["healthy_at"] and not found["split"]
@@ -51,8 +51,9 @@ def ask_own_region(session: Access, scope: Scope) -> Call[Status]:
     """The status of a member in this client's region, or of any other if it reaches none."""
     found = yield from ask_status(scope)
     state = session.running().state
-    # Each request goes to the next member. Other calls may take turns in between, so it allows two
-    # rounds. It stops at a member of this region, or if only those ``abroad`` are up.
+    # Each request goes to the next member. Other calls may take turns in between, so the loop
+    # allows two rounds through the members. It stops at a member of this region, or if only members
+    # of other regions (``abroad``) are up.
     for _ in range(2 * len(state.ring.member_ids)):
         if (
             bytes.fromhex(found["node_id"]) not in state.ring.abroad

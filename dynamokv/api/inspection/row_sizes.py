@@ -1,6 +1,7 @@
 """Lists the sizes of a partition's rows, from any owner that answers.
 
-One page is under way at a time, and a pause follows it. So a busy ring is asked less often.
+Only one page is requested at a time. A pause follows it, which is longer if the page was slow. So a
+busy ring is asked less often.
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ PAUSE_SECONDS_MAX: Final = 0.1
 
 ROW_BYTES: Final = 4096
 SMALL_PAGE_BYTES: Final = 16 * ROW_BYTES
-"""A row costs as much as this many bytes. A small page is like a get, and needs no pause."""
+"""To judge the cost of a page, each row counts as its size plus ``ROW_BYTES``. A page of up to
+``SMALL_PAGE_BYTES`` costs about as much as a get, and needs no pause."""
 
 
 class SizePage(NamedTuple):
@@ -38,7 +40,8 @@ class SizePage(NamedTuple):
 def page_of_sizes(
     inquiry: Inquiry, topic: InspectTopic, position: bytes, owners: Iterable[bytes], clock: Clock
 ) -> Call[SizePage | None]:
-    """The next page; None if no owner answers. One that has failed is asked last."""
+    """The next page; None if no owner answers. An owner whose last request has failed is asked
+    last."""
     for owner in sorted(owners, key=inquiry.failures.__contains__):
         began = clock.monotonic()
         # ``ask`` returns the answers by member, without those that have failed.

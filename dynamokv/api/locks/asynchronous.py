@@ -24,7 +24,7 @@ _tasks: set[asyncio.Task[None]] = set()
 
 
 class AsyncHolder(Holder):
-    """A holder whose callers are tasks."""
+    """The base of the asyncio lock and election, whose callers are tasks."""
 
     def _caller(self) -> object:
         with ignoring(RuntimeError):  # a simulated ring also runs without a loop
@@ -33,7 +33,8 @@ class AsyncHolder(Holder):
         return threading.current_thread()
 
     def _way_to_application(self, scheduler: Scheduler) -> Callable[[Action], None]:
-        """``on_lost`` runs on the loop that acquires, or on a thread if that loop has ended."""
+        """A function that runs ``on_lost`` on the event loop that acquires the lock. If that loop
+        has ended by then, ``on_lost`` runs on a thread."""
         loop = running_loop()
         if loop is None or not scheduler.is_foreign(loop):
             return super()._way_to_application(scheduler)
@@ -58,7 +59,7 @@ class AsyncHolder(Holder):
             return
         try:
             loop = asyncio.get_running_loop()
-        except RuntimeError:  # its loop has ended, or a simulated ring runs without one
+        except RuntimeError:  # the acquiring loop has ended, or a simulated ring runs without one
             asyncio.run(self._await_on_lost(lease, result))
         else:
             task = loop.create_task(self._await_on_lost(lease, result))
@@ -108,9 +109,9 @@ class AsyncLock(AsyncHolder):
     across all processes, is renewed automatically until it is released, and is not reentrant.
 
     Tasks that share this object wait for each other. A holder that is paused or disconnected for
-    about ``ttl`` seconds loses the lock: check ``held``, and use the fencing ``token``. The end of
-    its block then raises ``LockLost``. ``docs/promises.md`` has the guarantees, and the rules for
-    clocks.
+    about ``ttl`` seconds loses the lock: check ``held``, and use the fencing ``token``. If the lock
+    was lost, leaving the ``async with`` block raises ``LockLost``. ``docs/promises.md`` has the
+    guarantees, and the rules for clocks.
     """
 
     async def acquire(

@@ -19,8 +19,9 @@ from dynamokv.util.interrupts import ignoring
 
 
 class BlockingHolder(Holder):
-    """A holder whose callers are threads. The base class acquires a ``Lease``, which stands for one
-    tenure of the lock, and is renewed on an event loop, its ``scheduler``."""
+    """The base of the blocking lock and election, whose callers are threads. ``Holder`` acquires a
+    ``Lease``, which stands for one acquisition of the lock. The lease is renewed on an event loop,
+    the lease's ``scheduler``."""
 
     _blocks = True  # ``on_lost`` may make blocking calls, so it gets a thread of its own
 
@@ -43,14 +44,16 @@ class BlockingHolder(Holder):
                 self._on_lost()
 
     def _release(self, lease: Lease | None) -> None:
-        """Give the lease back, if there is one. Wait for the ring's answer, unless the scheduler is
-        closed, or this is its thread or another one of this library."""
+        """Give the lease back, if there is one, and wait for the ring's answer. It does not wait if
+        the scheduler is closed, or if the caller runs on the scheduler's thread or on another
+        thread of this library."""
         if lease is None:
             return
         future = ThreadFuture()
         lease.release(future)
         if lease.scheduler.may_wait():
-            # A loop that is blocked or stopped gives the lease back when it runs again.
+            # The wait may time out if the scheduler's loop is blocked or stopped. That loop gives
+            # the lease back when it runs again.
             with ignoring(TimeoutError, ClosedError):
                 lease.scheduler.wait(future, self._release_seconds())
 
@@ -61,9 +64,9 @@ class Lock(BlockingHolder):
     processes, is renewed automatically until it is released, and is not reentrant.
 
     Threads that share this object wait for each other. A holder that is paused or disconnected for
-    about ``ttl`` seconds loses the lock: check ``held``, and use the fencing ``token``. The end of
-    its block then raises ``LockLost``. ``docs/promises.md`` has the guarantees, and the rules for
-    clocks.
+    about ``ttl`` seconds loses the lock: check ``held``, and use the fencing ``token``. If the lock
+    was lost, leaving the ``with`` block raises ``LockLost``. ``docs/promises.md`` has the
+    guarantees, and the rules for clocks.
     """
 
     def acquire(

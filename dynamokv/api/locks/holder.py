@@ -8,8 +8,8 @@ Rules:
     - Any thread or task may release a lock, as with ``threading.Lock``.
     - ``on_lost`` has the context variables of the call that acquired the lock.
     - ``on_lost`` acts for the thread or task that acquired the lost lease, its *owner*. If
-      ``on_lost`` has released the lock, the owner's own ``release()`` frees nothing. By then
-      another thread may have acquired the same lock object, and would lose its lock.
+      ``on_lost`` has released the lock, the owner's own ``release()`` frees nothing. Otherwise it
+      could release the lease of another thread, which has acquired the same lock object since.
     - The release of a lost lock raises ``LockLost``, except in ``on_lost``. The caller has to learn
       that its work was not protected to the end.
 """
@@ -41,7 +41,7 @@ L = TypeVar("L", bound=Lease)
 
 
 class Holder(Handle, abc.ABC):
-    """A lock or a candidate."""
+    """The base of a lock, and of a candidate in an election."""
 
     _blocks = False
     """Whether it belongs to the blocking API."""
@@ -59,7 +59,9 @@ class Holder(Handle, abc.ABC):
         self._scope = self._terms.scope  # for ``Internals``
         self._on_lost = on_lost
         self._lease: Lease | None = None
-        # By scheduler, because a forked child must not wait behind the leases of its parent.
+        # The leases that wait for this lock object. Each scheduler (the event loop that renews
+        # leases) has its own queue, because a forked child must not wait behind its parent's
+        # leases.
         self._queues: dict[Scheduler, deque[Lease]] = {}
         # The threads or tasks that run ``on_lost``, and the lease that each acts on.
         self._handlers: dict[object, Lease] = {}
@@ -93,7 +95,8 @@ class Holder(Handle, abc.ABC):
         """Call the application's ``on_lost`` within ``_handling``."""
 
     def _locked(self) -> Call[bool]:
-        """Whether anyone holds the lock: the read counts as ``applied`` if its key has a value."""
+        """Whether anyone holds the lock. It is held if its key has a value, which the answer to a
+        read reports as ``applied``."""
         scope, name, _ = self._terms
         return (yield from atomic_calls.ask(scope, name, None, Action.READ)).applied
 
@@ -142,7 +145,8 @@ class Holder(Handle, abc.ABC):
         return lease
 
     def _acquire(self, lease: Lease, timeout: float | None) -> Call[bool]:
-        """Wait for a lease. It is given back if the wait ends early, even if it is taken later."""
+        """Wait for a lease. If the wait ends early, as by a cancellation, the lease is given back,
+        even if the ring grants it only afterwards."""
         # The event loop answers by the timeout, unless it is blocked, as in a paused process.
         seconds = None if timeout is None else max(timeout, REPLY_SECONDS) + ANSWER_GRACE_SECONDS
         try:
@@ -191,8 +195,9 @@ class Holder(Handle, abc.ABC):
         return lease, is_lost
 
     def _report_loss(self, raised: BaseException | None = None) -> None:
-        """Raise ``LockLost``. An exception that has ended the block gets a note instead, because
-        it may be a cancellation, or the reaction to the loss."""
+        """Raise ``LockLost``. But if the ``with`` block has ``raised`` an exception, add a note to
+        that exception instead. It must not be replaced, because it may be a cancellation, or the
+        application's reaction to the loss."""
         text = (
             f"the lock {self._terms.name!r} was lost before it was released, so another holder may "
             "have had it meanwhile: check what it protects"
@@ -204,7 +209,8 @@ class Holder(Handle, abc.ABC):
 
     @contextlib.contextmanager
     def _handling(self, lease: Lease) -> Iterator[None]:
-        """The time in which ``on_lost`` runs. Its error is logged."""
+        """Wraps the call of ``on_lost``. A ``release`` within it applies to this lease, and an
+        error is logged."""
         caller = self._caller()
         self._handlers[caller] = lease
         try:
@@ -216,7 +222,8 @@ class Holder(Handle, abc.ABC):
             lease.loss_handled()  # a candidate competes again only from now on
 
     def _release_seconds(self) -> float:
-        """The longest wait for a release: for a renewal in flight, its repetition, and a delete."""
+        """The longest wait for a release. It allows for three requests: a renewal that is under
+        way, a repetition of that renewal, and the delete."""
         return 3 * self._terms.scope.budget_ms / 1000 + ANSWER_GRACE_SECONDS
 
 
