@@ -43,11 +43,13 @@ def from_url(url: str, **settings: Unpack[UrlSettings]) -> Client | Node:
 
 
 def lazy_client(config: ClientConfig, seconds: float) -> Client:
-    """A client that connects at its first call, and waits this long for that."""
+    """A client that connects at its first call, and waits up to ``seconds`` to connect."""
     return Client._lazy(config, seconds, key_of(config, seconds))
 
 
 def key_of(config: ClientConfig | NodeConfig, seconds: float) -> Hashable:
-    """Equal for handles that can share a connection. Each handle applies its own serializer."""
+    """A key that is equal for clients or members that can share a connection. It leaves out the
+    serializer, because each of them applies its own.
+    """
     names = [field.name for field in fields(config) if field.name != "serializer"]
     return (type(config), seconds, *(getattr(config, name) for name in names))

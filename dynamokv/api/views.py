@@ -1,6 +1,7 @@
 """Blocking views of asyncio members and clients, which ``kv.blocking`` returns.
 
-A view has the calls of a ``Node`` or a ``Client``, except for ``close``: it ends with its handle.
+A view has the calls of a ``Node`` or a ``Client``, except for ``close``: the view ends when its
+*handle*, the asyncio member or client, is closed.
 """
 
 from __future__ import annotations
@@ -69,7 +70,8 @@ class _View(BlockingManagement):
             return self._target.await_on_loop(function, self._scope.budget_ms / 1000 + VIEW_SECONDS)
         except TimeoutError as error:
             raise_interrupt(error)  # raises only if the error came from a signal handler
-            # A plain one says that the loop has not answered. A subclass is the call's own error.
+            # A plain ``TimeoutError`` means that the event loop has not answered. A subclass of it
+            # is an error of the call itself.
             if type(error) is TimeoutError:
                 raise ReadFailed(1, 0, (), STUCK) from None
             raise

@@ -1,15 +1,17 @@
 """Stores what CBOR's own forms lose of a time or a decimal, such as the name of a time zone.
 
-Such a value is an *atom*, and the text that CBOR lacks is its *detail* (``atoms.py``). Details are
-stored behind the CBOR item, as a map from each detail to the places of its atoms. A place is an
-offset in the item's bytes, given as the distance from the previous place of that detail::
+A time or a decimal is an *atom*, and the text that CBOR lacks for it is its *detail*
+(``atoms.py``). Details are stored after the CBOR item, as a map from each detail to the byte
+offsets of the atoms that have it. Each offset is given as the distance from the previous one, so
+the two times in this example begin at bytes 1 and 32::
 
     [09:00 in Berlin, Decimal("Infinity"), 10:00 in Berlin]
     {"[Europe/Berlin]": [1, 31], "Infinity": [29]}
 
 Rules:
-    - The item itself stays plain CBOR. A reader that knows no details gets the same instants and
-      equal numbers. A tag of our own within the item would make it refuse the whole value.
+    - The item itself stays plain CBOR. A reader that ignores the details gets the same instants and
+      equal numbers. If we put a tag of our own within the item, such a reader would refuse the
+      whole value.
     - A detail is applied while the item is decoded, so that sets and dicts hash the final atoms.
 """
 
@@ -27,12 +29,16 @@ import cbor2
 from dynamokv.api.serializers import atoms
 
 _QUOTE: Final = os.urandom(16)
-"""Encloses a detail in cbor2's output, because an encoder cannot be asked for its position. It is
-cut out again, so it never leaves this process, and no value can contain it."""
+"""Random bytes that are written before and after each detail in cbor2's output. They show where the
+atom begins, because an encoder cannot be asked for its position. ``dump`` cuts them out again, so
+they never leave this process, and no value can contain them.
+"""
 
 _TAG_HEAD: Final = b"\xda"
 _FIRST_TAG: Final = 1 << 31
-"""In CBOR: a tag whose number follows in 32 bits. From this number on, none is registered."""
+"""``_TAG_HEAD`` begins a CBOR tag whose number follows in 32 bits. ``tagged`` numbers its tags from
+``_FIRST_TAG`` on, to stay clear of the registered tags.
+"""
 
 
 def dump(value: object, encoders: dict[type, Any]) -> tuple[bytes, bytes]:

@@ -7,7 +7,9 @@ from dynamokv.records.keys import split_name
 
 
 def whole_key(name: bytes) -> tuple[str | bytes, str | bytes, str | bytes | None]:
-    """The key, the bucket and any partition key of a storage name, as listings show them."""
+    """Split the bytes under which a key is stored into the key, its bucket and its partition key,
+    as listings show them. The partition key is None unless the key is in an ordered bucket.
+    """
     partition_key = shown(split_item(name)[0]) if kind_of(name) is KeyKind.ITEM else None
     return shown(own_key(name)), shown(split_name(name)[0]), partition_key
 

@@ -1,9 +1,9 @@
-"""The classes within a value that a serializer does not bring back.
+"""Finds a part of a value that would have another class after it is stored and read back.
 
 The function of an ``update`` gets the ``default`` while the key is missing, and the stored value
-from then on. If the default is a ``Counter``, all later calls get a dict, and ``dict.update``
-replaces counts instead of adding them. No call fails, and the tally is wrong. So such a default is
-refused.
+from then on. If the default is a ``Counter``, it is read back as a plain dict, and ``dict.update``
+replaces counts instead of adding them. No call would fail, but the tally would be wrong. So such a
+default is refused.
 """
 
 from __future__ import annotations
@@ -21,15 +21,16 @@ from dynamokv.ports import Serializer
 from dynamokv.util.interrupts import ignoring
 
 _KEPT: Final = PLAIN | {dict, list, tuple, set, datetime, date, Decimal, UUID}
-"""The classes that the default serializer brings back."""
+"""The classes whose instances the default serializer reads back with the same class."""
 
 STORABLE: Final = (*_KEPT, frozenset)
 """The default serializer stores these classes and their subclasses."""
 
 
 def lost_class(value: object, serializer: Serializer) -> type | None:
-    """The class of a part that would be read back as another. None if there is no such part, or if
-    the value cannot be stored at all."""
+    """The class of a part that would be read back with another class. None if there is no such
+    part, or if the value cannot be stored at all.
+    """
     given = _classes_in(value)
     has_subclass = any(issubclass(kind, STORABLE) for kind in given.keys() - _KEPT)
     if _keeps_exact_classes(serializer, value) and not has_subclass:
@@ -45,8 +46,12 @@ def lost_class(value: object, serializer: Serializer) -> type | None:
 
 
 def _keeps_exact_classes(serializer: Serializer, value: object) -> bool:
-    """Whether only subclasses of ``STORABLE`` are at risk, so that most values need no trial. A
-    typed bucket refuses to change an object's class, but converts a container to its ``type``."""
+    """Whether this serializer can change a part's class only if that is a subclass of a
+    ``STORABLE`` class. A value without such a part then need not be encoded and decoded as a test.
+
+    A typed bucket (one with ``type=``) qualifies only if the value itself is not ``STORABLE``: it
+    refuses to change the class of an object, but it converts a container to its ``type``.
+    """
     if type(serializer) is TypedSerializer:
         return serializer.inner is CBOR and not isinstance(value, STORABLE)
     return serializer is CBOR

@@ -24,14 +24,19 @@ from dynamokv import limits
 from dynamokv.errors import ValueTooLarge
 
 REPEATS_MAX: Final = 4 * limits.MiB
-"""Repeated items that an encoder gets even if the limit is lower, because it may compress them.
-This many take about a second."""
+"""A value may repeat this many items even if its size limit is lower, because the encoder may
+compress the repetitions. Encoding this many items takes about a second.
+"""
 
 TEXT_BYTES_PER_ITEM: Final = 16
-"""Repeated text counts for less than repeated items, because it is far quicker to encode."""
+"""This many bytes of repeated text count as one repeated item, because text is far quicker to
+encode than items.
+"""
 
 _SHORT: Final = 256
-"""Text below this length is not remembered as a part, which would cost more than to encode it."""
+"""Shorter strings are not checked for repetition. Remembering such a string would cost more than
+encoding it again.
+"""
 
 _SCALARS: Final = frozenset({type(None), bool, float})
 _TEXTS: Final = (str, bytes, bytearray)
@@ -57,7 +62,7 @@ def out_of_memory() -> ValueTooLarge:
 
 def check_size(value: object, bytes_max: int) -> None:
     """Raise ``ValueTooLarge`` if an encoder that does not compress, such as that of JSON, would
-    certainly make more than ``bytes_max`` of a value."""
+    certainly need more than ``bytes_max`` bytes for this value."""
     size_bytes, _ = _measure(value, bytes_max, 1)
     if size_bytes > bytes_max:
         raise too_large(size_bytes, bytes_max)
@@ -76,14 +81,16 @@ def check_repeats(value: object, most: float = REPEATS_MAX) -> None:
 
 
 def _measure(value: object, repeats_max: float, text_unit: int) -> tuple[int, int]:
-    """The size of a value with all its repetitions, and the size of those alone. An item counts as
-    1, and so do ``text_unit`` bytes of text. It stops once the repetitions exceed
-    ``repeats_max``."""
+    """Return the size of a value including its repetitions, and the size of the repetitions alone.
+    Each item counts as 1, and each ``text_unit`` bytes of text too. Measuring stops once the
+    repetitions exceed ``repeats_max``.
+    """
     total = repeats = 0
     # By id: the size of each part (1 while the pass is still inside it), and the part itself, which
     # is kept so that no other object gets its id.
     known: dict[int, tuple[int, object]] = {}
-    # The parts that are entered: the rest of their items, the part, and the total before it.
+    # A depth-first walk without recursion. For each part that the walk is inside, the stack has an
+    # iterator over its remaining items, the part itself, and ``total`` when the part was entered.
     stack: list[tuple[Iterator[Any], object, int]] = [(iter((value,)), None, 0)]
     while stack and repeats <= repeats_max:
         items, _, _ = stack[-1]
@@ -118,7 +125,9 @@ def _text_bytes(part: Any) -> int:
 
 
 def parts_of(part: Any) -> Iterable[Any]:
-    """What an object holds. It goes by the class, because a lazy object must not be evaluated."""
+    """The items or field values of an object. This looks only at ``type(part)``, because
+    ``isinstance`` would make a lazy object evaluate itself.
+    """
     kind = type(part)
     if issubclass(kind, dict):
         return chain(dict.keys(part), dict.values(part))

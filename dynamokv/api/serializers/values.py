@@ -13,7 +13,7 @@ Layout of a stored value::
     ... with details        CBOR item | details | their length u32 | 00 shape | length u32 | trailer
     application's own       header 8 bytes | what its ``dumps`` returned
     a set of ``kv.sets``    header 9 bytes | CBOR item (``sets/stored.py``) | trailer 8 bytes
-    one that may be evicted header 8 bytes (``records/evictable.py``) | one of the first four
+    a value with evict=True header 8 bytes (``records/evictable.py``) | one of the first four
 
 Rules:
     - A mark (the trailer or the header) identifies the serializer that wrote a value. Without it
@@ -21,17 +21,19 @@ Rules:
       value instead of an error.
     - The default mark is a trailer, so a CBOR decoder that stops at the end of the item can read
       the value.
-    - Stored values without a mark stay readable. Their CBOR item must end where the value ends,
-      which is the only evidence that they are CBOR.
+    - A stored value without a mark stays readable. Its CBOR item must then end exactly where the
+      value ends, because nothing else shows that the value is CBOR.
     - If a mark would take a value over the size limit, it is left out. The header that allows
       eviction is never left out, because the value would then stay for ever.
     - A part that is shared is written once for each reference. A value that would be too large for
       that reason is refused before it is encoded (``value_size.py``).
-    - CBOR has one kind of array. The shape has one bit for each array outside of sets, in the order
-      of the encoding: whether it was a tuple. (In sets, all arrays are tuples.)
+    - CBOR stores lists and tuples alike, as arrays. The *shape* tells them apart: it has one bit
+      for each array, in the order of the encoding, which is 1 for a tuple. Arrays within sets need
+      no bit, because they are always tuples.
     - CBOR has no place for some details, such as the name of a time zone (``details.py``). A zero
-      byte before the shape announces them. No other shape begins with one, and a reader that knows
-      no details takes it for a leading zero of the number.
+      byte before the shape announces that a value has details. A shape never begins with a zero
+      byte otherwise. The shape is decoded as one number, so a reader that does not know about
+      details sees only a harmless leading zero.
 """
 
 from __future__ import annotations
@@ -71,8 +73,10 @@ _FOREIGN_TAGS = (1, 5, 25, 28, 29, 30, 35, 36, 52, 54, 256, 260, 261, 43000, 557
 """CBOR tags that stored values do not use, and that cbor2 would decode without ``tag_hook``."""
 
 _CBOR_DEPTH_MAX = 2 * limits.VALUE_DEPTH_MAX + 3
-"""A set has two levels in CBOR, a tag and a list. So has a Decimal, inside of all other levels. One
-more level is for a detail's tag, or for an array around the whole value."""
+"""The deepest nesting that the decoder accepts. Each level of a value may be a set, which takes two
+levels in CBOR: a tag and a list. The innermost value may be a Decimal, which takes two more. One
+further level is for the tag of a detail, or for an array around the whole value.
+"""
 
 _NESTED: Final = b"\x80"
 """CBOR items whose first byte is below this are integers and strings (major types 0 to 3). They
@@ -93,13 +97,20 @@ _ENCODERS: Final[dict[type, Callable[[cbor2.CBOREncoder, Any], None]]] = {
     set: cbor2.CBOREncoder.encode_set,
     frozenset: cbor2.CBOREncoder.encode_frozenset,
 }
-"""cbor2's own encoders by type; ``_atoms`` adds those of the types that it imports. Without this
-table cbor2 finds most of them through the abstract base classes, which run Python code, and it
-ignores what a signal handler raises there (Ctrl-C). Dicts and ``PLAIN`` types need no table, and
-are up to three times as fast without one. They are in it because a miss costs more than a hit."""
+"""cbor2's own encoders by type. ``_atoms`` adds the encoders of times, decimals and UUIDs.
+
+Without this table, cbor2 finds most encoders through abstract base classes, which run Python code.
+If a signal handler raises during that code (Ctrl-C), cbor2 ignores the exception.
+
+A value of only dicts and ``PLAIN`` types needs no table, and is encoded up to three times as fast
+without one. These types are listed all the same, for values that do need the table: a failed lookup
+costs more than a successful one.
+"""
 
 _LISTS_NEED_TABLE: Final = not hasattr(cbor2.CBORDecoder, "value_sharing")
-"""True before cbor2 6.4, which added this attribute, and finds lists without Python code."""
+"""Whether a value with lists needs ``_ENCODERS``. From version 6.4 on, cbor2 finds the encoder of a
+list without running Python code. That version is recognised by ``value_sharing``.
+"""
 
 _DEFAULT: Final = bytes.fromhex("ff8e1d6ac35b97f0")
 _DEFAULT_WITH_TUPLES: Final = bytes.fromhex("ff8e1d6ac35b97f1")
@@ -109,7 +120,9 @@ chance. Their first byte starts no CBOR item, so a value with this header is nev
 """
 
 SET_TRAILER: Final = _DEFAULT
-"""Ends a set of ``kv.sets``, which begins with ``SET_HEADER``. ``decode_value`` refuses it."""
+"""The last bytes of a set of ``kv.sets``. Such a set begins with ``SET_HEADER``, which makes
+``decode_value`` refuse it.
+"""
 
 _PAIR: Final = b"\x82"
 _DEFAULT_ITEM: Final = b"\x48" + _DEFAULT
@@ -125,8 +138,10 @@ _LONG_ARRAY_HEAD: Final = b"\x9a"
 
 JOINED_MIN: Final = 16
 _JOINED_MEAN_BYTES_MAX: Final = 256
-"""``decode_values`` joins values that are this many and this small. For others, the copies cost
-more than the calls that they save."""
+"""``decode_values`` decodes values in one call of cbor2 if there are at least ``JOINED_MIN`` of
+them, and their mean size is at most this. Otherwise, copying them into one buffer costs more than
+the calls that it saves.
+"""
 
 _LARGE_HEAD: Final = b"\x5a"
 """In CBOR: a byte string whose length follows in 32 bits."""
@@ -166,7 +181,7 @@ def _load_closed(data: bytes, tag_hook: Callable[[Any, bool], object] = _refuse_
 
 
 class _Oversized(Exception):
-    """Its argument is a size that the encoding of a value would have at least."""
+    """A value is too large. The argument is a lower bound for its encoded size, in bytes."""
 
 
 class Unencoded:
@@ -184,8 +199,8 @@ class _Survey:
     Attributes:
         bytes_max: the pass ends with ``_Oversized`` once the encoding is certain to exceed this.
         shape: for each array outside of sets, ``1`` for a tuple and ``0`` for a list.
-        known: the larger parts that were checked, by id: their depth, shape and size. Each is kept
-            too, so that no other object gets its id.
+        known: the depth, shape and size of each large part that was checked, by the part's id. The
+            part itself is kept too, so that no other object gets its id.
         is_plain: the value has only dicts, lists and ``PLAIN`` types.
         keeps_details: the details of *atoms* (times, dates, decimals and UUIDs) have to be stored.
             A value whose details cannot be stored is refused.
@@ -202,11 +217,13 @@ class _Survey:
 
 
 _REMEMBERED_BYTES: Final = 256
-"""A smaller part is checked again each time, which is cheaper than to remember all."""
+"""Only larger parts are remembered in ``_Survey.known``. A small part that is shared is checked
+again for each reference, which is cheaper than remembering every part.
+"""
 
 
 def _dump_large(value: bytes, bytes_max: float) -> bytes:
-    """The result of ``dumps`` for a byte string with a length of 32 bits."""
+    """The result of ``dumps`` for a byte string so long that CBOR writes its length in 32 bits."""
     size = len(value)
     if size > bytes_max:
         raise _Oversized(size)
@@ -230,7 +247,7 @@ class CborSerializer:
         self, value: object, bytes_max: float = math.inf, /, *, keeps_details: bool = True
     ) -> bytes:
         """Encode. Raises ``ValueError`` or ``TypeError`` for a value that would not come back as it
-        is. One that certainly exceeds ``bytes_max`` is refused before any copy."""
+        is. A value that certainly exceeds ``bytes_max`` is refused before it is copied."""
         if type(value) is bytes:
             if len(value) >= _LARGE_BYTES:
                 return _dump_large(value, bytes_max)
@@ -269,7 +286,9 @@ CBOR = CborSerializer()
 
 
 class Undecoded:
-    """A serializer for tools that lack the application's own: its values are the stored bytes."""
+    """A serializer for tools that do not have the application's serializer. It passes the stored
+    bytes through, without decoding them.
+    """
 
     def dumps(self, value: object, /) -> bytes:
         """The bytes without their mark, which ``encode_value`` adds again."""
@@ -283,8 +302,10 @@ class Undecoded:
 
 
 class Revision:
-    """A typed value that is written in the place of an earlier one. ``completed`` takes the value
-    and its plain form, and adds the stored fields that its class lacks."""
+    """A value for a bucket with ``type=``, which replaces a stored value. The stored value may have
+    fields that the value's class does not declare, and those must be kept. ``completed`` takes the
+    value and its plain form (``TypedSerializer``), and returns the plain form with these fields.
+    """
 
     __slots__ = ("completed", "value")
 
@@ -294,9 +315,11 @@ class Revision:
 
 
 class TypedSerializer:
-    """The serializer of a bucket with ``type=``. It passes plain values to the store's serializer,
-    so that they are stored exactly as a bucket without a type would store them. Unlike an
-    application's serializer, it deals with marks and errors itself.
+    """The serializer of a bucket with ``type=``. It converts an object to its *plain form*, which
+    consists of dicts, lists and other basic values. The store's serializer, ``inner``, encodes that
+    form, so the bytes are the same as in a bucket without a type. ``encode_value`` and
+    ``decode_value`` add no marks and translate no errors for this class, unlike for an
+    application's serializer.
 
     Attributes:
         recent: what the last reads with a version or context have found (``typed/revisions.py``).
@@ -331,7 +354,7 @@ class TypedSerializer:
         return self.forms(value, bytes_max)[1]
 
     def plain_in(self, data: bytes) -> Any:
-        """The plain form of a stored one."""
+        """Decode stored bytes to the plain form, without making an object of it."""
         return self._discreetly(decode_value, data)
 
     def loads(self, data: bytes, /) -> object:
@@ -339,8 +362,10 @@ class TypedSerializer:
         return self.value_type.from_plain(self._discreetly(decode_value, data))
 
     def _discreetly(self, convert: Callable[[Any, Serializer], Any], given: object) -> Any:
-        """Encode or decode a plain form, whose secrets are ordinary text. So the error of a custom
-        serializer, which may quote them, is neither repeated nor chained."""
+        """Encode or decode a plain form. In that form, secrets such as passwords are ordinary text,
+        which the error of a custom serializer may quote. So that error's text is not repeated, and
+        the error is not chained to ours.
+        """
         try:
             return convert(given, self.inner)
         except SerializationError as error:
@@ -360,8 +385,11 @@ def encode_value(
     *,
     is_upgrading: Callable[[], bool] = bool,
 ) -> bytes:
-    """The stored form of a value. While its ring ``is_upgrading``, no value is refused for its
-    details. It is then stored without them, as the ring's older processes store it.
+    """The stored form of a value.
+
+    ``is_upgrading`` tells whether the ring is in a rolling upgrade. If so, a value whose details
+    (such as its time zone) cannot be stored is not refused. It is stored without its details, as
+    the processes of the older release store it.
 
     Raises:
         SerializationError: the serializer does not support it.
@@ -412,7 +440,7 @@ def encode_value(
 
 
 def evictable_value(data: bytes) -> bytes:
-    """A stored value, as one that may be evicted. Raises ``ValueTooLarge``."""
+    """Add the header that allows eviction to a stored value. Raises ``ValueTooLarge``."""
     if len(data) > _MARKED_BYTES_MAX:
         raise ValueTooLarge(
             f"the value has {len(data):,} bytes encoded, the limit is {_MARKED_BYTES_MAX:,} with "
@@ -436,8 +464,10 @@ def check_for(serializer: Serializer, value: object, bytes_max: float) -> None:
 
 
 def check_text(value: object, serializer: Serializer) -> None:
-    """Raise ``ValueTooLarge`` for a value that an adapter should not turn into JSON, because this
-    serializer could not store the text. An application's serializer may compress it."""
+    """For an adapter that is about to turn a value into JSON: raise ``ValueTooLarge`` if the text
+    would be too large to store. An application's serializer may compress the text, so with such a
+    serializer only the repetitions of shared parts are limited.
+    """
     if serializer is CBOR:
         check_size(value, limits.VALUE_BYTES_MAX)
     else:
@@ -474,7 +504,7 @@ def decode_value(data: bytes, serializer: Serializer) -> Any:
                 "the value was written by the default serializer, not by this custom one"
             )
         return serializer.loads(data)
-    except Exception as error:  # as above
+    except Exception as error:  # an application's serializer may raise anything
         raise_interrupt(error)
         if type(serializer) is TypedSerializer:
             raise
@@ -501,8 +531,10 @@ def decode_values(stored: Sequence[bytes], serializer: Serializer) -> list[Any]:
 
 
 def _load_joined(stored: Sequence[bytes]) -> list[Any] | None:
-    """Decode the values as one array, in which each is followed by its mark, so that a damaged one
-    cannot run into the next. None if they must be decoded one by one."""
+    """Decode the values as one CBOR array. In that array, each value is followed by its mark, so
+    that a damaged value cannot run into the next one unnoticed. Returns None if the values must be
+    decoded one by one.
+    """
     count = len(stored)
     if count < JOINED_MIN or sum(map(len, stored)) > count * _JOINED_MEAN_BYTES_MAX:
         return None
@@ -528,8 +560,9 @@ def _atoms() -> ModuleType:
 
 
 def _check(value: Any, depth: int, found: _Survey) -> int:
-    """Refuse values that would not come back as they are, and fill in the survey. Returns a size
-    that the encoding has at least. A large part is entered once, however often it is shared."""
+    """Refuse values that would not come back as they are, and fill in the survey. Returns a lower
+    bound for the encoded size. A large part is entered once, however often it is shared.
+    """
     kind = type(value)
     if kind is not dict and kind is not list:
         found.is_plain = False
@@ -605,7 +638,9 @@ def _check_keys(value: dict[Any, Any], found: _Survey) -> int:
 
 
 def _check_distinct(members: Collection[Any], name: str) -> None:
-    """Refuse keys or items that a reader would take for the same, with their details or without."""
+    """Refuse dict keys or set items if two of them would be equal once they are read back. This is
+    checked for a reader that applies their details, and for a reader that ignores them.
+    """
     from dynamokv.api.serializers import details
 
     item, encoded = details.dump(set(members), _ENCODERS)
@@ -619,8 +654,10 @@ def _check_distinct(members: Collection[Any], name: str) -> None:
 
 
 def _encode_underlying_dict(encoder: cbor2.CBOREncoder, value: dict[Any, Any]) -> None:
-    """cbor2 6.2 would encode the ``items`` of a subclass. These may have another order
-    (OrderedDict) or other values (MultiDict), and the shape would then fit other arrays."""
+    """Encode a subclass of dict as the plain dict that ``_check`` has walked. cbor2 6.2 would call
+    the subclass's ``items()``, which may give another order (OrderedDict) or other values
+    (MultiDict). The bits of the shape would then be applied to the wrong arrays.
+    """
     encoder.encode_map(dict(dict.items(value)))
 
 
@@ -685,7 +722,7 @@ def _with_length(part: bytes) -> bytes:
 
 
 def _part_before(data: bytes, end: int) -> tuple[bytes, int]:
-    """The part that ``_with_length`` has ended here, and where it begins."""
+    """Undo ``_with_length``: the part whose length field ends at ``end``, and the part's offset."""
     stop = end - _LENGTH_BYTES
     if (start := stop - int.from_bytes(data[stop:end])) <= 0:
         raise ValueError("the stored value is damaged")
@@ -706,8 +743,10 @@ def _with_tuples(value: Any, shape: Iterator[str]) -> Any:
 
 
 def _load_unmarked(data: bytes) -> object:
-    """Decode a value without a mark, and refuse one of another serializer. cbor2 ignores
-    bytes behind an item, and text and numbers of other formats often begin with a valid item."""
+    """Decode a value without a mark, and refuse it if another serializer wrote it. Decoding alone
+    does not show that: cbor2 ignores the bytes after an item, and text and numbers of other formats
+    often begin with a valid item.
+    """
     if data[:1] < _NESTED:
         value = _loads(data)
         is_ours = _dumps(value) == data

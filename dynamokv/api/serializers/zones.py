@@ -1,7 +1,8 @@
 """Time zones of stored times, as the suffix that RFC 9557 adds to a time: ``[Europe/Berlin]``.
 
-An offset from UTC is not enough for a zone whose clocks change. A reminder for 09:00 that is read
-back with an offset, and moved on by a day, is due at 10:00 once summer time has begun.
+An offset from UTC is not enough for a zone whose clocks change. Suppose that a reminder for 09:00
+is read back with only its offset, and a day is added to it. If summer time begins in that night,
+the reminder is due at 10:00.
 
 Rules:
     - A zone is known by its name in the IANA database, and is read back as a ``ZoneInfo``.
@@ -40,7 +41,9 @@ def suffix_of(moment: datetime) -> str:
 
 
 def in_zone(moment: datetime, suffix: str) -> datetime:
-    """A time with an offset, in the zone of a suffix. Raises ``ValueError`` for an unknown zone."""
+    """Convert a time that has only an offset to the zone that ``suffix`` names. Raises
+    ``ValueError`` for an unknown zone.
+    """
     name = suffix.removesuffix(_FOLD)[1:-1]
     if moment.tzinfo is None or suffix.removesuffix(_FOLD) != f"[{name}]":
         raise ValueError("a time zone must follow an offset, as in +01:00[Europe/Berlin]")

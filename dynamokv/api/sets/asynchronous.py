@@ -75,10 +75,10 @@ class AsyncSetBucket(BaseStore):
         """Read the set ``key`` like ``get``, but return its metadata as well as its items.
 
         Returns:
-            An ``Entry`` whose ``value`` is the set, and which ``exists`` unless that is empty. If
-                ``receipt.sloppy`` is True, too few owners have answered, and items may be missing.
-                At ``ANY``, one owner is enough, even if it is cut off: to tell a partial set from a
-                whole one, read at ``SLOPPY_QUORUM``.
+            An ``Entry`` whose ``value`` is the set, and whose ``exists`` is False if the set is
+                empty. If ``receipt.sloppy`` is True, too few owners have answered, and items may be
+                missing. At ``ANY``, one owner is enough, even if it is cut off: to tell a partial
+                set from a whole one, read at ``SLOPPY_QUORUM``.
         """
         return await self._run(calls.read(self._scope, key, consistency, timeout))
 
@@ -98,7 +98,7 @@ class AsyncSetBucket(BaseStore):
         timeout: Duration | None = None,
     ) -> None:
         """Add items to the set ``key``, and create the set if it is missing. At ``SLOPPY_QUORUM``
-        and ``ANY``, this succeeds without any owner of the key.
+        and ``ANY``, this succeeds even if no owner of the key is reachable.
 
         Args:
             items: hashable values that the serializer can store, such as ``str``, ``int``, tuples.
@@ -125,7 +125,8 @@ class AsyncSetBucket(BaseStore):
         added concurrently stays. Options and errors are those of ``add``.
 
         At ``SLOPPY_QUORUM`` and ``ANY``, an add that only unreachable members know counts as
-        concurrent. Without any owner, an item that ``get`` does not show raises ``Unavailable``.
+        concurrent. If no owner of the key is reachable, discarding an item that ``get`` does not
+        show raises ``Unavailable``.
         """
         with SetChange(self._scope, key, (), items, ttl, consistency, timeout) as change:
             await self._run(change.in_turn(self._session))

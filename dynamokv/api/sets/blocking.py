@@ -1,4 +1,4 @@
-"""The blocking bucket of sets. Its base class has the methods of its asyncio twin."""
+"""The blocking bucket of sets. Its base class is generated from ``AsyncSetBucket``."""
 
 from __future__ import annotations
 

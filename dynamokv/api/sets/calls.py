@@ -34,8 +34,10 @@ from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
 
 SET_BYTES_MAX: Final = 500 << 10
-"""No add makes a set larger. It is under half of a value's limit, so that the merge of two full
-sets from the sides of a network partition can still be written by a discard."""
+"""An add is refused if it would make the set larger than this. During a network partition, each
+side may fill its copy of a set, and a later discard must write the merge of both copies. So this is
+less than half of the size limit for a value.
+"""
 
 _SEVERAL_ITEMS: Final = "pass several items as add(key, *items) or discard(key, *items)"
 
@@ -107,7 +109,9 @@ def page_of_items(scope: Scope, pages: Pages, session: Access) -> Call[list[tupl
 
 
 def _page(session: Access, scope: Scope, pages: Pages) -> Call[list[tuple[Key, SetState]]]:
-    """The next keys of a listing whose sets are not empty. Only the merge shows that."""
+    """The next keys of a listing whose sets are not empty. Whether a set is empty shows only after
+    its siblings are merged, so the whole records are read.
+    """
     found = yield from _page_of_records(session, scope, pages)
     wall_ms = scope.clock.wall_ms()
     pages.expiries = {key: next_expiry_ms(record, wall_ms) for key, record in found}
@@ -116,7 +120,9 @@ def _page(session: Access, scope: Scope, pages: Pages) -> Call[list[tuple[Key, S
 
 
 def page_to_clear(session: Access, scope: Scope, pages: Pages) -> Call[list[tuple[Key, SetState]]]:
-    """``_page``, with the sets that are empty only because they have expired by this clock."""
+    """Like ``_page``, but it includes the sets that have expired by this process's clock. A process
+    whose clock is behind may still see their items.
+    """
     found = yield from _page_of_records(session, scope, pages)
     states = [(key, record, set_of(scope, record).state) for key, record in found]
     return [
@@ -143,14 +149,14 @@ def encode_items(
     """The stored form of each distinct item. ``is_upgrading`` is as for ``encode_value``.
 
     Raises:
-        UsageError: an item is not hashable, or would be another one when it is read back.
+        UsageError: an item is not hashable, or would not be equal to itself when it is read back.
     """
     encoded: dict[Hashable, bytes] = {}
     for item in _distinct(items):
         encoded[item] = data = encode_value(item, serializer, is_upgrading=is_upgrading)
         back = decode_value(data, serializer)
         try:
-            is_same = {back} == {item} and back == item  # NaN is not
+            is_same = {back} == {item} and back == item  # NaN fails the second test
         except TypeError as error:
             raise_interrupt(error)
             is_same = False
@@ -163,7 +169,9 @@ def encode_items(
 
 
 def set_of(scope: Scope, record: bytes) -> stored.StoredSet:
-    """The set in a record now. Raises ``SerializationError`` if it has only an ordinary value."""
+    """The set that a key's record holds at the present time. Raises ``SerializationError`` if the
+    record holds only an ordinary value.
+    """
     found = stored.set_in(record, scope.clock.wall_ms())
     # For the metrics, count the read if the record has several versions.
     scope.lookups.with_siblings += record[VERSION_COUNT] > ONE_VERSION

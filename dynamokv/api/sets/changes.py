@@ -4,9 +4,9 @@ A set is one value of an ordinary key, so a change has to read the set, and writ
 
     wait for its turn -> read and merge the siblings -> put the result with the read's context
 
-If 100 tasks did that at once, they would leave 100 siblings, each a whole set. So the changes of
-one handle to one key take turns. The caller whose turn it is also includes the waiting changes in
-its put, which they then share (group commit).
+If 100 tasks did that at once, they would leave 100 siblings, each a whole set. So the changes that
+one handle (a member or client object) makes to one key take turns. The caller whose turn it is also
+includes the waiting changes in its put (group commit). Such a put is a *shared* write.
 
 A set keeps its items under the random ids of their adds, and also lists the ids of its ``recent``
 adds. By those ids, a caller can find out whether a put without an answer was applied.
@@ -21,20 +21,20 @@ Rules:
       could write back items that were removed meanwhile, after the ring has forgotten their
       removal.
     - If a shared write fails or its caller is cancelled, the next caller reads the set, and looks
-      for the id of the write's add. It sends the same request again only if the id is missing, and
-      would still be among the recent ones had it been applied. Any caller that gives up then raises
-      ``Indeterminate``.
-    - Two callers may send one write, if the first has lost its turn. If one is refused, it waits
-      for the answer to the other.
+      for the id of the write's add. The request is sent again only if that id is missing, and later
+      adds cannot have pushed it off the list of recent ids. A caller that gives up on a shared
+      write raises ``Indeterminate``.
+    - Two callers may send the same write, if the first was so slow that it lost its turn. If the
+      request of one caller is refused, that caller waits for the answer to the other's request.
 
 At ``SLOPPY_QUORUM`` and ``ANY``:
-    - An add does not need its read. Without one, it writes a sibling that has seen no other add,
-      and so removes none.
+    - An add goes ahead even if its read fails. It then writes a sibling that has seen no other add,
+      and so removes no items.
     - A read that no owner has answered may show only a part of the set. A delete is then refused,
       and so is the discard of an item that it does not show: the owners would bring the item back.
-    - A write without an answer is sent again, because the id of its add makes the copies one add.
-      If the set has dropped that id by the time the copies are merged, an item that was discarded
-      after the first copy comes back with the second.
+    - A write without an answer is sent again. Both copies have the same add id, so a merge counts
+      them as one add. There is one exception: the set may have forgotten that id by the time the
+      copies are merged. An item that was discarded after the first copy then comes back.
 """
 
 from __future__ import annotations
@@ -66,16 +66,19 @@ CHANGE_MS_MAX: Final = round(limits.TOMBSTONE_GRACE_SECONDS * 1000)
 """The longest timeout of a change: the time for which a ring remembers a delete by default."""
 
 BUDGET_STEPS: Final = 50
-"""The time that is left is rounded up to one of this many steps, because only requests with equal
-timeouts can share a message."""
+"""A request gets the time that is left of its change's timeout, rounded up to a multiple of 1/50 of
+that timeout. Rounding helps because only requests with equal timeouts can share a message.
+"""
 
 POLL_SECONDS: Final = 0.005
-"""Between two checks whether another caller has the answer to a shared write, or whether the
-siblings for which a write was refused can be read."""
+"""The pause while a change polls. It polls for another caller's answer to a shared write. After a
+write was refused for too many siblings, it also polls until a read shows these siblings.
+"""
 
 RETRIES_MAX: Final = 4
-"""The retries of a write at a sloppy level. They are enough if three owners and a fallback member
-all fail as its coordinator. Each attempt may leave a sibling."""
+"""How often a write at ``SLOPPY_QUORUM`` or ``ANY`` is sent again. That is enough even if three
+owners and a fallback member fail in turn as its coordinator. Each attempt may leave a sibling.
+"""
 
 _TOO_SLOW: Final = (
     f"a change of a set may take at most {CHANGE_MS_MAX // 1000} s, or it could bring back items "
@@ -97,7 +100,9 @@ _NOT_APPLIED: Final = (*_UNAVAILABLE, m.FailedCode.OVERLOADED, m.FailedCode.RATE
 _NOT_READ: Final = (*_UNAVAILABLE, m.FailedCode.READ_FAILED)
 
 _sharing = threading.RLock()
-"""Held while changes become part of a write. Reentrant, for calls of signal handlers."""
+"""Held while changes become part of a write. It is reentrant, because a signal handler may change a
+set while its thread holds the lock.
+"""
 
 
 @forks.in_child
@@ -122,10 +127,10 @@ class _Put:
 
     Attributes:
         recent: the id of its add and those of the adds before it; empty if it adds nothing.
-        uncertain: how many times it was sent, and may have been applied.
+        uncertain: the number of times that it was sent without a definite refusal.
         senders: the changes whose callers wait for an answer to it.
         is_done: it was acknowledged.
-        is_refused: the key has too many siblings for it.
+        is_refused: it was not applied, because the key has too many siblings.
     """
 
     def __init__(self, request: m.PutRequest, recent: list[bytes]) -> None:
@@ -224,23 +229,28 @@ class SetChange:
             turn.leave()
 
     def run(self, waiting: Callable[[], list[SetChange]] = list) -> Call[None]:
-        """Read and write, again if the key has too many siblings: the next write replaces them.
-        ``waiting`` returns other changes of the key, which the write may include."""
+        """Read the set, and write it with this change. If the write is refused because the key has
+        too many siblings, read again, so that the next write has seen these siblings and replaces
+        them. ``waiting`` returns other changes of the key, which the write may include.
+        """
         if not self._added and self._removed is not None and not self._removed:
             return
         while not self.is_written:
             put = self._put
             if put is None or put.is_refused:
-                # Before the read, which has to see all that was acknowledged before they began.
+                # Collect the waiting changes before the read. The read then sees every write that
+                # was acknowledged before any of these changes began.
                 others = waiting()
                 read = yield from self._read(is_optional=bool(self._added))
                 if read.has_owner and not read.record and not self._added:
                     return  # the key has no record, so there is nothing to remove
                 if put is not None and not read.record:
-                    # The next write replaces no sibling either, so another caller's has to.
+                    # The put was refused, and the read shows no siblings that a new put could
+                    # replace. Wait for another caller's write to replace them.
                     yield min(limits.QUEUE_SECONDS, self._seconds_left())
                 elif put is not None and [read.context] == put.request.contexts:
-                    # The siblings are not durable yet, and no read shows them before that.
+                    # The read shows nothing new: the siblings that caused the refusal are not
+                    # durable yet, and reads show only durable ones.
                     yield min(POLL_SECONDS, self._seconds_left())
                 self._prepare(read, others)
                 continue
@@ -274,13 +284,17 @@ class SetChange:
             return  # another caller has learnt more meanwhile
         # ``ids[0]`` is the id of the put's own add. If the set knows it, the put was applied.
         if ids[0] in recent or ids[0] in found.state.adds:
-            # It may be on one replica only, so the set is written as it is now.
+            # The put may have reached only one replica. So write the set again as it was just read,
+            # without a new add.
             put.request = self._new_put(found, read.context, []).request
             put.recent = []
         elif self._options.sloppy:
-            return  # the call has not returned, so its add may win over each discard so far
-        # If the list is full, later adds may have pushed the id off it. That is ruled out if all
-        # but the last of the listed ids are those of adds from before the put.
+            # Sending the add again is safe. The call has not returned, so every discard so far is
+            # concurrent with it, and the add may win.
+            return
+        # The id is missing. But if ``recent`` is full, later adds may have pushed the id off that
+        # list. They cannot have done so if all ids in the list, except the last, are older than the
+        # put.
         elif len(recent) == RECENT_ADDS_MAX and not {*recent[:-1]} <= {*ids}:
             raise errors.Indeterminate(1, 0, (), _IN_DOUBT)
 
@@ -336,14 +350,17 @@ class SetChange:
         return not self._has_ended and (put is None or (put.is_refused and not put.is_done))
 
     def _prepare(self, read: _SetRead, others: list[SetChange]) -> None:
-        """Make the write of this change, with as many of the others as possible."""
+        """Build the put for this change, and include as many of the ``others`` as possible. If the
+        set would become too large, try again with half as many changes.
+        """
         record = read.record if self._removed is not None else stored.without_malformed(read.record)
         found = _set_to_change(self._scope, record)
         context = read.context
         changes = [self, *filter(self._can_include, others)]
         if not read.has_owner:
             shown = items_of(found.state, self._scope.serializer)
-            # Those that are left out read for themselves, and fail alone.
+            # No owner has answered, so a change can remove only items that the read shows. The
+            # other changes are left out. Each makes its own read later, and may fail by itself.
             changes = [change for change in changes if change._removes_only(shown)]
             if self._needs_write and self not in changes:
                 raise errors.Unavailable(1, 0, (), _NEEDS_OWNER)
@@ -363,7 +380,7 @@ class SetChange:
                         change._was_shared |= len(changes) > 1
 
     def _removes_only(self, items: set[Any]) -> bool:
-        """Whether this change is no delete, and discards nothing but some of these items."""
+        """Whether every item that this change removes is among ``items``. False for a delete."""
         return self._removed is not None and items.issuperset(self._removed)
 
     def _can_include(self, other: SetChange) -> bool:
@@ -413,7 +430,7 @@ class SetChange:
             )
 
     def _seconds_left(self) -> float:
-        """Until the deadline, which the first call of this method sets."""
+        """The seconds until the deadline. The first call of this method sets the deadline."""
         seconds = self._options.budget_ms / 1000
         now = self._scope.clock.monotonic()
         if self._deadline is None:
@@ -427,7 +444,9 @@ class SetChange:
         return self._deadline - now
 
     def _has_time(self) -> bool:
-        """Whether another request may begin. If not, the error of the last one says most."""
+        """Whether there is time for another request. If not, the caller raises the error of its
+        last request, which tells more than a timeout error would.
+        """
         try:
             return self._seconds_left() > 0
         except errors.Overloaded:
@@ -440,7 +459,9 @@ class SetChange:
 
 
 def _set_to_change(scope: Scope, record: bytes) -> stored.StoredSet:
-    """``set_of`` for a change, whose write replaces all siblings."""
+    """Like ``set_of``, but refuses a record with any ordinary value among its siblings. The write
+    of a change replaces all siblings, so it would destroy that value.
+    """
     found = set_of(scope, record)
     if found.others:
         raise errors.SerializationError(

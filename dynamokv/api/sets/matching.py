@@ -26,10 +26,10 @@ _UUID: Final = b"\xd8\x25"
 def forms_of(
     wanted: Mapping[Hashable, bytes], stored: list[bytes], serializer: Serializer
 ) -> dict[bytes, Hashable]:
-    """The stored items that equal a wanted one, each with that item, in their order.
+    """Map each stored item that equals a wanted item to that item, in the order of ``stored``.
 
     Args:
-        wanted: each item with its own stored form.
+        wanted: maps each item to look for to its encoded bytes.
 
     Raises:
         SerializationError: a stored item was made by another serializer.

@@ -1,13 +1,14 @@
 """The stored form of a set, and the set in a record. ``docs/formats/value.md`` has the layout.
 
-A set stores its items under the id of the *add* that brought them. Each add has a *dot*, the actor
-and time of the write that made it. With the dots, a merge of siblings can tell an item that one
-side has removed from an item that it has never seen (``causality/add_wins_set.py``).
+A set stores its items under the id of the *add* that brought them. Each add has a *dot*, which
+identifies the write that made it by that write's vector clock entry: an actor id and a time. With
+the dots, a merge of siblings can tell an item that one side has removed from an item that it has
+never seen (``causality/add_wins_set.py``).
 
 Rules:
-    - A set is an ordinary value to the members.
-    - It begins with a CBOR tag that no other value has, and ends with the mark of the default
-      serializer. So an ordinary read refuses it, with any serializer.
+    - The members store a set like any other value, and do not look into it.
+    - A stored set begins with a CBOR tag that no other value has, and ends with the mark of the
+      default serializer. So an ordinary read refuses it, with any serializer.
     - Each item is a stored value of its own, made by the application's serializer.
 """
 
@@ -29,15 +30,19 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.util.interrupts import raise_interrupt
 
 ID_BYTES: Final = 8
-"""Of the random id of an add. It has to be unique only among the adds of one set."""
+"""The length of the random id of an add. The id has to be unique only among the adds of one set."""
 
 REMEMBERED_MAX: Final = 8
 LARGE_BYTES: Final = 8 << 10
-"""The last large sets that were read or written are kept in decoded form, at up to 4 MB each. A
-smaller set is decoded in about the time of its request."""
+"""The last ``REMEMBERED_MAX`` sets of at least ``LARGE_BYTES`` that were read or written are cached
+in decoded form, which takes up to 4 MB each. A smaller set is not worth caching: decoding it takes
+only about as long as the request that fetches it.
+"""
 
 _remembered: dict[bytes, tuple[SetState, list[bytes]]] = {}
-"""By stored value, oldest first: its state, and the ids of the adds that have no dot in it."""
+"""The cache of large sets, oldest first. It maps a stored value to its decoded state, and to the
+ids of the adds that are stored without a dot (see ``encode``).
+"""
 
 
 class StoredSet(NamedTuple):
@@ -45,7 +50,7 @@ class StoredSet(NamedTuple):
 
     Attributes:
         state: the merge of the siblings that are sets.
-        expires_ms: when the last of them expires; 0 for never, and for an empty set.
+        expires_ms: when the last of these siblings expires; 0 for never, and for an empty set.
         others: the live siblings that are ordinary values.
     """
 
@@ -63,7 +68,7 @@ def set_in(record: bytes, wall_ms: int) -> StoredSet:
     """The set in a record at this time; an empty one if there is none.
 
     Raises:
-        SerializationError: a sibling begins like a set, but is none.
+        SerializationError: a sibling has the header of a set, but is malformed.
     """
     versions, context = records.decode(record) if record else EMPTY
     live = [it for it in versions if is_set(it.value) and it.alive(wall_ms)]
@@ -76,7 +81,9 @@ def set_in(record: bytes, wall_ms: int) -> StoredSet:
 
 
 def without_malformed(record: bytes) -> bytes:
-    """The record for a delete, which also has to remove the sets that cannot be decoded."""
+    """The record without the sets that cannot be decoded. A delete starts from this record, because
+    it must be able to remove a malformed set.
+    """
     found = records.decode(record) if record else EMPTY
     sound = tuple([it for it in found.versions if not _is_malformed(it)])
     if sound == found.versions:
@@ -94,7 +101,7 @@ def _is_malformed(version: Version) -> bool:
 
 
 def encode(state: SetState) -> bytes:
-    """The value that stores a state. It may be larger than a value may be."""
+    """The value that stores a state. The caller must check it against the size limit."""
     # A new add has no dot yet. It is stored with the time 0, which ``decode`` replaces.
     adds = [[id, *(dot or (b"", 0)), items] for id, (dot, items) in state.adds.items()]
     seen = dict(state.seen)
@@ -104,8 +111,10 @@ def encode(state: SetState) -> bytes:
 
 
 def decode(version: Version) -> SetState:
-    """The state that a version stores, which callers share and must not change. The add that the
-    version has made gets its dot.
+    """The state that a version (one sibling) stores. Callers share it, and must not change it.
+
+    The newest add is stored without a dot, because its writer could not know the dot yet. That add
+    gets the dot of the version here.
 
     Raises:
         SerializationError: these bytes are not from ``encode``.
@@ -126,7 +135,7 @@ def _parsed(value: bytes) -> SetState:
             "with kv.sets(name).delete(key)"
         ) from error
     by_id = {
-        # Without their constructors, which would cost two calls for each addition to a set.
+        # Bypass the constructors of ``Add`` and ``Dot``, which would cost two calls for each add.
         id: tuple.__new__(Add, (tuple.__new__(Dot, (actor, time)) if time else None, items))
         for id, actor, time, items in adds
     }

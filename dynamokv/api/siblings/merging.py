@@ -1,15 +1,17 @@
 """The structural merge behind the resolvers ``union`` and ``merge``.
 
 A merge starts from the newest sibling, and lists the changes that add what the older ones have.
-A typed bucket validates the result only if there are any (``typed/merging.py``).
+A typed bucket validates the result only if there are such changes (``typed/merging.py``).
 
 Rules:
-    - At each place, the newest value decides the kind: set, sequence, mapping, number, or a class.
-      All siblings of that kind are combined, whatever other kinds lie between them.
+    - At each place within the value, the newest sibling decides the kind: set, sequence, mapping,
+      number, or a class. All siblings that have this kind there are combined, and the others are
+      skipped.
     - A sequence has each item as often as the sibling that has it most often. So the items do not
       depend on the order of the siblings, and merging a value with itself changes nothing.
     - ``True`` does not count as a number, nor as the same item as 1.
-    - NaN is the same item as NaN, or each merge would double it. It is less than any other number.
+    - NaN is the same item as NaN, or each merge would double it. As a number, NaN ranks below all
+      others.
     - The siblings are never changed, because ``Entry.values`` shows them.
 """
 
@@ -48,7 +50,9 @@ class ValueMerger:
         return self.applied(values[0], self.changes(values, ()))
 
     def changes(self, values: list[Any], path: Path) -> Iterator[Change]:
-        """What the older siblings add to the newest. A part comes before the changes within it."""
+        """What the older siblings add to the newest. A change that adds a part is yielded before
+        the changes within that part.
+        """
         newest = values[0]
         kind = self.kind_of(values[0])
         alike = [newest, *(value for value in values[1:] if self.kind_of(value) == kind)]
@@ -90,7 +94,9 @@ class ValueMerger:
         return self.with_parts(value, changed)
 
     def kind_of(self, value: Any) -> Hashable:
-        """Values of equal kinds are combined. None for a value that is only taken whole."""
+        """The kind of a value. Only values of the same kind are combined. None means that the value
+        is never combined with others, as for a string.
+        """
         if isinstance(value, (set, frozenset)):
             return set
         if isinstance(value, (list, tuple)):
@@ -146,7 +152,8 @@ class ValueMerger:
             return dict, frozenset(map(self.fingerprint, item.items()))
         if _is_nan(item):
             return (nan,)
-        # Within one zone, ``==`` takes the two passes of a repeated hour for the same.
+        # When clocks are set back, an hour occurs twice. Within one zone, ``==`` cannot tell the
+        # two occurrences of a time apart, so compare the instants.
         if isinstance(item, datetime) and item.tzinfo is not None:
             return datetime, item - _EPOCH
         with ignoring(TypeError):

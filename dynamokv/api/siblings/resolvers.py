@@ -1,9 +1,9 @@
 """Conflict resolvers: they merge siblings, the values of concurrent writes, into one value.
 
-A resolver gets the live values, newest first by hybrid time, and returns one value. It only affects
-what a read returns. The siblings stay stored until a write that has seen them replaces them. The
-result should not depend on the order or repetition of the values, so that two readers agree without
-communication.
+A resolver gets the live values, newest first by the hybrid logical clock, and returns one value. It
+only affects what a read returns. The siblings stay stored until a write that has seen them replaces
+them. The result should not depend on the order or repetition of the values, so that two readers
+agree without communication.
 """
 
 from __future__ import annotations
@@ -38,14 +38,18 @@ def keep_all(values: list[Any]) -> Any:
 
 
 def union(values: list[Any]) -> Any:
-    """The union of sets, lists and tuples without repetition, and of dicts key by key. For other
-    values, the newest. A removed item returns if a sibling still has it: see ``kv.sets``."""
+    """Combine the siblings. Sets, lists and tuples are joined, without repeating the items that
+    they share, and dicts are merged key by key. For other values, the newest wins. A removed item
+    comes back if a sibling still has it; ``kv.sets`` avoids that.
+    """
     return _merged(values, greatest=False)
 
 
 def merge(values: list[Any]) -> Any:
-    """As ``union``, but the greatest of numbers: for high-water marks. It cannot count, because
-    two writers that each raise 5 to 6 give 6, and not 7: use ``incr`` of an atomic key."""
+    """Like ``union``, but among numbers the greatest wins, which suits high-water marks. It cannot
+    count, because two writers that each raise 5 to 6 give 6, and not 7: use ``incr`` of an atomic
+    key.
+    """
     return _merged(values, greatest=True)
 
 

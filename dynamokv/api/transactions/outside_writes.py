@@ -5,10 +5,11 @@ attempt has read, the attempt loses. The function would then run again, and repe
 the timeout.
 
 Rules:
-    - Such a write raises before it is sent. One that would change nothing passes, and so does one
-      with a ``request`` id, which is applied only once.
-    - A write through another handle of the same ring raises only if an earlier attempt has made it
-      too. The first one passes, because an application's tests cause a conflict in this way.
+    - Such a write raises before it is sent. It is allowed if it would change nothing, or if it has
+      a ``request`` id, because it is then applied only once.
+    - A write through another handle (member or client object) of the same ring raises only if an
+      earlier attempt has made it too. The first such write is allowed, because that is how an
+      application's tests provoke a conflict.
     - A context variable marks the calls of the function. So the calls of its tasks are checked, and
       those of a thread pool are not.
 """
@@ -60,7 +61,8 @@ class OutsideWrites:
             or self._first_made_by.setdefault(name, space) is space
         ):
             return
-        # ``named`` are the keys that the function has asked for. Indexes have read the others.
+        # ``named`` are the keys that the function has asked for. Any other key in the workspace was
+        # read to maintain an index.
         key = describe_key(name) if name in space.named else "a key to check a unique index"
         raise errors.UsageError(
             f"a transaction has read {key}, and its function writes that key without tx. The "

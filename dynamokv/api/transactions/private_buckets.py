@@ -1,9 +1,10 @@
 """``tx[bucket]``: an atomic bucket whose requests are answered by the workspace of one attempt.
 
-It is an ordinary atomic bucket, except that its scope has an ``intercept``. That function gets each
-request in place of the ring, and answers from the transaction's private copies (``workspace.py``).
-There are four classes: blocking or awaited, and plain or ordered. Their write methods are wrapped
-at the end of this file, to note which writes are still under way.
+It is an ordinary atomic bucket, except that its ``Scope`` (the bucket's settings) has an
+``intercept`` function. That function gets each request in place of the ring, and answers from the
+transaction's private copies (``workspace.py``). There are four classes: blocking or awaited, and
+plain or ordered. Their write methods are wrapped at the end of this file, to note which writes are
+still under way.
 
 Rule: a function that returns must have seen the outcome of each of its writes, and of each key of
 its batches. Otherwise the transaction would commit without the writes that are unfinished or have
@@ -55,8 +56,9 @@ class PrivateSession(Access):
     """The session of one attempt's buckets. It has no local reads, listings or polls.
 
     Attributes:
-        writes: the coroutines of its awaited writes, and a None for each blocking one under way.
-        changes: each new state that its function has given a key, with the settings of its bucket.
+        writes: the coroutine of each asyncio write, and a None for each blocking write under way.
+        changes: for each write of the transaction's function, the bucket's settings, the key's
+            name, and the key's new state.
     """
 
     opened = True
@@ -69,7 +71,7 @@ class PrivateSession(Access):
         self.changes: list[tuple[Scope, bytes, KeyCopy]] = []
 
     def bucket_for(self, bucket: object, kinds: tuple[type[Any], type[Any]]) -> Any:
-        """``tx[bucket]``, as one of these two classes: the plain, or the ordered one."""
+        """Return ``tx[bucket]``. ``kinds`` are the classes for a plain and an ordered bucket."""
         if not isinstance(bucket, (AtomicBucket, AsyncAtomicBucket)):
             raise errors.UsageError(
                 f"a transaction takes buckets of kv.atomic(name), not {errors.repr_of(bucket):.60}"
@@ -110,14 +112,16 @@ class PrivateSession(Access):
         call = self._space.run(partial(self._step, scope, request, None))
         if not request.action:  # ``READ`` is 0
             return call
-        # A write may have to change index entries, if the bucket object declares ``indexes``, or
-        # the handle has cached any bucket's catalog of stored ones.
+        # A write may have to change index entries in two cases: the bucket object declares
+        # ``indexes``, or this process has cached the stored index definitions of some bucket.
         if scope.indexes or scope.catalogs:
             call = self._answer_with_indexes(scope, request)
         return self._space.in_order(request.names[0], call)
 
     def _answer_batch(self, scope: Scope, batch: AtomicBatch) -> Call[list[Answer]]:
-        """Answer each call of a batch. The unread keys of a read come from the ring together."""
+        """Answer each call of a batch. For a batch of reads, the keys that the attempt has not read
+        yet are fetched from the ring together.
+        """
         answers: dict[bytes, Answer] = {}
         if not is_write(batch):
             answers |= yield from self._space.read_all(batch.names)
@@ -156,7 +160,9 @@ class PrivateSession(Access):
                 upkeep.write(space, name, after)
             else:
                 space.writes[name] = after
-                # Version 0, under the name of the key's bucket: this write keeps no stored index.
+                # The slice is the name of the key's bucket. Note that this write assumed version 0
+                # of the bucket's index definitions, which means that the bucket has no stored
+                # indexes.
                 space.note_catalog(name[1 : name[0] - TO_PREFIX_BYTES], 0)
             self.changes += [(scope, name, after)]
         return done
@@ -172,8 +178,10 @@ class PrivateSession(Access):
 
 
 def _revising(scope: Scope, request: AtomicRequest, space: Workspace) -> AtomicRequest:
-    """Add to a put the stored fields that the bucket's class lacks, if the transaction has read or
-    written the key. A write with a version has these fields already."""
+    """In a bucket with ``type=``, keep the stored fields that the class does not declare, by adding
+    them to a put. This is done only if the transaction has read or written the key. A write that
+    expects a certain version has these fields already.
+    """
     name = request.names[0]
     is_put = request.action == Action.WRITE and request.expected == ANY_VERSION
     is_read = name in space.reads or name in space.writes
@@ -204,7 +212,7 @@ class _Private:
         return kind(self._run, self._scope.ordered(partition_key), self._session, self._carrier)
 
     def _twin(self, kinds: tuple[type[Any], type[Any]], run: Any, view: Access) -> Any:
-        """This bucket in the other API."""
+        """The asyncio version of this bucket if it is blocking, and the other way round."""
         plain, ordered = kinds
         kind = ordered if self._scope.kind is ITEM else plain
         return kind(partial(run, view), self._scope, self._session, view)

@@ -1,14 +1,15 @@
 """Per-key queues for the transactions of one handle, so that they do not compete for a key.
 
-The queues themselves are those of ``plumbing/turns.py``. Only the first caller in a queue has its
-*turn*. The writes of an indexed bucket also queue here, to share one commit
-(``indexes/shared_commits.py``). A waiting caller then *offers* its write, and the caller that has
-the turn commits it together with its own.
+A *handle* is a member or client object. The queues themselves are those of ``plumbing/turns.py``.
+Only the first caller in a queue has its *turn*. The writes of an indexed bucket also queue here, to
+share one commit (``indexes/shared_commits.py``). A waiting caller then *offers* its write, and the
+caller that has the turn commits it together with its own.
 
 Rules:
     - A transaction queues at the first key at which it loses a conflict. Otherwise a hundred
       callers would spend their timeouts on attempts of which only one can win.
-    - As in ``update``, the default timeout begins again while the callers ahead are served.
+    - As in ``update``, the default timeout of a waiting caller restarts whenever a caller ahead of
+      it has been served.
     - ``update`` has separate queues. It keeps its turn while it writes, and the write of an indexed
       item is a transaction. In a common queue, that write would wait behind its own update.
 """
@@ -24,8 +25,10 @@ from dynamokv.api.plumbing.turns import Turn
 from dynamokv.util.durations import Duration
 
 TURN_SECONDS_MAX: Final = 2.0
-"""The caller ahead loses its turn after this time, or after half of a waiting caller's timeout. It
-is long enough to outwait a dead transaction that holds the key, and to commit."""
+"""The caller ahead loses its turn after this time, or after half of a waiting caller's timeout.
+This time is long enough to wait until a dead transaction that holds the key is aborted, and then to
+commit.
+"""
 
 
 class _OfferingTurn(Turn):
@@ -50,7 +53,7 @@ class TransactionTurn:
 
     Attributes:
         patience: the seconds after which a caller ahead loses its turn; ``inf`` for never.
-        timeout: as its caller gave it.
+        timeout: the ``timeout`` that the caller passed; None for the default.
     """
 
     def __init__(self, scope: Scope, timeout: Duration | None = None) -> None:
@@ -61,37 +64,42 @@ class TransactionTurn:
         self._turn: _OfferingTurn | None = None
 
     def enter(self, name: bytes | None, among: object = None) -> bool:
-        """Join the queue of the key with this name, unless it is None or a queue was joined before.
-        Each ``among`` has queues of its own. Returns whether it has joined behind other callers."""
+        """Join the queue of the key ``name``, and return whether other callers are ahead. Does
+        nothing if ``name`` is None, or if this transaction has joined a queue before. Callers that
+        pass different objects as ``among`` get separate queues for the same key.
+        """
         if self._turn is not None or name is None:
             return False
         self._turn = _OfferingTurn((self._handle, among), name, self._now)
         return not self._turn.enter()
 
     def enter_to_finish(self, work: object) -> None:
-        """Join the queue of the callers that may finish some work which has begun already. They are
-        admitted even if too many tasks wait, and none loses its turn."""
+        """Join the queue for ``work``, which has begun already and which any caller in that queue
+        may finish. These callers are admitted even if too many tasks wait, and none loses its turn.
+        """
         self.patience = inf
         self._turn = _OfferingTurn(work, b"", self._now)
         self._turn.admit()
 
     @property
     def is_behind(self) -> bool:
-        """Whether it has to ``wait``."""
+        """Whether this transaction has to call ``wait`` before it goes on."""
         return self._turn is not None and (self._turn.is_refused or self._turn.ahead is not None)
 
     @property
     def is_first(self) -> bool:
-        """Whether it has the turn, and has not lost it."""
+        """Whether this transaction has the turn, and has not lost it."""
         return self._turn is not None and self._turn.front[:1] == [self._turn]
 
     @property
     def is_lost(self) -> bool:
-        """Whether a caller behind it has run out of patience, and taken its turn away."""
+        """Whether a caller behind this transaction has run out of patience, and taken its turn
+        away.
+        """
         return self._turn is not None and self._turn.is_lost
 
     def keep(self) -> None:
-        """From now on, no caller behind it can take its turn away."""
+        """From now on, no caller behind this transaction can take its turn away."""
         assert self._turn is not None
         self._turn.is_kept = True
 
@@ -135,7 +143,9 @@ class TransactionTurn:
         return now() + left()
 
     def leave(self, *, is_served: bool = False) -> None:
-        """Leave its queue. If it ``is_served``, the callers behind it get more time."""
+        """Leave the queue. ``is_served`` says that this caller's work was done, which restarts the
+        default timeouts of the callers behind it.
+        """
         if self._turn is not None:
             if is_served:
                 self._turn.note_answer()
@@ -143,7 +153,7 @@ class TransactionTurn:
             self._turn.leave()
 
     def dismiss(self, *, is_served: bool) -> None:
-        """``leave``, for a caller that may be waiting. Any thread may call."""
+        """``leave``, and wake the caller if it is waiting. Any thread may call this."""
         self.leave(is_served=is_served)
         if self._turn is not None and (wake := self._turn.wake) is not None:
             wake()

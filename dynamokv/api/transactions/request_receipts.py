@@ -2,8 +2,8 @@
 
 The ring recognises a retry by the *token* of its write, but a key remembers only the tokens of its
 last few writes. So on a busy key, a retry would be applied again. The receipt is therefore an
-expiring key of its own, which is written in one transaction with the write. It has the answer that
-a repeat gets, and a digest of the call (``docs/formats/atomic.md``).
+expiring key of its own, which is written in one transaction with the write. It holds the answer to
+give if the call is repeated, and a digest of the call (``docs/formats/atomic.md``).
 
 Rules:
     - A call with the same id but another digest is refused. If it were taken for a repeat, it would
@@ -12,7 +12,8 @@ Rules:
       write that raises leaves none.
     - The written key still remembers the token, which is a hash of the id. That is for clients of
       the previous release, which know no receipts, and store and look for only the token.
-    - The receipt of a delete is marked, so that a full ring takes it (``records/receipts.py``).
+    - The receipt of a delete is marked, so that a ring stores it even if it is out of space
+      (``records/receipts.py``).
     - The token is looked up before the receipt. In the other order, a write could commit between
       the two reads. Its token would be found without its receipt, and its digest go unchecked.
 """
@@ -68,8 +69,10 @@ class RequestReceipt:
 
     def first_answer(self, keys: HeldKeys) -> Call[AtomicDone | None]:
         """What an earlier write with this id was told, if there was one. Raises ``UsageError`` if
-        that was another call."""
-        # A release of no intent changes nothing, and is told what the key remembers of a token.
+        that write had the same id but other arguments.
+        """
+        # Ask the key whether it remembers the token. A ``RELEASE`` with an empty transaction id
+        # serves for that: it changes nothing, and its answer has what the key remembers.
         kept = yield from keys.send(
             self._item, Action.RELEASE, b"", Release.UNDO.value, token=self._request.token
         )
@@ -84,7 +87,7 @@ class RequestReceipt:
                     "id of its own, and retry it with the same arguments"
                 )
             return self._answer(version, number)
-        # A key drops old tokens only when it is written.
+        # A key drops old tokens only when it is written, so the token's age must be checked here.
         if kept.applied and self._clock.wall_ms() - wall_ms_of(kept.version) < REMEMBERED_MS:
             return self._answer(kept.version, integer_in(kept.content))
         return None
@@ -100,7 +103,8 @@ class RequestReceipt:
         space.reads[self._name] = KeyCopy()
         if not done.applied:
             space.writes[self._name] = self._stored(version=0, number=REFUSED)
-            # With a primary, the commit has two phases. A full ring then refuses it for certain.
+            # Naming a primary forces a commit in two phases. If the ring is out of space, the
+            # caller then gets a definite refusal, and not an unknown outcome.
             space.primary = self._name
             return
         number = integer_in(done.content) if self._request.action == Action.INCREMENT else 0
@@ -127,13 +131,17 @@ class RequestReceipt:
 
 
 def _value_of(scope: Scope, request: AtomicRequest) -> object:
-    """What the digest takes of a request's content. The default serializer writes a set in an order
-    that differs between processes, so its values are decoded, to be encoded in canonical form."""
+    """The request's content, in the form that goes into the digest. The default serializer writes a
+    set in an order that differs between processes, so its values are decoded, to be encoded in
+    canonical form.
+    """
     serializer = scope.serializer
     inner = serializer.inner if type(serializer) is TypedSerializer else serializer
     content = request.content
     is_value = request.action == Action.WRITE and content.startswith((VALUE, evictable.VALUE))
-    # A retry finds another version, so it lacks the stored fields that the first call has kept.
+    # In a typed bucket, the first call also writes the stored fields that the class does not
+    # declare. A retry finds another version of the key, and so lacks these fields. Leave them out,
+    # so that both calls have the same digest.
     if is_value and request.expected != ANY_VERSION and calls.unknown_of(scope, content):
         content = calls.encode(scope, calls.decode(scope, content))
     if is_value and inner is CBOR:

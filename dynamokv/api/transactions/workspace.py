@@ -43,18 +43,20 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# Each key of a transaction passes these.
+# Faster constructors, because these objects are made for each key of a transaction.
 _new_done = constructor(AtomicDone)
 _new_register = constructor(Register)
 
 
 class KeyCopy(NamedTuple):
-    """The state of a key. The version of a write is provisional.
+    """The state of a key. After a write, the version is provisional until the commit.
 
     Attributes:
-        version, content: those of its value. The content is empty if it has none.
+        version, content: the version and the bytes of the key's value. The content is empty if the
+            key has no value.
         expires_ms: the wall time at which it expires; 0 for never.
-        ttl_ms: set by this attempt. It counts from the hold, so ``expires_ms`` is an estimate.
+        ttl_ms: the time to live that this attempt has set, or 0. It starts to run when the commit
+            holds the key, so ``expires_ms`` is then only an estimate.
     """
 
     version: int = 0
@@ -76,14 +78,17 @@ class Workspace:
     """The read set and the write set of one attempt, by storage name.
 
     Attributes:
-        named: the keys that its function has asked for. Indexes use further ones.
-        replaced: in a shared commit, the states that later writes of their key have replaced.
+        named: the keys that the transaction's function has asked for. The workspace may also have
+            keys that were used to maintain indexes.
+        replaced: used if the writes of several callers share one commit. For each key, it has the
+            intermediate states that a later write in that commit has replaced.
         versions: after the commit, the real version of each new value.
         catalog_versions: for each bucket's name, the version of the catalog (its list of indexes
             and feeds) that the writes have used. Owners refuse a hold that names an outdated
             version, with ``Cause.INDEXED``: see ``note_catalog``.
         feeds: for each item, the feeds to which the commit adds that item's change.
-        makes_copies: the commit adds each of those items as it is, and changes none.
+        makes_copies: the commit changes none of the items in ``feeds``, and adds their present
+            values to the feeds.
         primary, commit_token: in a write with a ``request`` id, the key whose commit has to decide
             the transaction, and the token of that commit. Otherwise both are empty.
         reservation: the id of the attempt, if it has reserved ``primary`` before reading it.
@@ -116,8 +121,9 @@ class Workspace:
         return [self.reads[name], *self.replaced.get(name, ()), self.writes[name]]
 
     def version_of(self, name: bytes, provisional: int) -> int:
-        """The real version of a new value, once its key is held. The hold gives the version of the
-        last value, and replaced ones get the numbers just below that."""
+        """The real version of a new value, once its key is held. The hold returns the version of
+        the key's last value. The values in ``replaced`` get the numbers just below that version.
+        """
         return self.versions[name] - (self.writes[name].version - provisional)
 
     def run(self, step: Callable[[], T]) -> Call[T]:
@@ -141,8 +147,10 @@ class Workspace:
             found = yield from self._read(name)
 
     def in_order(self, name: bytes, write: Call[T]) -> Call[T]:
-        """Make a write after the earlier writes of its key. Those may still wait for their read,
-        and a put, which needs none, would overtake them."""
+        """Make a write after this attempt's earlier writes of the same key. An earlier write may
+        still be waiting to read the key, and a put, which needs no read, would otherwise overtake
+        it.
+        """
         keys = self._keys
 
         def capped(seconds: float) -> float:
@@ -159,8 +167,10 @@ class Workspace:
             turn.leave()
 
     def read_all(self, names: list[bytes]) -> Call[dict[bytes, errors.DynamoKVError]]:
-        """Read those of these keys together that have no copy yet. Returns the errors. A key that
-        another transaction holds is left to ``run``, and so are keys beyond the limit."""
+        """Read the keys in ``names`` that have no copy yet, in one batch. Returns the error for
+        each key whose read failed. Keys that another transaction holds, and keys beyond
+        ``TRANSACTION_KEYS_MAX``, stay unread until ``run`` needs them.
+        """
         with self._lock:
             unread = [it for it in names if it not in self.reads and it not in self.writes]
         wanted = unread[: limits.TRANSACTION_KEYS_MAX] if self._is_open else []
@@ -212,12 +222,14 @@ class Workspace:
             return False  # the ring refuses it too
 
     def note_catalog(self, bucket: bytes, version: int) -> None:
-        """A write has used this version of the bucket's catalog, or 0 if it knows of no fence.
+        """Note that a write has used this version of the bucket's catalog (its indexes and feeds).
+        0 means that the writer knows of no *fence* for the bucket.
 
-        The commit names the oldest version, and the owners compare it with the bucket's *fence*,
-        the least version that they accept. A bucket with a fence refuses 0, and a bucket without
-        one refuses all other versions. If the writes have used both 0 and another version, some of
-        them are outdated. The commit then names 1, which is refused in either case.
+        The fence is the lowest catalog version that the owners accept. The commit sends the oldest
+        version that its writes have used, and the owners compare that with the fence. A bucket with
+        a fence refuses 0, and a bucket without a fence accepts only 0. If the writes have used both
+        0 and another version, some of them are outdated. The commit then names 1, which is refused
+        in either case.
         """
         noted = self.catalog_versions.setdefault(bucket, version)
         if noted != version:

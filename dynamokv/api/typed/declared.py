@@ -20,18 +20,20 @@ from dynamokv.api.typed.value_type import CACHED_TYPES_MAX, value_type
 from dynamokv.util.interrupts import ignoring
 
 _WRAPPED: Final = ("schema", "json_schema", "lax_schema", "arguments_schema")
-"""Where a class, a field, a default or a validator has the schema that it wraps."""
+"""The keys under which a class, field, default or validator has the schema that it wraps."""
 
 
 class DeclaredType:
-    """The schemas that may describe one place of a value; none if its type is unknown."""
+    """The declared type of one part of a value, as a list of the core schemas that may describe
+    that part. The list is empty if the type is unknown.
+    """
 
     def __init__(self, schemas: list[Any], definitions: dict[str, Any]) -> None:
         self._schemas = schemas
         self._definitions = definitions
 
     def is_fixed_tuple(self, value: object) -> bool:
-        """Whether this is a tuple whose positions have meanings of their own."""
+        """Whether the value is declared as a tuple of fixed length, such as ``tuple[int, str]``."""
         return isinstance(value, tuple) and any(_is_fixed(it, value) for it in self._choices(value))
 
     def variant_of(self, value: Mapping[Any, Any]) -> int | None:
@@ -69,7 +71,7 @@ class DeclaredType:
         return DeclaredType(schemas, self._definitions)
 
     def schema(self) -> Any:
-        """A complete core schema for this place alone; None if its type is unknown."""
+        """A self-contained core schema for this part of the value; None if its type is unknown."""
         if not self._schemas:
             return None
         definitions = [*self._definitions.values()]
@@ -93,8 +95,9 @@ class DeclaredType:
             yield from self._unwrapped(it, value)
 
     def inner(self, schema: Any) -> list[Any]:
-        """The schemas that this one wraps, or between which it chooses. It also remembers the
-        schema's ``definitions``, to which a ``definition-ref`` further down may refer."""
+        """The schemas that ``schema`` wraps or, for a union, its alternatives. It also remembers
+        the schema's ``definitions``, to which a ``definition-ref`` further down may refer.
+        """
         kind = schema["type"]
         self._definitions.update((it["ref"], it) for it in schema.get("definitions", ()))
         inner = [schema[name] for name in _WRAPPED if name in schema] + schema.get("steps", [])
@@ -119,7 +122,7 @@ def _annotated(kind: type, name: str) -> list[Any]:
 
 
 def _aliases(field: Any) -> list[list[Any]]:
-    """A schema gives an alias as a name, a path, or a list of paths."""
+    """A field's aliases as a list of paths. A schema has a name, a path, or a list of paths."""
     alias: Any = field.get("validation_alias") or []
     if isinstance(alias, str):
         return [[alias]]
@@ -145,8 +148,9 @@ def _fits_typed_dict(schema: Any, value: object) -> bool:
 
 
 def part_of(schema: Any, value: object, step: Any) -> Any:
-    """The schema of the part at this step, or None. A step that is no stored field gets the schema
-    of a dict's values, or of a class's extra fields."""
+    """The schema of the part at this step, or None. A step that does not name a stored field gets
+    the schema of a dict's values, or of a class's extra fields.
+    """
     if schema.get("root_model"):
         return schema["schema"]
     if isinstance(value, tuple) and _is_fixed(schema, value):

@@ -1,7 +1,7 @@
 """Whether a value was read back the same in all its parts.
 
-A typed bucket stores a value only if it would come back unchanged, so each write converts it there
-and back, and calls ``first_difference``.
+A typed bucket stores a value only if it would come back unchanged, so each write converts the value
+to its stored form and back, and compares the two with ``first_difference``.
 
 ``==`` is not enough: it skips fields with ``compare=False``, a class may compare only its id, and
 datetimes of different zones are equal.
@@ -33,7 +33,9 @@ _SIMPLE: Final = frozenset({type(None), bool, int, float, str, bytes})
 
 
 def first_difference(given: Any, back: Any) -> tuple[Path, str] | None:
-    """Where the two differ, and how. The description has no values."""
+    """The path of the first part in which ``given`` and ``back`` differ, and a description of the
+    difference; None if they are the same. The description quotes no values, which may be secret.
+    """
     return next(_differences(given, back, (), {}), None)
 
 
@@ -63,7 +65,7 @@ def fields_of(value: Any) -> dict[str, Any] | None:
 
 
 def with_fields(value: Any, changed: dict[str, Any]) -> Any:
-    """A copy of a value that has ``fields_of``, with other values in some. It is not validated."""
+    """A copy of a model or data class with the ``changed`` fields replaced. It is not validated."""
     if isinstance(value, BaseModel):
         return value.model_copy(update=changed)
     if hasattr(value, "__struct_fields__"):  # msgspec refuses ``object.__setattr__``
@@ -78,7 +80,9 @@ def with_fields(value: Any, changed: dict[str, Any]) -> Any:
 def _differences(
     given: Any, back: Any, path: Path, seen: dict[tuple[int, int], object]
 ) -> Iterator[tuple[Path, str]]:
-    """``seen`` ends cycles. It keeps the pairs alive, so that no others get their ids."""
+    """Yield the path and description of each difference. ``seen`` has the pairs that were compared
+    already, so that a cycle ends. It keeps them alive, so that no other objects get their ids.
+    """
     kind = type(given)
     if given is back or (kind in _SIMPLE and kind is type(back) and given == back):
         return
@@ -101,7 +105,7 @@ def _differences(
 
 
 def _change_of_class(given: type, back: type) -> str:
-    """Describes it with names that tell the two classes apart."""
+    """Describe a change of class, with names that tell the two classes apart."""
     if given.__name__ != back.__name__:
         return f"{given.__name__} would be read back as {back.__name__}"
     first, second = (f"{it.__module__}.{it.__qualname__}" for it in (given, back))
@@ -114,7 +118,9 @@ def _change_of_class(given: type, back: type) -> str:
 
 
 def _change_of_value(given: Any, back: Any) -> str:
-    """Keys and members of sets find no counterpart if two classes share their name."""
+    """Describe a change of value. For a dict or set, the real cause may be that its keys are read
+    back with another class of the same name, so that is checked first.
+    """
     if isinstance(given, (Mapping, set, frozenset)):
         classes = {type(it).__name__: type(it) for it in back}
         for kind in map(type, given):
@@ -130,7 +136,7 @@ def _change_of_value(given: Any, back: Any) -> str:
 
 
 def _may_replace(given: Any, back: Any) -> bool:
-    """Whether a value of another type will do, if their parts are the same."""
+    """Whether ``back`` may stand for ``given`` despite its other type, if their parts are equal."""
     if fields_of(given) is not None:
         return origin_of(given) is origin_of(back)
     return (isinstance(given, Mapping) and isinstance(back, Mapping)) or _is_equal(given, back)
@@ -142,7 +148,7 @@ def origin_of(value: Any) -> Any:
 
 
 def _keeps_zone(given: datetime | time, back: datetime | time) -> bool:
-    """The offset alone will do for a zone whose clocks never change."""
+    """Whether a time has kept its zone. For a zone with a fixed offset, that offset is enough."""
     if given.tzinfo is None or given.tzinfo == back.tzinfo:
         return True
     offset = given.tzinfo.utcoffset(None)
@@ -150,8 +156,9 @@ def _keeps_zone(given: datetime | time, back: datetime | time) -> bool:
 
 
 def _pairs(given: Any, back: Any) -> list[tuple[Path, Any, Any]] | None:
-    """The corresponding parts, each with its step of the path. None if the two differ in more than
-    these parts."""
+    """Pair each part of ``given`` with the same part of ``back``, and with the path step that leads
+    to it. Returns None if the two values differ in some other way, such as their length.
+    """
     if isinstance(given, SECRETS):
         return [((), given.get_secret_value(), back.get_secret_value())]
     if (fields := fields_of(given)) is not None:

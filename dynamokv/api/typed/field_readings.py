@@ -1,9 +1,10 @@
 """How a type reads one stored field, as far as pydantic's core schema tells.
 
-An index by fields works on stored values, while the application sees what its class makes of them.
-A default, an alias or a validator can make the two differ. This module walks the schema along the
-path of the field, and collects everything that may have such an effect. Functions are known by
-their names, and no code is read.
+An index on a field uses the field's stored value, while the application sees the value that its
+class produces when it reads the stored one. A default, an alias or a validator can make the two
+differ. This module walks the schema along the path of the field, and collects everything that may
+have such an effect. A function, such as a validator, is recorded only by its name: its code is not
+examined.
 """
 
 from __future__ import annotations
@@ -15,11 +16,12 @@ from typing import Any, Final
 from dynamokv.util.classes import NamedTuple
 
 ANY: Final = "any"
-"""Stands for the stored type of a field whose schema does not tell."""
+"""Used as the stored type of a field if the schema does not tell that type."""
 
 _TYPES: Final = (ANY, "bool", "int", "float", "decimal", "str", "bytes", "uuid", "datetime", "date")
-"""The schemas that read a stored value of their own type as it is. Each is called as that type is,
-in lower case."""
+"""The kinds of schema that leave a stored value of the matching type unchanged. Each kind has the
+name of its Python type, in lower case.
+"""
 
 _TEXT_OPTIONS: Final = ("to_lower", "to_upper", "strip_whitespace")
 _OPTIONS: Final = (
@@ -37,13 +39,16 @@ _EMPTY: Final = (list, tuple, set, frozenset, dict)
 
 
 class FieldReading(NamedTuple):
-    """How one class reads the field at a path. A union has one for each of its members.
+    """How one class reads the field at a path. For a union, there is one ``FieldReading`` for each
+    of its classes.
 
     Attributes:
-        names: the paths of the class's fields that lie on the way to that field, or beside the way.
-            They include the path itself if the class declares it.
-        optional: the fields on the way that are read as None or as empty if they are not stored.
-        has_default: a field on the way is read as another value if it is not stored.
+        names: the dotted paths of all fields that are declared at each level of the path. For
+            ``address.city``, these are the fields of the class and those of its ``address``. They
+            include the path itself if the class declares it.
+        optional: the fields along the path that are read as None or as empty if they are not
+            stored.
+        has_default: a field along the path has a default that is neither None nor empty.
         conversions: the validators, aliases and options that may change the field's value.
         has_serializer: a function may add to the stored fields, or leave some out.
         types: the stored types of the field, or of its elements. Empty if it is never stored.

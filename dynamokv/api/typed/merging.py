@@ -6,16 +6,18 @@ classes, enums and secrets.
 
 Lists of siblings are newest first. ``ValueMerger.changes`` lists what the older ones add to the
 newest, each *change* as a path into the value and the new part there. ``applied`` makes a copy with
-such changes. Only values of the same *kind* are combined, and one whose kind is None is taken
-whole. With ``greatest``, the greatest of several numbers wins, and otherwise the newest.
+such changes. Only values of the same *kind* are combined, and a value whose kind is None is never
+combined with others. With ``greatest``, the greatest of several numbers wins, and otherwise the
+newest.
 
 Rules:
     - Objects are merged, not their stored forms, in which a number may be text and a set a list.
     - Objects of one class are merged field by field. Different classes of a union are never mixed.
-    - A field that is None gives way to a sibling's value that can be merged, as a missing key of a
-      dict does: an object cannot leave a field out.
-    - A fixed tuple, such as a position, keeps the newest numbers, because a mix would be a position
-      that nobody wrote. Collections inside it are merged.
+    - If a field is None in the newest sibling, and an older sibling has a value there that can be
+      merged, that value is used. An object cannot leave a field out, so None is treated like a
+      missing key of a dict.
+    - A tuple of fixed length, such as the coordinates ``(x, y)``, keeps the newest sibling's
+      numbers, because a mix would be a point that nobody wrote. Collections inside it are merged.
     - If a constraint or a validator rejects the result, the read raises. Any valid value that the
       read could return instead would lack an acknowledged write, and the next update would erase
       that write for good.
@@ -60,12 +62,15 @@ def merged(value_type: ValueType, values: list[Any], *, greatest: bool, prefer_j
 
 
 class TypedMerger(ValueMerger):
-    """A merger that knows classes, and the declared type of its place."""
+    """A ``ValueMerger`` that also merges objects. It knows the declared type of the part of the
+    value that it merges.
+    """
 
     def __init__(self, declared: DeclaredType, *, greatest: bool) -> None:
         super().__init__(greatest=greatest)
         self._declared = declared
-        # Whether its place is a position in a plain tuple, or a field: a part of any other value.
+        # ``_is_position``: this merger's part is an item of a plain tuple. ``_is_field``: it is a
+        # part of any other value, such as an object or a dict. Both are False for the whole value.
         self._is_field = self._is_position = False
 
     def changes(self, values: list[Any], path: Path) -> Iterator[Change]:
@@ -78,7 +83,9 @@ class TypedMerger(ValueMerger):
         yield from super().changes(values, path)
 
     def changes_within(self, values: list[Any], path: Path) -> Iterator[Change]:
-        """Merge an object without fields in the form to which the application converts it."""
+        """Merge values part by part. An object without fields or items is first converted by its
+        pydantic serializer. The converted forms are merged, and the result is converted back.
+        """
         if not _is_opaque(values[0]):
             yield from super().changes_within(values, path)
         elif schema := self._declared.schema():

@@ -3,17 +3,20 @@
 A write must keep the stored fields that its class does not know, at any depth. This file finds
 them. ``unknown_fields.py`` then compares the tree that was read with that of the new value.
 
-A value has three forms: the application's own ``value``, the ``plain`` dicts and lists that its
-class makes of it, and the ``stored`` ones from which it was read. This file walks them together.
+This file walks three forms of a value together:
+
+- ``value`` is the application's own object.
+- ``plain`` consists of the dicts and lists to which the class converts that object.
+- ``stored`` consists of the dicts and lists from which the object was read.
 
 An *object* is a model, a data class or a ``TypedDict``. Its *route* leads to it from the nearest
 object around it, by field names and keys. All items of a list or set have the same route.
 
-Rule: a class knows the names and aliases of its fields, also of those that it does not store, and
-whatever its serializer adds. Any other stored field is *unknown*, and so is the rest of a dict or
-list from which an ``AliasPath`` reads only some parts. For example, a field with
-``AliasPath("address", "city")`` reads one key of the stored dict ``address``, whose other keys are
-unknown.
+Rule: a stored field is known if it has the name or an alias of one of the class's fields, even of a
+field that is excluded from storing. Fields that the class's serializer adds are known too. Any
+other stored field is *unknown*, and so is the rest of a dict or list from which an ``AliasPath``
+reads only some parts. For example, a field with ``AliasPath("address", "city")`` reads one key of
+the stored dict ``address``, whose other keys are unknown.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ Route: TypeAlias = tuple[Any, ...]
 
 IN_LIST: Final = object()
 IN_SET: Final = object()
-"""The step of a route that leads to any item."""
+"""In a route, these stand for "any item of a list" and "any item of a set"."""
 
 
 class _OwnField(NamedTuple):
@@ -50,9 +53,11 @@ class SharedPart(NamedTuple):
     """A stored dict or list, of which an ``AliasPath`` reads some parts.
 
     Attributes:
-        rest: its other parts. A list keeps its positions, so there a part that is read has to stay,
-            and gets the new value of its field.
-        is_in_place: it is stored under the very name of that field, so a dict keeps such parts too.
+        rest: the parts that no field reads. A list must keep its positions, so in a list the parts
+            that are read stay too, as ``_OwnField`` placeholders for their fields' new values.
+        is_in_place: the dict or list is stored under the name of the very field that reads from it,
+            as with a field ``city`` and ``AliasPath("city", "name")``. A dict then has placeholders
+            too.
     """
 
     rest: Any
@@ -60,7 +65,7 @@ class SharedPart(NamedTuple):
 
 
 class StoredObject:
-    """One object.
+    """A node of the tree: one model, data class or ``TypedDict`` within a value.
 
     Attributes:
         value: the application's own object.
@@ -68,7 +73,8 @@ class StoredObject:
         kind: equal for objects of the same class.
         unknown: the stored fields that its class lacks.
         within: the objects that it contains, by their routes.
-        route, position: where it is, and how many objects before it have the same route.
+        route, position: its route from the object around it, and its index among the objects that
+            have the same route.
     """
 
     def __init__(self, value: object, plain: dict[Any, Any], kind: Hashable) -> None:
@@ -106,8 +112,10 @@ class StoredObject:
     def collect(
         self, route: Route, value: Any, plain: Any, stored: Any, declared: DeclaredType
     ) -> None:
-        """Add the objects in one of its parts, which has this plain form, and was read from
-        ``stored``. For a new part, ``stored`` is None."""
+        """Find the objects in ``value``, the part of this object at ``route``, and add them to
+        ``within``. ``plain`` and ``stored`` are the other two forms of that part. ``stored`` is
+        None if the part is new.
+        """
         if isinstance(value, RootModel):
             self.collect(route, value.root, plain, stored, declared.at(value, "root"))
         elif isinstance(value, Secret):
@@ -120,7 +128,7 @@ class StoredObject:
             elif names:
                 self._add(route, value, plain, declared.variant_of(value), value, stored, declared)
             elif isinstance(value, Mapping) and len(value) == len(plain):
-                # A validator may have changed the keys. Then only their order is left.
+                # If a validator has changed the keys, match the stored entries by their order.
                 found = map(stored.get, plain) if stored.keys() >= plain.keys() else stored.values()
                 entries = zip(value.items(), plain.items(), _padded(found, plain), strict=True)
                 for (key, part), (step, part_plain), part_stored in entries:
@@ -172,7 +180,9 @@ class StoredObject:
 
 
 def objects_in(kind: ValueType, value: object, plain: Any, stored: Any = None) -> StoredObject:
-    """An empty object around a value with this plain form, which was read from ``stored``."""
+    """The tree of the objects in a value. Its root is a placeholder without fields. ``plain`` is
+    the value's plain form, and ``stored`` the form from which it was read, if any.
+    """
     root = StoredObject(None, {}, None)
     root.collect((), value, plain, stored, DeclaredType([kind.schema], {}))
     return root
@@ -183,7 +193,9 @@ def _may_hold_objects(plain: object) -> bool:
 
 
 def _padded(stored: Any, plain: Any) -> list[Any]:
-    """The stored form of each part. It is not known if a validator has changed their number."""
+    """The stored form of each part of ``plain``. If a validator has changed the number of parts,
+    they cannot be matched, so each gets None.
+    """
     found = [*stored]
     return found if len(found) == len(plain) else [None] * len(plain)
 
@@ -209,8 +221,10 @@ def _unknown_in(
 
 
 def _unread(paths: list[tuple[str, list[Any]]], stored: Any, is_in_place: bool) -> tuple[Any, bool]:
-    """``SharedPart.rest`` of a stored part, from which these fields read these paths, and whether
-    it has anything that none of them reads."""
+    """Return the ``SharedPart.rest`` of a stored part, and whether the part has anything that no
+    field reads. ``paths`` pairs the name of each field that reads from the part with its path
+    there.
+    """
     if fields := [field for field, path in paths if not path]:
         return _OwnField(fields[0]), False
     if not paths or type(stored) not in (dict, list, tuple):

@@ -2,14 +2,16 @@
 
 A typed write has to know that a value is not too large to convert, that its plain form has only
 types that can be stored, and that it is read back the same. An outline answers each of these for
-the usual value. It is made breadth first, and takes all parts of one class and level together, by
-built-in functions. So it runs no Python code for each of 500 objects in a list.
+the usual value. It is made breadth first, and built-in functions handle all parts of the same class
+and level together. So a list of 500 objects needs no Python loop over these objects.
 
 Rules:
-    - Values with equal outlines are the same in all their parts. Nothing follows from different
-      ones, or from a value without an outline: the exact checks then decide, and name the part.
+    - Values with equal outlines are the same in all their parts. Different outlines prove nothing,
+      and neither does a missing outline. The slower, exact checks then decide, and name the part
+      that is at fault.
     - A shared part counts for each reference. The limit is checked before a level is built, so a
-      value that contains itself, or repeats a part a billion times, soon has no outline.
+      value that contains itself, or repeats a part a billion times, is given up quickly, and gets
+      no outline.
 """
 
 from __future__ import annotations
@@ -30,10 +32,10 @@ from dynamokv.api.serializers.value_size import TEXT_BYTES_PER_ITEM
 from dynamokv.limits import VALUE_DEPTH_MAX
 
 ITEMS_MAX: Final = 1 << 20
-"""A value with more parts gets no outline, whose lists take 16 bytes for each."""
+"""A value with more parts gets no outline, because an outline takes 16 bytes for each part."""
 
 CLASSES_MAX: Final = 1024
-"""More classes than an application stores."""
+"""The size of the cache of ``_fields_of``: more classes than an application stores."""
 
 _SCALARS: Final = frozenset({type(None), bool, float, date, Decimal, UUID, timedelta})
 _COLLECTIONS: Final = frozenset({list, tuple, set, frozenset})
@@ -57,15 +59,17 @@ class Outline(NamedTuple):
 
 
 class _Fields(NamedTuple):
-    """Of a class: what reads each stored field, and all attributes that its objects may have."""
+    """A getter for each stored field of a class, and the attributes that its objects may have."""
 
     getters: list[attrgetter[Any]]
     attributes: frozenset[str]
 
 
 def outline_of(value: object, items_max: float = ITEMS_MAX) -> Outline | None:
-    """None if a part has an unusual class, or there are more than ``items_max`` parts. Long text
-    and large integers count as several, as for ``check_repeats``."""
+    """The outline of a value. None if a part has an unusual class, or there are more than
+    ``items_max`` parts. A long string or a large integer counts as several parts, as for
+    ``check_repeats``.
+    """
     columns: list[list[Any]] = []
     is_plain = True
     room = min(items_max, ITEMS_MAX)
@@ -133,7 +137,9 @@ def _values_of(dicts: list[dict[Any, Any]], lengths: list[int]) -> list[list[Any
 
 
 def _have_only(fields: _Fields, objects: list[Any]) -> bool:
-    """Whether these objects of one class have no further attributes, which are not stored."""
+    """Whether these objects of one class have only the expected attributes. Any other attribute
+    would not be stored.
+    """
     return not hasattr(objects[0], "__dict__") or fields.attributes.issuperset(
         _flat(map(vars, objects))
     )
@@ -141,7 +147,7 @@ def _have_only(fields: _Fields, objects: list[Any]) -> bool:
 
 @lru_cache(CLASSES_MAX)
 def _fields_of(kind: type) -> _Fields | None:
-    """None unless this is a model or a dataclass."""
+    """The fields of a pydantic model or a dataclass; None for any other class."""
     if issubclass(kind, BaseModel):
         names = [*kind.model_fields, "__pydantic_extra__"]
     elif dataclasses.is_dataclass(kind):

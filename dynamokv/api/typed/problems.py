@@ -18,18 +18,18 @@ from pydantic import ValidationError
 from dynamokv.api.typed.differences import Path
 
 PROBLEMS_SHOWN_MAX: Final = 5
-"""A list may have a problem in each of its items."""
+"""A message shows at most this many problems, because a list may have one in each of its items."""
 
 HIDDEN: Final = "..."
 
 _TOO_DEEP: Final = ("Circular reference detected", "Maximum serialization depth exceeded")
-"""What pydantic says of a cycle, and also beyond its own limit of depth."""
+"""How pydantic's messages begin if a value contains itself, or is nested too deeply."""
 
 _LITERAL_LENGTH_MIN: Final = 3
-"""Shorter literals occur in a secret by chance."""
+"""Shorter string literals are not shown, because they could match a part of a secret by chance."""
 
 _FROM_THE_VALUE: Final = ("error", "tag")
-"""Parameters of pydantic's messages. The others describe the type."""
+"""The parameters of pydantic's messages that may quote the value. All others describe the type."""
 
 
 def describe(error: BaseException, schema: object) -> str:
@@ -46,7 +46,9 @@ def describe(error: BaseException, schema: object) -> str:
 
 
 def at(path: Path, problem: str, schema: object) -> str:
-    """A problem with its place. In a type with secrets, the keys of dicts may be among them."""
+    """The problem, prefixed with its path within the value. If the type contains secrets, the dict
+    keys in the path are hidden, because they may be secret too.
+    """
     steps = [str(step) for step in path]
     # The schema's text names types such as ``SecretStr``, and all declared fields. With secrets, a
     # step is shown only if it is an integer or occurs in that text.

@@ -26,8 +26,9 @@ if TYPE_CHECKING:
 
 RECENT_READS_MAX: Final = 64
 RECENT_BYTES_MAX: Final = 16 * limits.KiB
-"""The reads that a bucket object remembers, and the size of each: 1 MiB in all. A larger value
-takes longer to convert than to read again."""
+"""A bucket object remembers up to 64 reads of up to 16 KiB each, so 1 MiB in all. A larger value is
+read again, which takes less time than converting it does anyway.
+"""
 
 
 def may_lack_fields(serializer: Serializer) -> TypeGuard[TypedSerializer]:
@@ -66,5 +67,5 @@ def unknown_in(
 
 
 def revised(value: Any, unknown: KeptFields | None) -> Any:
-    """What to encode for a value, so that these fields stay."""
+    """Wrap a value so that encoding it also writes the ``unknown`` fields, if there are any."""
     return value if unknown is None else Revision(value, unknown.completed)

@@ -1,13 +1,14 @@
 """Unknown fields, as in Protocol Buffers: a write keeps the stored fields that its class lacks.
 
-In a rolling deploy, an old process reads and writes values to which a new one has added fields, at
-any depth. The application returns a new value, perhaps made of copies. So each of its objects is
-*paired* with one that was read, and gets that object's unknown fields. For each new object, the
-first rule that applies decides:
+In a rolling deploy, an old process reads and writes values to which a newer process has added
+fields, at any depth. The value that the application writes may consist of copies of the objects
+that it read. So each object in the new value is *paired* with an object that was read, and gets
+that object's unknown fields. For each new object, the first rule that applies decides:
 
 1. It is the very object that was read, wherever it is now.
-2. It is in the same field, or under the same key of a dict.
-3. It is equal to an item that was read, in the same list or else in one beside it.
+2. It is in the same field, or under the same dict key, as an object that was read.
+3. It is equal to an item that was read, in the same list or else in another list of the same parent
+   object.
 4. It has the *identifier* of such an item: the field ``id``, or else the first field that tells
    all stored items apart. A number is taken for a quantity, and not for an identifier, unless its
    field is called ``id`` or ends in ``_id``.
@@ -18,7 +19,7 @@ Rules:
     - If an item with unknown fields is gone, and a new item may or may not be its changed copy, the
       write is refused. A guess could lose the fields, or give them to the wrong item.
     - If keeping a stored field would change how the new value is read, a validator of the class
-      must be reading that field. So it is not kept, or it would override the new value.
+      must be reading that field. So the field is not kept, because it would override the new value.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from dynamokv.errors import InvalidValue
 from dynamokv.util.interrupts import ignoring
 
 Pairs: TypeAlias = dict[StoredObject, StoredObject]
-"""By an object of the new value, the one that was read."""
+"""Maps each object of the new value to the object that was read and is paired with it."""
 
 _fingerprint = ValueMerger(greatest=False).fingerprint
 
@@ -46,8 +47,8 @@ class KeptFields:
     """The unknown fields of a key's values.
 
     Args:
-        merger: combines the values of a field that several siblings have. Without one, the first
-            sibling's counts.
+        merger: combines the values of a field that several siblings have. Without a merger, the
+            value in the first sibling is used.
 
     Attributes:
         siblings: the objects of each value that has unknown fields.
@@ -70,15 +71,18 @@ class KeptFields:
                     self.siblings.append(root)
 
     def prefer(self, value: object) -> None:
-        """Put this sibling first, if it is one. A resolver may choose an older one."""
+        """If ``value`` is one of the siblings, move it to the front, so that its unknown fields
+        take precedence. A resolver may have chosen an older sibling instead of the newest.
+        """
         self.siblings.sort(key=lambda root: all(it.value is not value for it in root.children()))
 
     def completed(self, value: object, plain: Any) -> Any:
-        """The plain form of a new value, with the unknown fields. Raises ``InvalidValue`` if it
-        cannot be told to which item some belong."""
+        """The plain form of a new value, with the unknown fields. Raises ``InvalidValue`` if it is
+        unclear to which item of a list or set some of these fields belong.
+        """
         root = objects_in(self._kind, value, plain)
-        # By the name of an unknown field, and by the new object that gets it: its value in each
-        # sibling.
+        # ``found[name][new]`` lists the values that the siblings have for the unknown field
+        # ``name`` of the new object ``new``.
         found = defaultdict[Any, dict[StoredObject, list[Any]]](dict)
         for sibling in self.siblings:
             for new, old in _Pairing(self._kind, sibling, root).pairs(root, sibling):
@@ -147,7 +151,9 @@ class _Pairing:
             lengths = {len(parent.within.get(it.route, ())) for parent in (old, new)}
             return len(lengths) == 1 and it.kind not in identifiers and IN_SET not in it.route
 
-        # Objects with equal keys are paired. A key that contains the object itself equals no other.
+        # Each function gives a key for matching, and is tried in turn on the objects that are still
+        # unpaired. Objects with equal keys are paired. Where a rule does not apply to an object,
+        # the key contains the object itself, so that it matches nothing.
         keys: list[Callable[[StoredObject], Hashable]] = [
             lambda it: (it.route, it.position, content(it)),
             lambda it: (it.route, content(it)),
@@ -199,7 +205,9 @@ def _may_be_changed(gone: StoredObject, new: StoredObject, is_told_apart: bool) 
 
 
 def _identifiers(parent: StoredObject) -> dict[Hashable, Any]:
-    """By class, the identifier of the items in an object's lists and sets, if they have one."""
+    """For each class of the items in an object's lists and sets, the name of the field that
+    identifies these items (rule 4). A class without such a field is left out.
+    """
     by_kind = defaultdict[Hashable, list[StoredObject]](list)
     for it in parent.children():
         if it.is_item:

@@ -6,9 +6,11 @@ write calls ``to_plain`` and then ``check``, and a read calls ``from_plain``.
 Rules:
     - What is stored is a plain value, with no trace of the class. So untyped readers and exports
       understand it, and stored bytes never choose which class is created.
-    - Fields are stored under their names. An alias may differ between writing and reading.
+    - Fields are stored under their names, not their aliases, because a field may have one alias for
+      writing and another for reading.
     - A field has the same stored form whatever the other fields hold, or an index would miss it.
-      Only a part that has no form in Python's types is stored in JSON's.
+      So pydantic's ``json`` mode is used only for the parts that its ``python`` mode cannot
+      convert, and not for the whole value around them.
     - A value is stored only if it is read back the same. pydantic does not check an existing
       object, and would silently drop the fields of a subclass or pick another class of a union.
     - Messages name fields and types, never values (``problems``). Errors are raised outside of the
@@ -46,13 +48,17 @@ from dynamokv.api.typed.differences import SECRETS, fields_of, first_difference,
 from dynamokv.api.typed.outlines import Outline, outline_of
 
 CACHED_TYPES_MAX: Final = 1024
-"""More types than an application has. The bound is for one that creates a type for each call."""
+"""The size of the cache of types, which is more than an application normally has. The bound matters
+only if an application creates a new type for each call.
+"""
 
 _MASK: Final = "*" * 10
-"""A secret in pydantic's JSON."""
+"""The text that pydantic writes in place of a secret when it dumps JSON."""
 
 _WITH_FIELDS: Final = re.compile("'type': '(model|dataclass|typed-dict|function-plain)")
-"""Finds a class in the text of a schema. A function may convert one of attrs or msgspec."""
+"""Finds a class with fields in the text of a schema. A validator function counts too, because it
+may convert a class of attrs or msgspec.
+"""
 
 
 class ValueType:
@@ -86,7 +92,8 @@ class ValueType:
 
     def measure(self, value: object, repeats_max: float) -> Outline | None:
         """The outline of a value, for ``check``. Raises ``ValueTooLarge`` if converting the value
-        would repeat more items, because pydantic copies a shared part for each reference."""
+        would repeat more than ``repeats_max`` items, because pydantic copies a shared part for each
+        reference."""
         with ignoring(Exception):  # a field may be missing, or be computed
             if outline := outline_of(value, repeats_max):
                 return outline
@@ -95,22 +102,24 @@ class ValueType:
 
     def to_plain(self, value: object, *, prefer_json: bool = False) -> Any:
         """The plain form of a value, which ``check`` has yet to accept. With ``prefer_json``, it
-        has only JSON's types if possible. Raises ``InvalidValue`` if there is none."""
+        has only JSON's types if possible. Raises ``InvalidValue`` if the value cannot be
+        converted."""
         try:
             return self._dump(value, prefer_json)
-        except Exception as error:  # as above
+        except Exception as error:  # the application's classes may raise anything
             problem = self.describe(error)
         raise InvalidValue(f"the value cannot be stored as {self.name}: {problem}")
 
     def check(self, value: object, plain: object, outline: Outline | None = None) -> None:
-        """Raise ``InvalidValue`` unless this plain form, which a validator may change, is read back
-        as the value."""
+        """Raise ``InvalidValue`` unless ``plain`` is read back as ``value``. A validator may modify
+        ``plain`` during this check.
+        """
         try:
             back = self._validate(plain)
             if outline and outline == outline_of(back):
                 return
             difference = first_difference(value, back)
-        except Exception as error:  # as above
+        except Exception as error:  # the application's classes may raise anything
             problem = self.describe(error)
         else:
             if difference is None:
@@ -122,7 +131,7 @@ class ValueType:
         """The value of a plain form. Raises ``InvalidValue`` if that does not fit this type."""
         try:
             return self._validate(plain)
-        except Exception as error:  # as above
+        except Exception as error:  # the application's classes may raise anything
             problem = self.describe(error)
         raise InvalidValue(
             f"the stored value does not fit {self.name}: {problem}. Give new fields a default, or "
@@ -135,17 +144,21 @@ class ValueType:
         return self._validate(self._dump(value, prefer_json))
 
     def describe(self, error: BaseException) -> str:
-        """A caught error without the values in it. An interrupt is raised instead."""
+        """Describe a caught error without quoting any values. If the error came from a signal
+        handler, it is raised again instead.
+        """
         _raise_interrupt(error)
         return problems.describe(error, self.schema)
 
     def _validate(self, plain: object) -> Any:
-        # Not strict, whatever the model says: in strict mode, a dict is no dataclass.
+        # Not strict, whatever the model says: strict mode would not convert a dict to a dataclass.
         return self._adapter.validate_python(plain, strict=False, by_name=True, by_alias=True)
 
     def _dump(self, value: object, prefer_json: bool) -> Any:
-        """Each of pydantic's modes has its gaps. ``json`` has no bytes other than UTF-8. ``python``
-        has no sets of objects, and leaves the objects that only a serializer for JSON converts."""
+        """Convert a value to its plain form. Neither of pydantic's two modes is enough by itself.
+        ``json`` cannot dump bytes that are not UTF-8. ``python`` cannot dump sets of objects, and
+        leaves an object unconverted if its serializer applies only to JSON.
+        """
         if prefer_json:
             with ignoring(TypeError, ValueError):
                 return _revealed(value, self._dump_in("json", value))
@@ -201,7 +214,9 @@ def _plain(value: Any) -> Any:
 
 
 def _without_sets_of_objects(value: Any) -> Any:
-    """The value, or a copy in which each set is empty whose members may be dumped as dicts."""
+    """The value with its sets of objects emptied, as a copy if there are any. pydantic's ``python``
+    mode would dump these objects as dicts, which cannot be members of a set.
+    """
     if isinstance(value, (set, frozenset)):
         outline = outline_of([it.value if isinstance(it, Enum) else it for it in value])
         return value if outline and outline.is_plain else type(value)()

@@ -20,8 +20,9 @@ E = TypeVar("E")
 class BaseWatch(BaseReceiver, Generic[E]):
     """What both kinds of watch share: the key, and the last state that the caller has got.
 
-    A ``Watcher`` of the class ``kind`` follows the key on the scheduler. The base class keeps it as
-    ``_intake``, and closes it with the watch. ``_seen`` identifies the caller's last state.
+    A ``Watcher`` of the class ``kind`` follows the key on the scheduler, which runs the background
+    work of the member or client. The base class keeps it as ``_intake``, and closes it with the
+    watch. ``_seen`` identifies the caller's last state.
     """
 
     _NOUN = "watch"
@@ -109,6 +110,7 @@ class AsyncWatch(BaseWatch[E], AsyncReceiver[E]):
     async def get(self, timeout: Duration | None = None) -> E | None:
         """Wait for the next state of the key, and return its entry, or None if the key has not
         changed within ``timeout`` seconds. The errors are those of ``Watch.get``."""
-        # This empty call opens a store that is not open yet, whose scheduler ``_next`` needs.
+        # ``_next`` needs the store's scheduler. This empty call opens the store if it is not open
+        # yet.
         await self._store._run(nothing())
         return await run_async(self._store._session, self._next(seconds_to_wait(timeout)))

@@ -1,19 +1,23 @@
-"""The watcher of one key: it waits on the scheduler for a state that differs from a seen one.
+"""The watcher of one key: it waits until the key's state differs from what a caller has seen.
 
-The process's long poll reports the key's record after each change (``on_state``). A report need not
-be news to a caller: it may repeat what the caller has seen, or be older. So each state has a
+The watcher runs on the scheduler, which does the background work of a member or client. The
+process's long poll reports the key's record after each change (``on_state``). A report need not be
+news to a caller: it may repeat what the caller has seen, or be older. So each state has a
 ``StateMark``, and a caller passes the mark of the last state that it has got.
 
 Rules:
-    - The caller keeps what it has seen. So a call that is cancelled or interrupted loses nothing.
+    - The caller, not the watcher, remembers the last state that it has got, the *seen* state. So a
+      call that is cancelled or interrupted loses nothing.
     - A state from before the seen one is skipped. The watch can lag in this way, because the
       caller's read may have seen a write before a majority had it. But if the ring has lost the
       seen state, as after a start from older copies of its data, the earlier state is a change. A
-      read decides which it is.
-    - Expiry is no write, so a timer notices it. When the ring later frees the expired value, the
-      key's context advances, but no second change is reported.
-    - "No change" is an answer only while the ring confirms the state. Silence is an error. A
-      process that was paused has no recent confirmation, so it waits for one, or for that error.
+      read of the key decides which of the two cases applies.
+    - An expiry is not a write, and the ring does not report it, so a timer notices it. When the
+      ring later frees the expired value, the key's context advances, but no second change is
+      reported.
+    - A timeout is reported as "no change" only while the ring keeps confirming the state. If the
+      ring stays silent, the caller gets an error. A process that was paused has no recent
+      confirmation, so it waits for the next confirmation, or for that error.
     - Values are decoded by the caller: its serializer never runs on the scheduler.
 """
 
@@ -45,8 +49,13 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
 
 RECHECK_SECONDS: Final = 0.1
-"""The pause before the watcher checks again: after a failed atomic read, an expiry that the
-member's clock has not reached yet, a state from before the seen one, or an overdue confirmation."""
+"""The pause before the watcher checks again, in these cases:
+
+- A read of an atomic key has failed.
+- The key should have expired, but the member's clock has not reached that time yet.
+- The reported state is older than the one that the caller has seen.
+- The ring's confirmation of the state is overdue.
+"""
 
 CHECK_LOSS_SECONDS: Final = 1.0
 """The longest wait for the read that decides whether the ring has lost a state, and the pause
@@ -65,10 +74,12 @@ class StateMark(NamedTuple):
 
     Attributes:
         values: the number of its values; 0 if it does not exist.
-        version: of an atomic key.
-        context: of an ordinary key.
-        is_agreed: a majority of the owners has had it. That is unknown of the result of a read.
-        dots: of all versions of an ordinary key. They are unknown of a seen state.
+        version: the version, if the key is atomic.
+        context: the vector clock, if the key is ordinary.
+        is_agreed: a majority of the owners is known to have had this state. That is not known if
+            the state came from a read, and not from a watch.
+        dots: the ids of the writes that made an ordinary key's versions. Empty in the mark of an
+            entry that the caller has passed, because an entry does not have them.
     """
 
     values: int
@@ -79,8 +90,10 @@ class StateMark(NamedTuple):
 
 
 class WatchedState(NamedTuple):
-    """A state of a key. ``entry`` decodes it, with a default. It changes by itself at
-    ``expires_ms`` of the wall clock; 0 for never."""
+    """A state of a key. ``entry`` takes the default for a missing key, and returns the decoded
+    entry. ``expires_ms`` is the wall clock time at which the next of its values expires; 0 for
+    never.
+    """
 
     mark: StateMark
     entry: Callable[[Any], Any]
@@ -127,15 +140,17 @@ class Watcher(abc.ABC):
         self.scheduler.post_if_open(lambda: self.on_error(ClosedError("this watch was closed")))
 
     def on_state(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
-        """The watch reports the key's record."""
+        """Called when the long poll reports the key's record."""
         self._latest = (record, seal)
         self._subscription = subscription
         for caller in self._callers:
             caller.wake()
 
     def on_silence(self, seconds: float, why: str) -> None:
-        """The ring has confirmed nothing for these seconds. The first check may come right after
-        the watch has begun."""
+        """Called when the ring has confirmed nothing for these seconds. A silence of up to
+        ``CHECK_SECONDS`` is ignored, because the first check may come right after the watch has
+        begun.
+        """
         if seconds > CHECK_SECONDS and seconds >= self._scope.budget_ms / 1000:
             self.on_error(ReadFailed(1, 0, [why] if why else [], NO_MAJORITY.format(seconds)))
 
@@ -170,7 +185,8 @@ class Watcher(abc.ABC):
             caller.has_news = False
             pause = inf
             if self._latest is not None and self._subscription is not None:
-                # Before the state is read, during which a later one may be reported.
+                # Take the time of the last confirmation first. While ``_state`` waits, a later
+                # state may be reported and confirmed.
                 holds_until = self._subscription.confirmed + self._silence_max
                 state = yield from self._state(*self._latest)
                 if seen is None:
@@ -184,7 +200,9 @@ class Watcher(abc.ABC):
                     behind_since = self._now()
                     yield RECHECK_SECONDS
                     continue
-                # Without any record, the key's tombstone has been collected.
+                # The state is still older than the seen one. It is a change if the key has no
+                # record at all (its tombstone was collected), or if the ring has lost the seen
+                # state.
                 elif not state.mark.context or (yield from self._is_lost(seen, behind_since)):
                     return state
                 else:
@@ -199,8 +217,9 @@ class Watcher(abc.ABC):
         return None
 
     def _is_lost(self, seen: StateMark, since: float) -> Call[bool]:
-        """Whether the owners that would have a seen state lack it. Raises ``ReadFailed`` if too few
-        of them have answered for the store's timeout."""
+        """Read the key, to learn whether the ring has lost the state that the caller has seen.
+        Raises ``ReadFailed`` if such reads keep failing for as long as the store's timeout.
+        """
         scope = self._scope
         # Any quorum overlaps a majority that has had the state. A read's result may be on a single
         # owner, so only all owners can show that it is lost.
@@ -242,8 +261,10 @@ class _WaitingCaller:
 
 
 def _differs(mark: StateMark, seen: StateMark) -> bool:
-    """Whether a state is a change. A key that was absent and still is has not changed. Nor has one
-    whose context has grown without a new version or a lost value."""
+    """Whether a state is a change. A key that was absent and still is has not changed. Nor has a
+    key changed if its vector clock has merely advanced, while it gained no new version and lost no
+    value.
+    """
     if mark.dots and mark.values == seen.values and dominates(mark.context, seen.context):
         return bool(mark.values) and not all(covers(seen.context, dot) for dot in mark.dots)
     is_same = (mark.values, mark.version, mark.context) == (seen.values, seen.version, seen.context)
