@@ -15,10 +15,11 @@ none of its keys has expired since.
 Rules:
     - Each backup lists all its keys, so it can be restored without the lists of other backups.
       Deleted keys are not listed.
-    - While most listed keys are new, the listing brings their values along. Otherwise the few new
-      records are read by their keys.
-    - Only atomic keys in changed partitions need a snapshot. An unchanged partition has stayed as
-      it was before this backup began, so it shows the instant of that beginning.
+    - The ring's keys are listed page by page. If most keys of a page have changed, the next pages
+      are requested with their values. Otherwise the few changed records are read separately.
+    - A snapshot shows all atomic keys as of one instant. It is needed only if a changed partition
+      has atomic keys. If no such partition has changed since before this backup began, all atomic
+      keys are as they were at that beginning.
     - If every attempt loses its snapshot, the backup is made without one, because a full or damaged
       ring needs a backup most. Its manifest says so. Without ``accept_no_snapshot``, the call then
       raises an error, and deletes no older backup.
@@ -72,7 +73,8 @@ class Summary(_SummaryFields):
         copied: the number of bytes written by this backup.
         size: the bytes needed to restore the backup, including data reused from earlier backups.
         pruned: the names of the older backups that were deleted.
-        consistent: whether the atomic keys are of one instant. It is no item of the tuple.
+        consistent: whether all atomic keys were read as of one instant. This is an attribute only,
+            and not an item of the tuple.
     """
 
     consistent: bool = False
@@ -89,18 +91,19 @@ def create(
 ) -> Summary:
     """Make an incremental backup of the whole ring, which keeps serving requests meanwhile.
 
-    Its atomic keys are of one instant, from a snapshot. It logs a warning if it may miss sloppy
-    writes that still wait in hints.
+    All atomic keys are read as of one instant, from a snapshot. A warning is logged if the backup
+    may miss writes that have not reached their owners yet (hinted handoff).
 
     Args:
         store: a member or client of the ring.
         place: the backup target: a directory, or ``s3://BUCKET/PATH``. Values that earlier backups
             have stored there are not copied again.
-        keep: the number of this ring's backups to retain, including the new backup. Backups without
-            a snapshot, or with a missing file, displace no others. None retains all.
-        share: the fraction of time spent sending requests, above 0 and at most 1, while the ring's
-            other requests are slowed down. The backup pauses for the rest. On an idle ring, it
-            never pauses.
+        keep: the number of this ring's backups to retain, including the new backup. A faulty backup
+            (without a snapshot, or with a missing file) never displaces a good backup. None retains
+            all.
+        share: above 0 and at most 1. While the ring's other requests are slowed down, the backup
+            sends requests for only this fraction of the time, and pauses for the rest. On an idle
+            ring, it never pauses.
         accept_no_snapshot: return normally if the backup had to do without a snapshot.
         progress: called with a ``Progress`` after each page of keys. If a snapshot is lost, the
             reports begin again at 0.
@@ -140,7 +143,8 @@ def create_without_snapshot(
     store: BlockingStore, place: str | os.PathLike[str], progress: Report
 ) -> Summary:
     """``create`` for a ring that may itself hold half a transaction, because it was put together
-    from too few stores. The backup is marked as one without a snapshot."""
+    from the data of too few members. The backup is marked as one without a snapshot.
+    """
     with closing(open_target(place, writes=True)) as target:
         backup = _Backup(Catalog(target), Internals(store).clock.wall_ms(), progress)
         return backup.finish(*backup.attempt(RingRows(store, Pacer(store, 1.0))), keep=None)
@@ -206,7 +210,8 @@ class _Backup:
                 writer.flush()  # The next attempt reuses what this one has copied.
                 raise
             except (KeyboardInterrupt, SystemExit):
-                target.interrupt()  # or closing the writer would wait for a store that hangs
+                # Otherwise, closing the writer could wait for an object store that hangs.
+                target.interrupt()
                 raise
             finally:
                 self.read += copier.read
@@ -214,10 +219,10 @@ class _Backup:
 
 
 class _Copier:
-    """Passes the keys of the ring on to the writer in their order, with the records that it needs.
+    """Passes the ring's keys to the writer in order, with the records that have to be copied.
 
     Attributes:
-        read: keys whose records were copied.
+        read: the number of keys whose records were copied.
     """
 
     def __init__(self, rows: RingRows, writer: BackupWriter, earlier: Earlier) -> None:
@@ -228,7 +233,7 @@ class _Copier:
         self._unchanged = deque(earlier.unchanged.items())
 
     def steps(self) -> Iterator[float]:
-        """Copy all. Yields the part that is done, after each page."""
+        """Copy all keys. After each page, yields the fraction of the work that is done."""
         rows = self._rows
         # ``with_values`` makes the next pages bring their values along, which ``records`` then need
         # not read. Without earlier keys to take over, all values are needed.
@@ -260,7 +265,7 @@ class _Copier:
             self._rows.keep_alive()
 
     def _copy(self, page: list[tuple[bytes, bytes]]) -> None:
-        """Add a page of row keys, each with its record as listed, that is without values."""
+        """Add one page of the listing: pairs of a row key, and its record without the values."""
         # ``find`` returns the earlier backup's list entry if it can be reused, and else None.
         entries = list(starmap(self._earlier.find, page))
         changed = [row for row, entry in zip(page, entries, strict=True) if entry is None]
@@ -273,7 +278,8 @@ class _Copier:
                 self._writer.keep(entry)
             elif record := found.get(key):
                 is_atomic = is_atomic_name(key[ROW_PREFIX_BYTES:])
-                # The record of an atomic key is made from a read. The next backup has to compare
-                # listings, so the list gets the row as it was listed.
+                # For an atomic key, ``record`` is built from a read, and differs from what a
+                # listing shows. The next backup compares our list with its own listing, so the list
+                # gets the listed form.
                 head = listed if is_atomic else records.without_values(record)
                 self._writer.add(key, head, record)

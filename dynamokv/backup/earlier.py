@@ -11,18 +11,21 @@ Rules:
     - Expiry changes no fingerprint, so a partition is listed again once one of its keys has
       expired. If the clock has gone back, all partitions are listed again, because the last backup
       may have left out keys as expired that are alive by the present clock.
-    - The dots of a record show whether it has changed, because a dot identifies one write. So a key
-      whose expiry was extended is not copied again, and only its list entry is new. Only an
-      eviction changes a version without giving it a new dot: the version becomes a tombstone.
-    - A key is listed with ``UNSETTLED_HEAD`` if a transaction holds it, or its copies differ. Such
-      a key is always read, because its row does not tell its value.
+    - Each version in a record has a *dot*, the id of the write that made it. So the dots show
+      whether a record has changed. If only the expiry of an ordinary key was extended, the key is
+      not copied again, and only its list entry is new. Only an eviction changes a version without
+      giving it a new dot: the version becomes a tombstone.
+    - The ring lists a key with ``UNSETTLED_HEAD`` in place of its head if a transaction holds the
+      key, or its copies differ. Such a key is always read, because the listing does not show
+      whether it has changed.
     - The values of an interrupted backup are reused, but its keys are listed again. So a backup
       shows the ring as it was during its own run, not partly as it was days before.
     - A data file of which only a small part is still needed is no longer referred to. Its remaining
       values are copied, so that pruning can free its space.
-    - A backup refers to at most ``REFERRED_MAX`` others, because a restore keeps a frame of each in
-      memory. Beyond that, it keeps referring to half as many, those from which it needs the most
-      bytes. It copies the other values again.
+    - A backup refers to at most ``REFERRED_MAX`` others, because a restore keeps one frame (a
+      compressed block) of each in memory. If the last backup exceeds that limit, the new backup
+      refers to only half that number, choosing the backups from which it needs the most bytes. It
+      copies the other values again.
     - What is damaged, gone or unreadable counts as if it had never been copied. So each data file
       is checked before the new backup refers to it.
 """
@@ -47,10 +50,10 @@ from dynamokv.records.keys import ROW_PREFIX_BYTES, is_atomic_name
 from dynamokv.util.logs import get_logger
 
 WORTH_KEEPING: Final = 1 / 4
-"""The part of a data file that has to be needed for a new backup to refer to it."""
+"""A new backup refers to an earlier data file only if this fraction of the file is still needed."""
 
 REFERRED_MAX: Final = 64
-"""Earlier backups that a new one refers to: half of the frames that a restore caches."""
+"""The most earlier backups that a new backup refers to. A restore caches twice as many frames."""
 
 _log = get_logger("dynamokv.backup")
 
@@ -175,8 +178,9 @@ class Earlier:
             return False  # reported when its keys are looked for
 
     def _merged(self, extents: list[Extent]) -> Iterator[ListedKey]:
-        """The keys of these extents, ascending. Of each extent, only the keys count that sort after
-        all keys of the extents before it."""
+        """The keys of these extents, ascending. The extents may overlap, so a key is skipped unless
+        it sorts after all keys that were yielded so far.
+        """
         last = b""
         reported = set[str]()
         for extent in extents:
@@ -212,5 +216,7 @@ def _surplus_files(manifest: BackupManifest) -> set[str]:
 
 
 def _writes_in(record: bytes) -> list[tuple[Dot, bool]]:
-    """The dots, and which are tombstones: an eviction leaves the dot of the value."""
+    """The dot of each version, and whether it is a tombstone. The dot alone is not enough, because
+    an eviction turns a value into a tombstone with the same dot.
+    """
     return [(it.dot, it.tombstone) for it in records.versions_without_values(record)]

@@ -1,4 +1,7 @@
-"""The folders of backups, on every target: their names, and the errors of unreadable files."""
+"""The pattern of a backup folder's name, and the errors for files that cannot be read.
+
+They are the same for both kinds of *target*, the directory or object store that holds backups.
+"""
 
 from __future__ import annotations
 

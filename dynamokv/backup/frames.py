@@ -10,7 +10,8 @@ Rules:
       before any decoder sees it.
     - A frame can be read alone, by its offset in the file. A restore reads only the frames that its
       backup needs.
-    - The numbers never change their meaning, and ``tests/golden`` has a file of each kind.
+    - The version and kind numbers in the header never change their meaning, and ``tests/golden``
+      has a file of each kind.
 """
 
 from __future__ import annotations
@@ -29,11 +30,14 @@ from dynamokv.wire import codec
 MAGIC: Final = b"dynamokv"
 
 ITEM_BYTES_MAX: Final = limits.FRAME_BYTES_MAX
-"""The largest item. One record has 24 MiB at most, so a larger size is damage."""
+"""The largest uncompressed size of a frame's item. One record has 24 MiB at most, so a frame that
+declares more than this limit is damaged.
+"""
 
 LEVEL: Final = 1
-"""For values that hardly compress, zstd's default of 3 takes four times as long, which is a third
-of a backup's work. JSON gets as small with either."""
+"""The zstd compression level. For values that hardly compress, zstd's default level 3 takes four
+times as long, and is then a third of a backup's work. JSON gets equally small at both levels.
+"""
 
 _HEADER = Struct(">8sHH")
 _FRAME = Struct(">IQ")
@@ -44,7 +48,7 @@ HEADER_BYTES: Final = _HEADER.size
 
 
 class BackupFileKind(IntEnum):
-    """What a file of a backup holds. The store's own files have the numbers below 16."""
+    """What a file of a backup holds. The numbers below 16 belong to the storage engine's files."""
 
     DATA = 16
     LIST = 17
@@ -52,7 +56,7 @@ class BackupFileKind(IntEnum):
 
 
 VERSIONS: Final = {BackupFileKind.DATA: 1, BackupFileKind.LIST: 1, BackupFileKind.MANIFEST: 5}
-"""The version that is written of each kind. All lower ones are read too."""
+"""For each kind of file, the format version that is written. All lower versions can be read too."""
 
 
 def header(kind: BackupFileKind) -> bytes:
@@ -120,7 +124,9 @@ def check(data: bytes, length: int) -> None:
 
 
 def split(data: bytes, at: int = 0) -> Iterator[bytes]:
-    """The frames from this offset on. Raises ``ValueError`` if the last has no whole head."""
+    """The frames from this offset on. Raises ``ValueError`` if the data ends within a frame's
+    length or checksum.
+    """
     while at < len(data):
         if len(data) - at < _FRAME.size:
             raise ValueError(_TRUNCATED)

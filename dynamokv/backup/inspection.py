@@ -30,8 +30,8 @@ class Found(_FoundFields):
         keys: the number of keys in the backup.
         size: the bytes needed to restore the backup, including data reused from earlier backups.
         seconds: how long the backup took.
-        consistent: whether its atomic keys are of one instant; None if its manifest does not say.
-            It is no item of the tuple.
+        consistent: whether all its atomic keys were read as of one instant; None if the backup does
+            not record that. This is an attribute only, and not an item of the tuple.
     """
 
     consistent: bool | None = None

@@ -25,7 +25,7 @@ from dynamokv.records.keys import KEYSPACE_DATA, ROW_PREFIX_BYTES, are_data_rows
 from dynamokv.util.classes import NamedTuple
 
 ALL: Final[tuple[bytes, ...]] = (b"",)
-"""The prefixes of all storage names."""
+"""The prefixes that select all keys: the empty prefix matches every storage name."""
 
 SEARCHES_MAX: Final = 32
 """With more prefixes than this, searching a frame's bytes for each takes longer than decoding."""
@@ -45,7 +45,8 @@ class ListedKey(NamedTuple):
 
     Attributes:
         key: its row key in the ring that was backed up.
-        record: without values. Its expiry may be later than that of the stored record.
+        record: its record without the values. The expiry here may be later than in the data frame,
+            if it was extended after an earlier backup wrote that frame.
         frame, index_in_frame: where the stored record is.
     """
 
@@ -71,8 +72,9 @@ def item_of(entries: Iterable[ListedKey]) -> Any:
 
 
 def may_have(encoded: bytes, prefixes: tuple[bytes, ...]) -> bool:
-    """False if no storage name in this encoded item begins with one of the prefixes. That spares a
-    reader of a few keys the decoding of nearly all frames."""
+    """False if no storage name in this encoded item begins with one of the prefixes. A reader that
+    wants only a few keys can thus skip nearly all frames without decoding them.
+    """
     keyspace = bytes((KEYSPACE_DATA,))  # precedes the name in a row key
     return len(prefixes) > SEARCHES_MAX or any(keyspace + it in encoded for it in prefixes)
 

@@ -9,10 +9,10 @@ Rules:
     - A request is retried with exponential backoff while the store is throttling or failing. A
       failed connection is retried only if the store has answered before, so that a wrong endpoint
       is reported at once.
-    - obstore refuses a whole listing for one key that is no valid path, such as ``notes//a``. The
-      folders of backups are then listed one by one.
+    - obstore fails a whole listing if a single object's key is not a valid path, such as
+      ``notes//a``. The folders of backups are then listed one by one.
     - Uploads get a checksum only after the store has asked for one, as a bucket with Object Lock
-      does. It cannot be sent always, because some other stores refuse that header.
+      does. A checksum is not sent by default, because some other stores refuse that header.
     - Each request runs on a thread of its own. obstore looks for no signals while it waits, so
       Ctrl-C would have no effect on a store that hangs.
 """
@@ -43,8 +43,10 @@ from dynamokv.util.real_time import monotonic
 T = TypeVar("T")
 
 REUSE_DAYS: Final = 7
-"""A backup refers to no older object. Lifecycle rules and the retention of Object Lock count from
-an object's upload. Without a bound, a rule for old objects would break even the latest backup."""
+"""A new backup reuses no object that is older than this. Lifecycle rules and the retention of
+Object Lock count from an object's upload. Without this limit, a rule that deletes old objects would
+break even the latest backup.
+"""
 
 TIMEOUT: Final = "5 minutes"
 """The longest time for one request: enough for a data file of 32 MiB at a megabit a second."""
@@ -53,8 +55,9 @@ SILENCE: Final = "30 seconds"
 """How long a store may send nothing. Uploads are exempt: a store is silent until an upload ends."""
 
 PAUSES_SECONDS: Final = (0.25, 0.5, 1, 2, 4, *[8] * 15)
-"""Before each retry of a request: two minutes in all, as for requests to the ring. No retry begins
-more than two minutes after the first failure, however long the attempts take."""
+"""The pause before each retry of a request: two minutes in all, as for requests to the ring. No
+retry begins more than two minutes after the first failure, however long the attempts take.
+"""
 
 QUICK_RETRIES: Final = 2
 QUICK_RETRY_TIME: Final = timedelta(seconds=10)
@@ -62,10 +65,10 @@ QUICK_RETRY_TIME: Final = timedelta(seconds=10)
 its requests for credentials."""
 
 LOOK_SECONDS: Final = 0.1
-"""While a request waits, the time between two looks for an interrupt."""
+"""While a request waits, it checks this often whether it was interrupted."""
 
 PROBE_SECONDS: Final = 5.0
-"""The wait for obstore's threads to answer from memory, which takes a millisecond if they exist."""
+"""The timeout of ``_has_threads``, which takes a millisecond if obstore's threads exist."""
 
 _URL: Final = re.compile(r"s3://([A-Za-z0-9][\w.-]+[A-Za-z0-9])(?:/([^?#]*))?", re.I | re.ASCII)
 
@@ -81,7 +84,7 @@ class ObjectStoreTarget:
     def __init__(self, url: str) -> None:
         found = _URL.fullmatch(url)
         if found is None:
-            # The text may hold a key or a password.
+            # The error does not quote the URL, which may contain a key or a password.
             raise UsageError(
                 "invalid object store URL: use s3://BUCKET/PATH, and put the credentials in "
                 "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
@@ -156,7 +159,7 @@ class ObjectStoreTarget:
         """See ``Target``."""
 
     def _connect(self, client: dict[str, Any], **config: Any) -> Any:
-        # The endpoints of AWS have encryption. One that the user has set may do without.
+        # The endpoints of AWS use HTTPS. ``allow_http`` is for an endpoint that the user has set.
         client = self._options["client_options"] | {"allow_http": True, "timeout": TIMEOUT} | client
         try:
             return self._library.store.S3Store(
@@ -177,13 +180,16 @@ class ObjectStoreTarget:
         return self._request("cannot be listed", collect)
 
     def _by_folder(self, folder: str | None) -> Iterator[Any]:
-        """The objects of one backup, or of all, without a look into other folders."""
+        """List the objects of the backup ``folder``, or of all backups if it is None. Folders that
+        are not named like backups are not entered.
+        """
         try:
             found = self._request(
                 "cannot be listed", lambda: self._library.list_with_delimiter(self._store, folder)
             )
         except InvalidObjectKey:
-            # The folder has a part named "", "." or "..". These sort before all names of backups.
+            # A key in this folder has a path component "", "." or "..". Such keys sort before the
+            # names of backups, which begin with a digit. So start the listing at "0".
             yield from self._below(folder, after=f"{folder}/0" if folder else "0")
             return
         if folder:
@@ -203,7 +209,7 @@ class ObjectStoreTarget:
                 wait([attempt], LOOK_SECONDS)
             if not attempt.done():
                 break
-            # The error may also be a panic of obstore, which is no ``Exception``.
+            # The error may also be a panic of obstore, which is not a subclass of ``Exception``.
             if (error := attempt.exception()) is None:
                 self._has_answered = True
                 return attempt.result()

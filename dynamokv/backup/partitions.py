@@ -1,9 +1,9 @@
-"""The partition table of a manifest: what lets the next backup take over a partition unread.
+"""The partition table in a backup's manifest, which lets the next backup skip unchanged data.
 
 A backup has *data files* with records, and *lists*: files that name each key and the place of its
 record. Both consist of *frames*, which are compressed blocks. A *fingerprint* is a hash of a
-partition's state. The next backup takes a partition over if its owners confirm the same
-fingerprint, and none of its keys has expired since.
+partition's state. The next backup reuses a partition without reading it from the ring if the
+partition's owners confirm the same fingerprint, and none of its keys has expired since.
 
 ::
 
@@ -35,7 +35,8 @@ class Partition:
     """What a backup has of one partition.
 
     Attributes:
-        fingerprint: of the state that its keys show; ``UNKNOWN`` if it changed while it was read.
+        fingerprint: the hash of the partition's state as it was copied; ``UNKNOWN`` if the
+            partition changed while it was read.
         keys: the number of its keys.
         expires_ms: when the first key expires; 0 if none does.
         extents: where the keys are listed, in order.

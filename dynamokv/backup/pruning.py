@@ -1,4 +1,4 @@
-"""Retention: which backups ``keep`` leaves in a target, and the deletion of all other files.
+"""Retention: after a new backup, deletes the backups beyond the last ``keep``, and unneeded files.
 
 Rules:
     - ``keep`` counts only the backups of the ring that was just backed up. Otherwise a ring that
@@ -34,7 +34,8 @@ def prune(catalog: Catalog, newest: str, keep: int | None) -> list[str]:
         The names of the deleted backups.
 
     Raises:
-        BackupDamaged: the needs of a backup are unknown. Nothing was deleted.
+        BackupDamaged: the manifest of a backup that stays is damaged, so it is unknown which files
+            that backup needs. Nothing was deleted.
         BackupError: a file cannot be deleted.
     """
     manifests = dict[str, BackupManifest | BackupDamaged]()
@@ -70,7 +71,9 @@ def prune(catalog: Catalog, newest: str, keep: int | None) -> list[str]:
 def _surplus(
     catalog: Catalog, manifests: dict[str, BackupManifest | BackupDamaged], newest: str, keep: int
 ) -> list[str]:
-    """The backups that ``keep`` deletes. One with a damaged manifest counts for any ring."""
+    """The backups that ``keep`` deletes. A backup with a damaged manifest is counted as a backup of
+    this ring, because its ring is unknown.
+    """
     readable = {name: it for name, it in manifests.items() if isinstance(it, BackupManifest)}
     if newest not in readable:
         return []
@@ -92,8 +95,8 @@ def _delete_all_but(
     """Delete the manifests of the backups in ``gone``, and then all files that are not ``needed``.
     ``named`` has the files that those manifests name, which are known to belong to a backup."""
     running = [name for name in catalog.unfinished if name > newest]
-    # The latest folder whose needs are unknown. It may refer to any data file that is older, and
-    # names sort by time.
+    # The latest folder for which it is unknown which files it needs. It may refer to any older data
+    # file. Names sort by time, so the older files are those with smaller names.
     unknown = max([*catalog.unreadable, *running], default="")
     manifests = [f"{name}/{MANIFEST}" for name in gone]
     others = [name for name in catalog.sizes if name not in needed and name not in manifests]

@@ -6,9 +6,10 @@ has each key with its record without the values, and says in which frame the who
 Rules:
     - Every record is checked: its frame has the right checksum, and it has the versions that the
       key list names. So reading a backup verifies it.
-    - A selection searches the whole key list, because the partition of a key depends on a secret of
-      its ring. It decodes only the frames in which the search finds something, and reads only the
-      data frames of its keys. That needs no index, so it works for backups of every release.
+    - To find selected keys, the reader searches the whole key list. It cannot compute a key's
+      partition, which depends on a secret of the ring. But it decodes only the list frames whose
+      bytes contain a match, and reads only the data frames of the selected keys. That needs no
+      index, so it works for backups of every release.
     - Data frames are cached. All backups have their keys in the same order, so each frame is read
       once, as long as a list refers to fewer backups than the cache has frames.
     - A key comes with all that it needs from other buckets: the definitions of its bucket's
@@ -58,11 +59,11 @@ Row: TypeAlias = tuple[bytes, bytes]
 """A storage name, and its record."""
 
 FRAMES_CACHED: Final = 128
-"""Data frames in memory: 64 MiB, unless records are large."""
+"""The number of data frames that are cached. They take 64 MiB, unless records are large."""
 
 
 class StoppedClock(NamedTuple):
-    """A clock that stands at the beginning of a backup, so that its keys do not expire."""
+    """A clock that is stopped at the time when a backup began, so that its keys do not expire."""
 
     began_ms: int
 
@@ -94,8 +95,8 @@ class BackupReader:
     """Reads one backup. All methods raise ``BackupDamaged`` if a file is missing or damaged.
 
     Attributes:
-        name, manifest: of the backup.
-        catalog: of its target.
+        name, manifest: the backup's name and manifest.
+        catalog: the catalog of the directory or object store that holds the backup.
         scope: the default settings, with the clock of the backup's time.
     """
 
@@ -178,7 +179,8 @@ class BackupReader:
         for count, entry in enumerate(self.catalog.entries(files, prefixes), 1):
             yield entry
             if not count % KEYS_A_REPORT:
-                # A manifest of version 1 has no partitions, so the progress of a part is unknown.
+                # A manifest of version 1 has no partitions, so the progress is then unknown unless
+                # all keys are read.
                 passed = partition_of(entry.key) / partitions if partitions else 0.0
                 done = count / self.manifest.keys if is_all else passed
                 progress(Progress(done, keys=count, copied=0))
@@ -210,7 +212,9 @@ class BackupReader:
         return self._with_expiries(entry, record)
 
     def _with_expiries(self, entry: ListedKey, record: bytes) -> bytes:
-        """The record, with the expiries that the list has: they were extended later."""
+        """The record with the expiry times from the key list, which were extended after the record
+        was written to its data frame.
+        """
         versions, context = records.decode(record)
         listed = records.decode(entry.record).versions
         if [it.dot for it in versions] != [it.dot for it in listed]:
@@ -241,7 +245,9 @@ def head_of(row: Row) -> Head | None:
 
 
 def token_in(name: bytes) -> bytes:
-    """The token in the storage name of a part or a label, in hexadecimal; empty for a lease."""
+    """The token in the storage name of a part or a label, in hexadecimal. Empty for any other key
+    of their bucket.
+    """
     match split_name(name)[1].split(b":"):
         case [b"part", token, _] | [b"label", _, _, token]:
             return token

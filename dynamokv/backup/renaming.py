@@ -1,4 +1,4 @@
-"""Gives the rows of one bucket the name of another, for a restore beside the live bucket.
+"""Renames the bucket of saved rows, so that they can be restored beside the live bucket.
 
 Rules:
     - The bucket's catalog, which defines its indexes, is renamed too. The entries of the indexes
@@ -8,7 +8,7 @@ Rules:
       the entry's own key, with a random token; *parts*, whose names have that token; and a *label*
       that leads from the parts to the key. The copy gets a new token, and so parts of its own. With
       shared parts, deleting the copy would destroy the live entry.
-    - The new token follows from the old one, so a repeated restore writes the same rows.
+    - The new token is computed from the old token, so a repeated restore writes the same rows.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from dynamokv.records.keys import atomic_name, is_atomic_name, name_of, split_na
 
 
 def renamed(rows: Iterable[Row], bucket: bytes, store: Internals) -> Iterator[Row]:
-    """The rows of one bucket, as ``BackupReader.rows`` gives them, for the bucket of this name."""
+    """Move the rows of one bucket, as ``BackupReader.rows`` gives them, to ``bucket``."""
     items = Internals(store.adapter_bucket(bucket))
     for name, record in rows:
         if name.startswith(CATALOGS):

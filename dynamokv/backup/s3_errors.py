@@ -87,7 +87,7 @@ def explained(start: str, error: BaseException) -> BackupError:
 
 
 def _without_status(error: BaseException) -> str:
-    """The reason and the cure of an error that is no answer of the store."""
+    """The reason and the cure of an error that has no HTTP status."""
     if problem := _found(_CERTIFICATE, error):
         return (
             f"(its certificate is refused: {problem}): name the file of its authority in "

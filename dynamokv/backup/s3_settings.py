@@ -1,13 +1,15 @@
 """The settings of an object store, from the variables and files that the ``aws`` command reads.
 
-obstore reads most ``AWS_...`` variables itself, but takes them literally, and knows no profiles. So
-the endpoint, the region, the certificates and the credentials are passed to it explicitly.
+obstore reads most ``AWS_...`` variables itself, but does not strip blanks from them or ignore empty
+ones, and it does not read AWS profiles. So the endpoint, the region, the certificates and the
+credentials are passed to it explicitly.
 
 Rules:
-    - A variable counts before the same setting of the profile. An empty variable counts as unset,
+    - A variable overrides the same setting of the profile. An empty variable counts as unset,
       because Docker Compose and CI systems pass unset variables on as empty ones.
     - Blanks around a value are dropped, such as the newline of a Kubernetes secret.
-    - Any other malformed value is refused by its name. obstore would panic at the first request.
+    - Any other malformed value is refused, with an error that names the setting. Otherwise obstore
+      would panic at the first request.
     - No error shows a value, because it may be a secret.
 """
 
@@ -24,7 +26,7 @@ from typing import Any, Final
 from dynamokv.errors import UsageError
 
 CREDENTIALS_TTL: Final = timedelta(minutes=5)
-"""How long obstore uses credentials from boto3, which renews them 15 minutes before their end."""
+"""How long obstore uses credentials from boto3, which renews them 15 minutes before they expire."""
 
 _ENDPOINTS: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
 _ID, _SECRET, _TOKEN = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"
@@ -38,7 +40,7 @@ _FETCHED: Final = (
     "login_session",
     "credential_process",
 )
-"""The settings of a profile whose credentials have to be fetched, which boto3 can do."""
+"""If a profile has one of these settings, its credentials have to be fetched. boto3 does that."""
 
 _URL: Final = re.compile(
     r"https?://([\w-]+(\.[\w-]+)*\.?|\[[0-9a-f:]+\])(:(?P<port>\d+))?(/[\w./~-]*)?", re.I | re.A
@@ -112,7 +114,7 @@ def _is_true(name: str) -> bool:
 
 
 def _sections(variable: str, default: str) -> Mapping[str, Mapping[str, str]]:
-    """The sections of a file of profiles. It has none if this user cannot open it."""
+    """The sections of a file of AWS profiles; empty if this user cannot open the file."""
     path = os.path.expanduser(_variable(variable) or default)  # noqa: PTH111 (it never raises)
     parser = configparser.RawConfigParser(strict=False)
     try:
@@ -130,7 +132,7 @@ def _endpoint(profile: AwsProfile, bucket: str, region: str) -> dict[str, Any]:
     is_virtual = is_virtual or profile.values.get("addressing_style") == "virtual"
     if not url and not any(it in os.environ for it in _ENDPOINTS):
         return {"virtual_hosted_style_request": is_virtual}
-    # obstore would use an empty variable, unless it is given an endpoint.
+    # If an endpoint variable is set but empty, obstore would use it. So pass it AWS's own endpoint.
     scheme, _, rest = (url or f"https://s3.{region}.amazonaws.com").partition("://")
     if is_virtual and not rest.startswith(f"{bucket}."):
         rest = f"{bucket}.{rest}"  # obstore would send requests that name no bucket

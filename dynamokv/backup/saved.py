@@ -33,7 +33,8 @@ _Decoder: TypeAlias = Callable[[BackupReader, Scope, Row], Any]
 
 
 class SavedBucket:
-    """The keys of one bucket in a backup, as they were at its time. They do not expire.
+    """The keys of one bucket in a backup, as they were when the backup was made. They do not
+    expire.
 
     Each call searches the backup's list of keys. To read many keys, call ``items`` once.
     All calls raise ``BackupDamaged`` if a file that they need is damaged.
@@ -91,7 +92,8 @@ class SavedBucket:
 
 
 class SavedRing(SavedBucket):
-    """A backup that ``read`` has opened. Its own keys are those without a bucket.
+    """A backup that ``read`` has opened. Its ``get``, ``items`` and ``keys`` read the keys that are
+    in no bucket.
 
     Attributes:
         name: the name of the backup.
@@ -109,7 +111,7 @@ class SavedRing(SavedBucket):
         return SavedBucket(self._reader, scope.for_values(False, type), _ordinary)
 
     def atomic(self, name: Key = "", *, type: object = None) -> SavedBucket:
-        """An atomic bucket, also with the large entries of caches."""
+        """An atomic bucket. Large cache values, which are stored in parts, are read whole."""
         scope = self._scope.atomic(name, None, None)
         return SavedBucket(self._reader, scope.for_values(False, type), _atomic)
 
@@ -137,7 +139,7 @@ def read(
     Args:
         place: the backup target: a directory, or ``s3://BUCKET/PATH``.
         name: the backup to read; by default the latest.
-        serializer: the application's, if it does not use the default one.
+        serializer: the application's serializer, if it does not use the default one.
 
     Raises:
         BackupError: the backup does not exist, or the target cannot be read.

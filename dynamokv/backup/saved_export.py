@@ -33,15 +33,17 @@ def export_backup(
 ) -> int:
     """Write the keys of a backup to a file, as ``export_to`` does for a ring.
 
-    The file has the keys as they were at the backup's time, also those that have expired since.
-    The other arguments and the result are those of ``export_to``.
+    The file has the keys as they were when the backup was made, including those that have expired
+    since. The other arguments and the result are those of ``export_to``.
 
     Args:
         place: the backup target: a directory, or ``s3://BUCKET/PATH``.
         file: a file opened for writing in binary mode.
         name: the backup to read; by default the latest.
-        serializer: the application's. Without it, its values are exported as stored bytes.
-        accept_no_snapshot: export the atomic keys of a backup that had no snapshot.
+        serializer: the application's own serializer, if it has one. If it is not passed, the values
+            that it wrote are exported as their stored bytes.
+        accept_no_snapshot: export atomic keys even if the backup had no snapshot, and so may hold
+            half a transaction.
 
     Raises:
         UsageError: an argument is invalid, or a selected bucket, key or prefix matches nothing.

@@ -1,12 +1,12 @@
 """Backup targets: one small interface to a directory or an object store.
 
 Rules:
-    - A file is written once, and is there whole or not at all. So an interrupted backup leaves
-      nothing that a reader could mistake for more than it is.
+    - A file is written once, and appears whole or not at all. So an interrupted backup leaves no
+      partial file that a reader could mistake for a complete one.
     - Names are ``BACKUP/FILE``, with slashes, on every target.
     - A directory may hold files of other programs. Only folders that are named like backups are
-      opened, and an existing ``LOCK`` file is not written to. Such a folder may be unreadable, or
-      change while it is listed.
+      opened, and an existing ``LOCK`` file is not written to. A folder of another program may be
+      unreadable, or change while it is listed.
     - Errors of the disk or the network become a ``BackupError`` that names the target.
 """
 
@@ -88,7 +88,7 @@ def open_target(location: str | os.PathLike[str], *, writes: bool = False) -> Ta
             )
         return DirectoryTarget(Path(text), writes=writes)
     if scheme[1].lower() != "s3":
-        # The rest may hold a password.
+        # The error quotes only the scheme, because the rest of the URL may contain a password.
         raise UsageError(
             f"backups cannot be stored at a {scheme[0]} URL: give a directory, or s3://BUCKET/PATH"
         )
@@ -98,7 +98,7 @@ def open_target(location: str | os.PathLike[str], *, writes: bool = False) -> Ta
 
 
 class DirectoryTarget:
-    """A directory, whose files are synced."""
+    """A directory as a backup target. Each file is synced to the disk when it is written."""
 
     reuse_ms: int | None = None
 
@@ -157,7 +157,7 @@ class DirectoryTarget:
             write_file(self._files, path, [data])
 
     def delete(self, name: str) -> None:
-        """See ``Target``. An empty folder goes with its last file."""
+        """See ``Target``. A folder is removed when its last file is deleted."""
         path = self._path / name
         with self._explained(f"cannot delete {name}"):
             if not path.exists():
@@ -169,7 +169,9 @@ class DirectoryTarget:
                 path.parent.rmdir()
 
     def interrupt(self) -> None:
-        """See ``Target``. A write ends soon, and must do so before the lock is released."""
+        """See ``Target``. This does nothing: a write to a directory ends soon, and must have ended
+        before the lock is released.
+        """
 
     def close(self) -> None:
         """See ``Target``."""
@@ -192,8 +194,9 @@ class DirectoryTarget:
             raise BackupError(f"{self._path} cannot be written: {error}") from error
 
     def _remove_unfinished(self) -> None:
-        """Delete the temporary files of an interrupted backup. Only those that have a backup's name
-        and first bytes go, because others may belong to another program."""
+        """Delete the temporary files of an interrupted backup. A file is deleted only if it has the
+        name and the magic bytes of a backup file, because others may belong to another program.
+        """
         for name in self.names():
             if name.endswith(TEMPORARY) and FILE_NAME.fullmatch(name.removesuffix(TEMPORARY)):
                 with suppress(AccessDenied):
@@ -219,7 +222,9 @@ class DirectoryTarget:
 
 
 def _sizes_in(folder: Path) -> dict[str, int]:
-    """The size of each file in a folder; only the name ``""`` if this user may not list it."""
+    """The size of each file in a folder, by name. If this user may not list the folder, the result
+    has a single entry with an empty name.
+    """
     sizes = {}
     try:
         for file in sorted(folder.iterdir()):

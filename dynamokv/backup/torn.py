@@ -9,9 +9,9 @@ Rules:
     - Ordinary keys take part in no transaction, and a single atomic key always has a committed
       value. So only a selection with at least two atomic keys of the application can be *torn*:
       hold half a transaction.
-    - An old manifest does not say whether there was a snapshot, and most such backups are older
-      than transactions. Such a backup counts as torn if a selected atomic key was written while it
-      ran.
+    - The manifest of an old backup does not say whether there was a snapshot. Most such backups
+      were made before dynamokv had transactions, so they are not refused outright. Such a backup
+      counts as torn only if a selected atomic key was written while the backup ran.
 """
 
 from __future__ import annotations

@@ -10,8 +10,8 @@ whether the partition is unchanged.
 
 Rules:
     - Keys come in the ring's order, each with a new record or with a reference to an earlier one.
-    - A piece is a data file and its list. The data is written and read back before the list, so
-      that a list never refers to bytes that a disk or a network has lost.
+    - A *piece* is a data file together with its list. The data is written and read back before the
+      list, so that a list never refers to bytes that a disk or a network has lost.
     - A list frame has keys of one partition only. So the next backup can copy the frames of an
       unchanged partition without decoding them.
     - The manifest says whether the backup has *catalogs*: the keys that define a bucket's indexes.
@@ -45,10 +45,12 @@ from dynamokv.records.keys import ROW_PREFIX_BYTES, partition_of
 from dynamokv.wire import codec
 
 FRAME_BYTES: Final = 512 * KiB
-"""Bytes of records in a data frame. A restore decompresses the whole frame for one record."""
+"""A data frame ends once its records have this size. A restore has to decompress a whole frame even
+if it needs only one record.
+"""
 
 FRAME_KEYS: Final = 8192
-"""Keys in a list frame, if few of them have new records."""
+"""A list frame ends after this many keys, unless its data frame has reached ``FRAME_BYTES``."""
 
 DATA_BYTES: Final = 32 * MiB
 """Size of a data file, compressed. After an interruption, an unfinished file is copied again."""
@@ -70,7 +72,8 @@ class BackupWriter:
         self.copied = 0
         self._target = target
         self._backup = backup
-        # The open frames. An entry is a ``ListedKey``, without a frame while that is still open.
+        # The keys and records of the frames that are being filled. Each entry has the fields of a
+        # ``ListedKey``. Its frame is None if its record is in the data frame that is being filled.
         self._entries: list[tuple[bytes, bytes, Frame | None, int]] = []
         self._records: list[bytes] = []
         self._records_bytes = 0
@@ -128,10 +131,10 @@ class BackupWriter:
         """Write what is left, and the manifest.
 
         Args:
-            ring: its id and its name.
+            ring: the id and the name of the ring.
             times_ms: when the backup began, and when it ended.
             fingerprints: one for each partition.
-            consistent: its atomic keys are of one instant.
+            consistent: all atomic keys were read as of one instant.
 
         Raises:
             BackupDamaged: a file that this backup needs is gone.
@@ -179,7 +182,9 @@ class BackupWriter:
             self._end_piece()
 
     def _end_frame(self) -> None:
-        """Pack the records, and then the keys, which now know where these are."""
+        """Write the collected records as a data frame. Then write their keys as list frames, which
+        need the position of that data frame.
+        """
         if not self._entries:
             return
         new = Frame(file="", offset=0, length=0, records=0)

@@ -29,7 +29,7 @@ from typing import Any, Concatenate, Final, ParamSpec, TypeVar, overload
 ROOT: Final = Path(__file__).resolve().parents[2]
 STOP_SECONDS: Final = 10.0
 JOB_SECONDS: Final = 3600.0
-"""The longest job writes five gigabytes and waits for their compaction."""
+"""The timeout of a job. The longest job writes five gigabytes and waits for their compaction."""
 
 SHOWN_LINES: Final = 100
 """A failed child's log is deleted with its folder, so the error keeps this many lines of it."""
@@ -39,8 +39,9 @@ T = TypeVar("T")
 
 
 class ChildFailed(Exception):
-    """A child exited or timed out. The message has the last line of its output, and a note has
-    those before it."""
+    """A child exited or timed out. The message has the last line of its output, and the exception's
+    note has the lines before it.
+    """
 
 
 class Child:
@@ -89,7 +90,8 @@ class Child:
         except TimeoutError:
             problem = f"did not answer in {JOB_SECONDS:.0f} s"
         *earlier, output = self._log.read_text("utf-8", "replace").strip().split("\n")
-        # A server that the child has started logs the cause of its failed request there too.
+        # A server that the child has started writes to the same log. If the server logged a
+        # dynamokv error, that may be why the child failed, so show the last such error too.
         if causes := [line for line in earlier if line.startswith("dynamokv.errors.")]:
             output += f", after {causes[-1]}"
         error = ChildFailed(f"the child {self._log.stem} {problem}: {output or 'no output'}")
@@ -108,7 +110,8 @@ class Processes(contextlib.AsyncExitStack):
     def __init__(self, root: Path = ROOT, **options: Any) -> None:
         super().__init__()
         self._root = root
-        environment = os.environ | {"PYTHONSAFEPATH": ""}  # It would hide the folder ``root``.
+        # If ``PYTHONSAFEPATH`` were set, the children could not import from the folder ``root``.
+        environment = os.environ | {"PYTHONSAFEPATH": ""}
         self._options: dict[str, Any] = {"cwd": root, "env": environment, **options}
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory("", "dynamokv-bench-")))
         self._started = 0

@@ -3,8 +3,9 @@
 In an *open loop*, calls start at a fixed rate, whether or not earlier calls have returned. Latency
 counts from the time at which a call was due. So a stall of the store, or of the generator itself,
 shows in every call that it delayed (no coordinated omission). The event loop's timer adds up to a
-millisecond. In a *closed loop*, a fixed number of callers each wait for their last call. If it
-is given a rate, as by YCSB's ``-target``, its latencies also count from when a call was due.
+millisecond. In a *closed loop*, a fixed number of callers each wait for their last call. If a
+closed loop is given a rate, as by YCSB's ``-target``, its latencies also count from when a call was
+due.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ Call = Callable[[str], Awaitable[object]]
 """One call of a store, given a key."""
 
 CALLERS: Final = 64
-"""Concurrent callers of a throughput figure."""
+"""The default number of concurrent callers when throughput is measured."""
 
 CALLS_PER_YIELD: Final = 8
 """A caller yields to the event loop after this many calls. Local reads and immediate failures never
@@ -114,9 +115,10 @@ def merged(parts: Iterable[Outcomes]) -> Outcomes:
 
 
 class Load:
-    """Makes each kind of call in turn, or those of ``mix``.
+    """Cycles through the kinds of call in ``calls``, or through the kinds that ``mix`` lists.
 
-    ``among`` chooses the key of each call. A number stands for a uniform choice among that many.
+    ``among`` is a function that returns the key of each call, or a number of keys among which each
+    call chooses uniformly.
     """
 
     def __init__(
@@ -164,7 +166,8 @@ class Load:
     async def end_phase(self, after: float = 0.0) -> Outcomes:
         """Wait ``after`` seconds, return the outcomes since the last phase, and begin the next.
 
-        An open loop's calls in flight are awaited first, so that the next change cannot fail them.
+        An open loop's calls in flight are awaited first. So whatever the benchmark does next, such
+        as stopping a member, cannot make the calls of this phase fail.
         """
         await asyncio.sleep(after)
         outcomes = self._outcomes
