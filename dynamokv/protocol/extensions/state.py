@@ -1,10 +1,12 @@
-"""The state of a member with its extensions: where Paxos and read leases attach to the Dynamo.
+"""The state of a member with its extensions: where Paxos and read leases attach to the core.
 
-Every member runs on an ``ExtendedState``. The Dynamo's code sees only the base class, and calls its
-extension points, which do next to nothing there. This file overrides them for two extensions:
+Every member runs on an ``ExtendedState``. The code of the plain Dynamo design sees only the base
+class, ``NodeState``. It calls hook methods that do next to nothing in the base class. This file
+overrides them for two extensions:
 
 - A *read lease* lets its holder answer reads from cached copies, and *lend* those to other
-  processes. So a write is answered only when older copies are dropped, and lent ones *recalled*.
+  processes. So a write is answered only after the holders have dropped their older copies, and have
+  *recalled* the copies that they lent.
 - Paxos decides the values of atomic keys. Its acceptor must never go back on a promise, even if the
   store has lost it.
 
@@ -38,7 +40,8 @@ class ExtendedState(NodeState):
         dynamo: the arguments of ``NodeState``.
 
     Attributes:
-        acceptor, proposer: the Paxos ballots of atomic keys that it has promised, and its own.
+        acceptor, proposer: the Paxos ballots that this member has promised, and the ballots under
+        which it proposes.
         leases: the read leases that it holds and has granted, and the copies that it has lent.
     """
 
@@ -49,8 +52,9 @@ class ExtendedState(NodeState):
         self.leases = Leases(self, self.reader, table)
 
     def sent_with_write(self, peers: Iterable[bytes]) -> list[Effect]:
-        """The messages that share a write's frames: the recalls of lent copies that it has caused,
-        and notices to lease holders that earlier writes have ended."""
+        """The messages that are sent together with a write. They recall the lent copies that the
+        write outdates, and tell lease holders that earlier writes have been answered.
+        """
         leases = self.leases
         recalls = leases.loans.flush() if leases.loans.unsent else []
         # ``untold``: some holders have yet to be told that a write was answered.
@@ -70,7 +74,9 @@ class ExtendedState(NodeState):
     def after_read(
         self, began: float, keys: list[bytes], records: list[bytes], owners: Iterable[bytes]
     ) -> None:
-        """A majority, ``owners``, has confirmed these records, so a holder may serve them alone."""
+        """A majority, ``owners``, has confirmed these records, so this member may serve them from
+        its cache while it holds read leases.
+        """
         if self.leases.leased:
             self.leases.copies.after_read(began, keys, records, owners)
 
@@ -83,9 +89,10 @@ class ExtendedState(NodeState):
             )
 
     def is_accepted_delete(self, key: bytes, head: bytes) -> bool:
-        """Whether an atomic key is deleted here, under a ballot that this member would accept. If a
-        majority has the same such record, the delete is chosen. ``head`` is the beginning of the
-        record, and is decoded only if it is all of it."""
+        """Whether an atomic key is deleted here, under a ballot that this member would accept. If
+        that is true of the same record at a majority, the delete is chosen. ``head`` is the
+        beginning of the record, and is decoded only if the record has no further bytes.
+        """
         register = latest(head) if len(head) == size_of(head) else None
         promised = self.acceptor.promised(partition_of(key))
         return register is not None and not register.content and register.ballot >= promised
@@ -93,29 +100,33 @@ class ExtendedState(NodeState):
     def has_outdated_caches(self) -> bool:
         """Whether a process may still read what it has cached under an earlier topology. Until this
         is false, a move or a ``clear()`` must not count on this member."""
-        # A lease of an earlier topology still runs, or what was lent under one is being recalled.
+        # A lease of an earlier topology still runs, or copies that were lent under such a lease are
+        # being recalled.
         return bool(self.leases.grants.outdated or self.leases.loans.recalls_of_earlier_leases())
 
     def owes_answers(self) -> bool:
         """Whether a peer may still wait for an answer that is held back. A clean shutdown waits for
         those. ``leases.waiting`` lists the operations whose answers ``acknowledge`` holds."""
-        # While a recall is open, this member's answers as a replica may wait for it too.
-        # A get that has ``replied`` only waits to repair, so no peer waits for it.
+        # While a recall is open, this member's answers as a replica may be held back too. A get
+        # that has ``replied`` only waits to repair, so no peer waits for it.
         return bool(self.leases.recalls) or any(
             operation.origin.peer != LOCAL and not getattr(operation, "replied", False)
             for operation, _ in self.leases.waiting()
         )
 
     def rows_to_restore(self) -> list[Row]:
-        """The rows of the Paxos promises, and the row that says whether loans may be running, as
-        memory has them. If one was unreadable at the start, memory has a safe substitute: the
-        refusal of all ballots so far, or a loan of all keys for one lease time."""
+        """The rows of the Paxos promises, and the row that says whether copies may be on loan,
+        built from what is in memory. If such a row was unreadable at the start, memory has a safe
+        substitute. For a promise, the acceptor refuses all ballots used so far. For loans, the
+        member assumes that all keys are on loan for one lease period.
+        """
         return [*self.acceptor.rows(), self.leases.loans.row()]
 
     def rows_at_shutdown(self) -> list[Row]:
         """The rows to store with the record of a clean shutdown, after which the next run trusts
         the store. ``refused_counter`` is 0 unless the acceptor refuses ballots after a loss."""
-        # After a loss, only memory says that earlier ballots are refused.
+        # After a loss of data, the acceptor refuses all earlier ballots. That refusal is only in
+        # memory, so it has to be stored now.
         has_refusal = self.acceptor.refused_counter and self.ring.topology is not None
         return self.acceptor.rows() if has_refusal else []
 

@@ -41,7 +41,7 @@ REQUESTS: Final = having(Trait.ATOMIC)
 """The types of message with which applications read and write atomic keys."""
 
 SEEN_MAX: Final = 4096
-"""How many of its peers' latest requests a coordinator remembers at least, to drop duplicates."""
+"""A coordinator remembers at least this many recent requests, to drop duplicates."""
 
 
 def _leads(state: ExtendedState, name: bytes) -> bool:
@@ -52,8 +52,8 @@ def _leads(state: ExtendedState, name: bytes) -> bool:
 
 
 def passes_on(state: ExtendedState, sender: bytes, name: bytes) -> bool:
-    """Whether this node treats a peer's request like one of its own application, and does not
-    coordinate it.
+    """Whether this node treats a peer's request as if its own application had made it, and so does
+    not become the request's coordinator.
 
     Usually a sender has chosen this node as the coordinator. But if the coordinator is far away, a
     sender without a copy of the key chooses its nearest owner, which has to pass the request on.
@@ -61,13 +61,14 @@ def passes_on(state: ExtendedState, sender: bytes, name: bytes) -> bool:
     _, owners = state.ring.locate(name)
     # ``distances`` lists only the members that are far away.
     is_far = state.proposer.coordinator_of(name) in state.round_trips.distances
-    # A sender that has a copy, as an owner or a next owner, never takes that detour. Its request is
-    # coordinated here, so no request goes round in circles between owners.
+    # A sender that owns the key, or will own it after a move, never asks another owner to pass a
+    # request on. Such a sender's request is coordinated here, so no request goes round in circles
+    # between owners.
     return is_far and state.node_id in owners and sender not in replicas_of(owners)
 
 
 class AtomicCoordinator:
-    """Begins the requests for atomic keys of one node."""
+    """Starts the requests for atomic keys that reach one node."""
 
     def __init__(self, pending: PendingRequests[ExtendedState], updater: RegisterUpdater) -> None:
         self._state = pending.state
@@ -85,8 +86,10 @@ class AtomicCoordinator:
         self._seen: tuple[set[tuple[bytes, int, int]], ...] = (set(), set())
 
     def begin(self, origin: Origin, request: Any, submit: _Submit | None = None) -> list[Effect]:
-        """Take a request of the application or of a peer. ``submit`` is a quicker way than
-        forwarding to pass a peer's write on, and returns ``None`` if it cannot."""
+        """Take a request of the application or of a peer. ``submit`` passes a peer's write on to a
+        distant coordinator, more quickly than forwarding does. It returns ``None`` if the write has
+        to be forwarded after all.
+        """
         state = self._state
         peer = origin.peer
         if peer != LOCAL:
@@ -97,8 +100,9 @@ class AtomicCoordinator:
         return self.start(origin, request)
 
     def start(self, origin: Origin, request: Any) -> list[Effect]:
-        """Start a request that is no duplicate. ``admit`` forwards it if another owner leads, and
-        refuses it if there is no room."""
+        """Start a request that is no duplicate. ``admit`` forwards it if another owner is the
+        coordinator, and refuses it if this node has no room for more requests.
+        """
         state = self._state
         pending = self._pending
         is_own = origin.peer == LOCAL
@@ -115,8 +119,9 @@ class AtomicCoordinator:
         operation = kind(state.new_id(), origin, request, now, self.updater)
         # The member is busy if large records fill their share of memory, or if incoming messages
         # have been waiting long to be read (``late_since``). With such a backlog, ``pending.start``
-        # may refuse a peer's request as overload. But calls on large values can cause the backlog
-        # by themselves, so they wait for memory instead, and are not refused after that wait.
+        # may refuse a peer's request as overload. But calls on large values can cause that backlog
+        # by themselves. So on a busy member, such a call waits until memory is free, and is not
+        # refused as overload after that wait.
         is_busy = state.load.large_records.is_busy or state.load.queue_delay.late_since is not None
         return self._in_turn(operation) if is_busy else pending.start(operation, now)
 
@@ -136,7 +141,9 @@ class AtomicCoordinator:
             seen.discard(request)
 
     def _pass_on(self, origin: Origin, request: Any, submit: _Submit | None) -> list[Effect]:
-        """Serve a peer's request as one of the application, because its coordinator is far."""
+        """Serve a peer's request as if this node's application had made it, because the key's
+        coordinator is far away.
+        """
         state = self._state
         pending = self._pending
         if only_reads(request):

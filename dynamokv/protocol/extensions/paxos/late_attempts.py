@@ -12,7 +12,8 @@ first attempt has no such flag, and needs another guard. For example:
 
 The proposer does not apply such a *suspect* request, but asks its sender to resend it, still as a
 first attempt. A sender that does so has not retried elsewhere, and one that has retried ignores the
-question. So a false suspicion, as from a wrong clock, costs a round trip and causes no error.
+question. So a false suspicion, which a wrong clock can cause, costs a round trip and causes no
+error.
 
 The Paxos round (``operation.py``) calls ``is_suspect``, and for a suspect ``was_asked``. If the
 sender has not been asked yet, the round calls ``ask`` and sends the question.
@@ -30,7 +31,9 @@ from dynamokv.records.registers import Register
 from dynamokv.wire.messages.atomic import READ, AtomicRequest, date_of
 
 ASKED_MAX: Final = 4096
-"""Suspect requests that a proposer remembers. A forgotten one is asked for once more."""
+"""The most suspect requests that a proposer remembers. If it has forgotten one, it asks the sender
+to resend that request once more.
+"""
 
 
 class LateAttempts:
@@ -72,8 +75,10 @@ class LateAttempts:
             del self._asked[next(iter(self._asked))]
 
     def was_asked(self, token: bytes, ballot: bytes) -> bool:
-        """Whether a suspect request is the answer to ``ask``, and may be applied. That holds until
-        the ballot ends, or a retry of the request arrives."""
+        """Whether a suspect request has been resent in answer to ``ask``, and so may be applied.
+        The question counts only under the same ballot, and only until a retry of the request
+        arrives.
+        """
         return self._asked.get(token) == ballot
 
     def _note(self, key: bytes, began_ms: int) -> None:

@@ -6,7 +6,8 @@ the next compares with its own clock. If that clock is ahead, the value expires 
 then have two holders.
 
 So each replica counts the ``ttl`` on its monotonic clock, from the moment when it first sees a
-renewal. The holder counts from before it asked, so its time always ends first.
+renewal. The lock's holder starts counting before it asks for the renewal, so the lease always ends
+for the holder before it ends at any replica.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import Action, AtomicRequest
 
 TIMERS_MAX: Final = 65_536
-"""Timers that a node keeps, at about 300 bytes each. A released lease needs none."""
+"""The most timers that a node keeps, at about 300 bytes each. A released lease needs none."""
 
 _UNTIMED_MS: Final = 1
 """A stored lease may have this value in place of its ``ttl``. It then gets no timer, and ends at
@@ -62,9 +63,10 @@ def kept_until_ms(register: Register, time: int, drift_max_ms: int) -> int:
     """The wall time until which garbage collection has to keep the record of a lease.
 
     ``time`` is the hybrid-clock timestamp of the write. Removing the record would end the lease
-    too. Collection removes what has expired before a horizon to which all members agree, and this
-    node agrees to none that is more than ``drift_max_ms`` ahead of its clock. So once a horizon has
-    passed the lease's end plus that margin, this node's clock has passed the end.
+    too. Collection removes the records that have expired before a *horizon*, a time to which all
+    members have agreed. This node agrees to no horizon that is more than ``drift_max_ms`` ahead of
+    its own clock. So the record is kept for ``drift_max_ms`` beyond the end of the lease: once a
+    horizon has passed that time, the lease has ended by this node's clock too.
     """
     return max(register.expires_ms, wall_ms_of(time) + ttl_ms_of(register)) + drift_max_ms
 
@@ -73,11 +75,12 @@ class LockTimers:
     """The timers of one node, by key, the least recently started first.
 
     Proposer and acceptors call ``start`` when they write a lease. The proposer calls ``localize``
-    before it applies a request to one.
+    before it applies a request to a lease.
 
     Args:
         read: returns the stored record of a key; ``None`` if there is none. It only serves to drop
-            the timers of collected records. The default, for tests, finds none collected.
+            the timers of collected records. The default is for tests, and reports every record as
+            present.
     """
 
     def __init__(
@@ -112,9 +115,9 @@ class LockTimers:
         if not ttl_ms:
             return register
         # A node without a timer has restarted, missed the renewal, or dropped the timer. It counts
-        # the whole ``ttl`` from now. Only a sole writer trusts the stored time, which is of its own
-        # clock. Without that exception, a program that embeds the only member, and runs for less
-        # than the ``ttl`` each time, would never see the lease end.
+        # the whole ``ttl`` from now. Only a sole writer trusts the stored time, which came from its
+        # own clock. Without that exception, a program that embeds the only member, and runs for
+        # less than the ``ttl`` each time, would never see the lease end.
         full_ms = min(ttl_ms, register.expires_ms - wall_ms) if is_sole_writer else ttl_ms
         self.start(key, register, full_ms)
         left_ms = ceil((self._timers[key].deadline - self._clock.monotonic()) * 1000)

@@ -3,19 +3,21 @@
 The *owners* (replicas) of a partition are the acceptors for its atomic keys. The first of them is
 the *coordinator*, which proposes. A ballot covers a whole partition.
 
-Each partition needs a Prepare for each ballot, so again after a start, a move or a new index. If
-writes make these Prepares one by one, each costs a round trip and an fsync at every owner, and
-breaks up the batch of its write. So a coordinator prepares all its partitions together in the
-background, as a leader of Multi-Paxos does when it is elected. That lists all their atomic keys, so
-it waits for one of two signs that it will pay:
+A partition needs one Prepare for each ballot, and gets a new ballot after a restart, a move or a
+new index. If writes make these Prepares one by one, each costs a round trip and an fsync at every
+owner, and breaks up the batch of its write. So a coordinator prepares all its partitions together
+in the background, as a leader of Multi-Paxos does when it is elected. For that, the owners have to
+list all their atomic keys, which is expensive. So the coordinator begins such a *pass* only after
+one of two signs that it will pay:
 
-- A write has waited for a far owner. The next thousand writes would take twice as long too.
+- The Prepare of a write has waited for a distant owner. The first write in each of the other
+  partitions would wait for such a round trip too.
 - Writes have created keys in ``COLD_PARTITIONS_MIN`` unprepared partitions. Keys are hashed, so
   further new keys, such as index entries, will soon reach all the others.
 
-For each partition it sends an ordinary Prepare of a key that is never written. When a majority has
-promised, ``PartitionPrepares`` learns from them which keys this member has missed. A Prepare that
-fails, or gets no answer, is left to the next pass, so there are no timers here.
+For each partition, a pass sends an ordinary Prepare of a key that is never written. When a majority
+has promised, ``PartitionPrepares`` learns from those owners which keys this member has missed. A
+Prepare that fails, or gets no answer, is left to the next pass, so there are no timers here.
 """
 
 from __future__ import annotations
@@ -41,16 +43,22 @@ from dynamokv.wire.messages import DigestMatch
 from dynamokv.wire.messages.atomic import Nack, Prepare
 
 PREPARES_MAX: Final = 128
-"""Prepares under way at once. They bypass flow control. An owner that lacks the sender's topology
-queues them, and that queue (``limits.PARKED_MAX``) must keep room for other requests."""
+"""The most Prepares that are under way at once. They need this limit because they bypass flow
+control. An owner that lacks the sender's topology queues them until it has that topology, and its
+queue (``limits.PARKED_MAX``) must keep room for other requests.
+"""
 
 COLD_PARTITIONS_MIN: Final = 8
-"""With fewer, the application may use only a handful of atomic keys, such as a few locks."""
+"""A pass begins once new keys have been written in this many unprepared partitions. With fewer such
+partitions, the application may use only a handful of atomic keys, such as a few locks.
+"""
 
 
 class Lookahead:
     """One member's passes over its partitions. After the Prepare of a write, ``RegisterUpdater``
-    calls ``begin`` if that has needed a far owner, or ``on_new_key`` if the key had no record."""
+    calls ``begin`` if the Prepare has waited for a distant owner, or ``on_new_key`` if the key had
+    no record.
+    """
 
     def __init__(self, state: ExtendedState, partitions: PartitionPrepares) -> None:
         self._state = state
@@ -67,7 +75,9 @@ class Lookahead:
         self._cold_version = 0
 
     def on_new_key(self, partition: int) -> list[Effect]:
-        """Note a partition that was not prepared for a new key. Begin a pass after enough."""
+        """Note that a new key was written in an unprepared partition. Begin a pass once that has
+        happened in ``COLD_PARTITIONS_MIN`` partitions.
+        """
         if self._cold_version != self._state.ring.version:
             self._cold_version = self._state.ring.version
             self._cold.clear()
@@ -78,7 +88,7 @@ class Lookahead:
         return self.begin()
 
     def begin(self) -> list[Effect]:
-        """Begin a pass over all partitions, unless one has just begun for these owners."""
+        """Begin a pass over all partitions, unless one has just begun under this topology."""
         state = self._state
         now = state.clock.monotonic()
         if self._version == state.ring.version and now < self._retry_at:
@@ -96,8 +106,9 @@ class Lookahead:
         effects = list[Effect]()
         while len(self._open) < PREPARES_MAX and (partition := next(self._left, None)) is not None:
             if state.ring.owners_of(partition)[:1] != (state.node_id,):
-                # Only the first owner does this. Otherwise two members that cannot reach each other
-                # would keep preempting each other, even in partitions that neither uses.
+                # Only the first owner prepares ahead, and no other owner does so in its place.
+                # Otherwise two members that cannot reach each other would keep preempting each
+                # other, even in partitions that neither uses.
                 continue
             ballot = state.proposer.ballot(partition)
             if self._partitions.is_due(partition, ballot):
@@ -124,9 +135,10 @@ class Lookahead:
                 quorum.leave_out(owner, why_not)
             elif owner != state.node_id:
                 effects += self._calls.send((prepare.id, owner), owner, prepare)
-        # This member's acceptor is called directly, so the call is only registered, and its message
-        # is dropped. The acceptor answers at once with a ``Send``, or returns a ``Write``, after
-        # which its answer arrives through that call.
+        # This member's own acceptor is called directly, below. So the RPC to this member is
+        # registered, but its message is normally not sent. The acceptor either answers at once with
+        # a ``Send``, or returns a ``Write``. After a ``Write``, its answer arrives later, as the
+        # outcome of the registered RPC.
         to_self = self._calls.send((prepare.id, state.node_id), state.node_id, prepare)
         # If reading the key would wait for the disk, the message is sent after all: only the
         # handler of a message can be repeated once the row has been fetched.
@@ -151,7 +163,7 @@ class Lookahead:
             # The next ballot of this member will be above the rival's.
             state.proposer.on_rival(partition_of(key), answer.ballot)
         # The majority has to include this member. ``PartitionPrepares.begin`` then lists the keys
-        # of the others in it, to find those that this member has missed.
+        # of the majority's other owners, to find the keys that this member has missed.
         is_won = quorum.result is WON and state.node_id in quorum.yes
         if is_won or quorum.result is LOST or state.node_id in quorum.failed:
             del self._open[prepare.id]

@@ -1,9 +1,9 @@
 """The partition-wide Prepare: phase 1 of Multi-Paxos, after which writes need only an Accept.
 
 A proposer's own record of a key proves nothing, because it may have missed a write of an earlier
-ballot. An ordinary Prepare finds that out for one key. This module finds it out for all keys of a
-partition, in the background. It asks a majority of the *owners* (the replicas, which are the
-acceptors) that has promised the ballot::
+ballot. An ordinary Prepare fetches what the proposer has missed of one key. This module looks for
+missed writes among all keys of a partition, in the background. It asks a majority of the *owners*
+(the replicas, which are the acceptors) that has promised the ballot::
 
     proposer                     each of these owners in turn
     Scan                   ->    list the partition's atomic keys and their versions, page by page
@@ -13,16 +13,19 @@ The proposer notes the keys of which an owner has a version that it lacks. Its c
 is *complete*: a Prepare answered by this majority would have added nothing to it. So a write of
 such a key can safely skip its Prepare:
 
-    - *Earlier ballots.* An owner lists its keys after its promise is durable, and so after all that
-      it has accepted under lower ballots. A chosen value is on a majority, and so in one of the
-      lists, with the request ids that keep a retry from being applied twice. Any other value loses
-      against the new one, unless the proposer holds it and builds on it.
+    - *Earlier ballots.* An owner lists its keys after its promise is durable, so its list includes
+      all that it will ever accept under lower ballots. A chosen value is on a majority, and so in
+      one of the lists, with the request ids that keep a retry from being applied twice. A value
+      that was not chosen loses against the new write, unless the proposer holds it and builds on
+      it.
     - *This ballot.* Only the proposer writes under it, and stores what it proposes. If its disk
-      refuses or loses that, or it restarts, the ballot ends, and with it what was learned here.
+      refuses or loses a proposal, or if it restarts, the ballot ends, and the lists no longer
+      count.
     - *Later ballots.* A majority refuses the Accept, and the request begins again with a Prepare.
-      What the proposer has stored meanwhile has a lower ballot than their values.
-    - *Moves.* A ballot belongs to one version of the partition. While that has old and new owners,
-      the promises come from a majority of each.
+      What the proposer has stored meanwhile has a lower ballot than the values that a later
+      proposer writes.
+    - *Moves.* A ballot belongs to one version of the partition. While the old and the new owners of
+      a moving partition serve together, the promises come from a majority of each.
 
 If the partition-wide Prepare fails, writes go on with their own Prepares, and one of them begins it
 again.
@@ -50,11 +53,14 @@ from dynamokv.wire.messages import DigestMatch, Scan, Scanned
 from dynamokv.wire.messages.atomic import PrepareAll
 
 RETRY_SECONDS: Final = 2.0
-"""How long after its last question a failed attempt may be replaced by another one."""
+"""An attempt to prepare a partition counts as failed if it has made no progress for this long after
+its last request to an owner. A new attempt may then replace it.
+"""
 
 MISSED_MAX: Final = 256
-"""Keys of a partition that the proposer may have missed. With more, the attempt fails, and a
-later one finds them repaired."""
+"""The most keys of one partition that the proposer notes as missed. With more, the attempt fails. A
+later attempt can succeed once repair has brought the proposer those keys.
+"""
 
 ROW_BYTES: Final = limits.BACKGROUND_ROW_BYTES // 2
 """The bytes charged for a listed key to the *background rate*, which limits background work. It is
@@ -78,10 +84,12 @@ class _PrepareProgress:
     """The Prepare of one partition, under one ballot.
 
     Attributes:
-        owners: those that have yet to confirm their lists; the first one is being asked.
+        owners: the owners that have yet to list their keys and confirm their promise; the first one
+            is being asked.
         missed: keys of which an owner has a version that this member lacks.
         start: the key at which the next page begins.
-        retry_at: when another attempt may replace it, unless it goes on, in monotonic seconds.
+        retry_at: the monotonic time from which a new attempt may replace this one. It is infinite
+            while this attempt is queued, and after it has succeeded.
     """
 
     partition: int
@@ -98,7 +106,8 @@ class PartitionPrepares:
     def __init__(self, state: ExtendedState) -> None:
         self._state = state
         self._latest: dict[int, _PrepareProgress] = {}
-        # Those whose next page waits for the background rate, by partition, oldest first.
+        # The Prepares whose next page waits for the limit on background work, by partition, oldest
+        # first.
         self._queued: dict[int, _PrepareProgress] = {}
         self._calls = RpcCaller(state.calls, self._on_outcome, require=self._require)
 
@@ -116,7 +125,9 @@ class PartitionPrepares:
         )
 
     def is_complete(self, key: bytes, ballot: bytes) -> bool:
-        """Whether this node has missed nothing of a key that earlier ballots have chosen."""
+        """Whether this node is known to have every write of the key that was chosen under an
+        earlier ballot.
+        """
         progress = self._latest.get(partition_of(key))
         if progress is None or progress.ballot != ballot or progress.owners:
             return False
@@ -142,7 +153,7 @@ class PartitionPrepares:
 
     def _ask_for_pages(self) -> list[Effect]:
         """Go on with as many partitions as the background rate allows. There is no timer: the
-        others stay queued until the next answer, or the next call of ``begin``."""
+        other partitions stay queued until the next answer, or the next call of ``begin``."""
         state = self._state
         effects = list[Effect]()
         while self._queued and state.load.background_rate.take(state.clock.monotonic(), PAGE_BYTES):
@@ -164,7 +175,8 @@ class PartitionPrepares:
         # answer counts until another attempt replaces this one.
         progress.retry_at = self._state.clock.monotonic() + RETRY_SECONDS
         sends = self._calls.send(progress.partition, progress.owners[0], request)
-        # ``paced`` holds the message back while the background task of this name has to rest.
+        # ``paced`` holds the message back while the background task "prepares" has to pause, to
+        # leave time for other work.
         return self._state.read_budget.paced("prepares", sends)
 
     def _require(self, _: Rpc[int], answer: RpcResult) -> None:
@@ -200,8 +212,9 @@ class PartitionPrepares:
             self._queue(progress, following)
             return []
         # Ask whether the ballot is still promised. An owner that has lost data may have listed too
-        # little, and refuses. What it loses afterwards is in its list already. The message needs a
-        # key and its digest, so it names an unused key, with the digest of an absent record (0).
+        # little, so it answers no. A loss after its answer does no harm, because its list is
+        # complete by then. The message needs a key and its digest, so it names an unused key, with
+        # the digest of an absent record (0).
         question = PrepareAll(
             id=state.new_id(),
             version=state.ring.version,

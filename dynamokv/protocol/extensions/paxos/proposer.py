@@ -21,8 +21,9 @@ from dynamokv.wire.messages.atomic import next_ballot
 
 
 class Proposer:
-    """The ballots under which one member proposes. ``acceptor`` is that of the same member, and
-    ``dots.actor`` is the id that makes its ballots unique."""
+    """The ballots under which one member proposes. ``acceptor`` is the same member's Paxos
+    acceptor, and ``dots.actor`` is the id that makes its ballots unique.
+    """
 
     def __init__(self, acceptor: Acceptor, ring: RingMap, peers: Peers, dots: DotSource) -> None:
         self._acceptor = acceptor
@@ -32,9 +33,10 @@ class Proposer:
         self._ballots: dict[int, bytes] = {}
 
     def coordinator(self, partition: int) -> NodeId | None:
-        """The distinguished proposer: the first owner that is up. Those with a full disk come last.
-        Requests go to it, so that proposers seldom compete. Safety does not depend on members
-        agreeing about it."""
+        """The distinguished proposer: the first owner that is up. Owners with a full disk come
+        last. Requests go to the coordinator, so that proposers seldom compete. Safety does not
+        depend on members agreeing on who that is.
+        """
         owners = sorted(self._ring.owners[partition], key=self._peers.full.__contains__)
         return next(filter(self._peers.up.__contains__, owners), None)
 
@@ -58,7 +60,9 @@ class Proposer:
         return self._ballots.get(partition) == ballot
 
     def on_rival(self, partition: int, ballot: bytes) -> None:
-        """Learn of another proposer's ballot, usually by a Nack. The next own one is above it."""
+        """Learn of another proposer's ballot, usually by a Nack. This member's next ballot will be
+        higher.
+        """
         # ``ballot()`` stays above what the local acceptor has promised. Nobody is told of this
         # promise, so it need not be stored.
         self._acceptor.promise(partition, ballot)

@@ -7,10 +7,11 @@ that wrote it. No proposer of another ballot can then have chosen anything else,
 that ballot builds on all that it has proposed.
 
 So an owner reads its own durable copy, and has a majority confirm that they have the same promise
-and the same record. That is the Prepare phase of a batch, from which this operation inherits: the
-base class calls ``_read_own``, sends the question in ``_prepare``, and calls ``_on_promised`` once
-a majority has confirmed. A key that cannot be read this way gets the outcome ``ALONE``: its caller
-asks the coordinator for it. If no majority confirms, the same goes for all keys.
+and the same record. That exchange is the same as the Prepare phase of a batch, so this operation
+inherits from ``AtomicBatchOp``. The base class calls ``_read_own``, sends the question in
+``_prepare``, and calls ``_on_promised`` once a majority has confirmed. A key that cannot be read
+this way gets the outcome ``ALONE``: the caller then asks the coordinator for that key alone. If no
+majority confirms, the caller asks the coordinator for all keys.
 """
 
 from __future__ import annotations
@@ -32,9 +33,9 @@ def may_be_decided(state: ExtendedState, key: bytes) -> tuple[bytes, bytes, Regi
     """Return this member's promised ballot for a key, its record, and the register (the value with
     its ballot) in that record, all as they are on disk.
 
-    Returns ``None`` if the value is of another ballot than the promised one, or the promise was
-    made under other owners. A majority that agrees proves nothing then, and the coordinator has to
-    read.
+    Returns ``None`` if the value was written under another ballot than the promised one, or if the
+    promise was made under other owners. A majority that agrees proves nothing then, and the
+    coordinator has to read.
     """
     assert state.ring.topology is not None
     partition = partition_of(key)
@@ -75,10 +76,14 @@ class AtomicReadsOp(AtomicBatchOp):
         return self._prepare(state) if self.records else self._on_promised(state)
 
     def _on_promised(self, state: ExtendedState) -> list[Effect]:
-        """Answer with the confirmed values. Any later write had not ended when the read began."""
+        """Answer with the confirmed values. If a key has a newer write, that write had not ended
+        when the read began, so the read need not show it.
+        """
         wall_ms = state.clock.wall_ms()
         # ``read`` gives ``None`` for a key that a transaction holds, and for an expired value.
-        # Clocks differ, so the coordinator has to write an expiry before any caller sees it.
+        # Clocks differ, so another owner might still return a value that has expired here. The
+        # coordinator therefore has to write the key as empty before any caller is told that it has
+        # expired.
         found = {key: read(register, wall_ms) for key, register in self.registers.items()}
         self.outcomes = [encode_outcome(*it) if it else ALONE for it in map(found.get, self.keys)]
         if type(self.request) is AtomicBatch:

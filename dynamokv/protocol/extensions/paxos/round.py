@@ -46,12 +46,12 @@ class PaxosRound(QuorumOperation[ExtendedState]):
 
     Attributes:
         quorum: the answers in the current phase: which owners have said ``yes``, or ``failed``.
-        others: the other owners that can be asked in it.
+        others: the other owners that can be asked in the current phase.
         spare: Prepares that are held back, until an owner that was asked fails or is late.
         proposed: an Accept was sent, so the request may take effect even if it fails.
     """
 
-    is_light = True  # the router need not check for background work after an answer to it
+    is_light = True  # the router need not check for background work after this operation's answers
     stage = RoundStage.PREPARING
     proposed = False
 
@@ -70,7 +70,8 @@ class PaxosRound(QuorumOperation[ExtendedState]):
         """Continue a request that the fast path, which handles only a healthy ring, cannot finish.
 
         Args:
-            fast: the request. It has sent ``sent`` to ``fast.asked``, and ``fast.yes`` have agreed.
+            fast: the request. The owners in ``fast.asked`` have been sent the message ``sent``, and
+                the owners in ``fast.yes`` have agreed.
             quorum: the answers so far.
             sent: the Prepare of a read, or the Accept of a write.
             own: for a read, the local ballot, record and register; for a write, its outcomes.
@@ -148,8 +149,8 @@ class PaxosRound(QuorumOperation[ExtendedState]):
             return self._fail()
         self.proposed = True
         if self.quorum.failed:
-            # Atomic keys use no hinted handoff. Note that anti-entropy has to bring these owners
-            # the value.
+            # Atomic keys use no hinted handoff. So record that the failed owners have to get the
+            # value by anti-entropy.
             state.hints.add_unhinted(self.quorum.failed, message.keys)
         rows = zip(message.keys, message.records, strict=True)
         return replicate(state, self.id, rows, message, self.others)
@@ -160,7 +161,7 @@ class PaxosRound(QuorumOperation[ExtendedState]):
         self, state: ExtendedState, peer: bytes, reason: str, *, untouched: bool
     ) -> list[Effect]:
         """Count an owner that has refused, or will not answer. ``untouched`` (it has certainly
-        stored nothing) is not needed here, because any sent Accept counts as possibly applied."""
+        stored nothing) is ignored here, because any sent Accept counts as possibly applied."""
         self.quorum.fail(NodeId(peer), reason)
         if peer == state.node_id:
             return self._fail(reason)
@@ -187,8 +188,8 @@ class PaxosRound(QuorumOperation[ExtendedState]):
     def _answer(
         self, state: ExtendedState, done: Message, shown: dict[bytes, bytes], *, is_covered: bool
     ) -> list[Effect]:
-        """Send the client ``done``, once no holder of a read lease (a member that may serve reads
-        from its own copy) can return anything older.
+        """Send the reply ``done`` to the client, once no holder of a read lease (a member that may
+        serve reads from its own copy) can return anything older.
 
         Args:
             shown: by key, the records on which the answer rests.
@@ -204,8 +205,9 @@ class PaxosRound(QuorumOperation[ExtendedState]):
         yes = self.quorum.yes
         if not is_covered:
             yes, asked = [state.node_id], []
-        # ``is_read`` lets this member serve the result again under its own read leases. If it lacks
-        # the lease of an absent owner, that is safe only if a majority holds the result.
+        # ``is_read`` lets this member serve the result again under its own read leases. A lease
+        # holder normally has a lease from every other owner. If one of those leases is missing,
+        # serving the result is safe only if a majority holds the result.
         is_read = not is_write(self.request) and (is_covered or not state.leases.lacks_a_grantor)
         held = AcknowledgedRecords(
             keys, [shown[key] for key in keys], yes, asked, is_read=is_read, is_new=self.proposed

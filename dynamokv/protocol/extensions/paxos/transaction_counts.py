@@ -3,11 +3,12 @@
 A transaction first *holds* each of its keys, by storing an *intent* there. Then it *commits* the
 intent of one key, the *primary*, and *releases* all keys: it applies their intents, or undoes them.
 Each step is a Paxos round, whose proposer calls ``TransactionCounts.decide``. An attempt ends as a
-commit, as a conflict (a key has changed, or is held by another), or as any other abort.
+commit, as a conflict (a key has changed, or is held by another attempt), or as any other abort.
 
-The coordinator of an attempt's primary counts it, so the sum over all members includes the
-transactions of clients and workers. It counts when it decides a step, so an attempt whose
-coordinator fails may count at the next one too. An attempt that holds no key is not seen.
+An attempt is counted by the member that coordinates its primary key, so the sum over all members
+includes the transactions of clients and workers. That member counts when it works out the result of
+a step, before a majority has accepted the step. If the member then fails, the member that takes
+over may count the same attempt again. An attempt that holds no key is not counted.
 """
 
 from __future__ import annotations
@@ -26,7 +27,9 @@ CONFLICTS = "transaction_conflicts"
 ABORTS = "transaction_aborts"
 
 COUNTED_MAX: Final = 1024
-"""The latest attempts that are remembered, because a round may decide a step several times."""
+"""How many counted attempts are remembered. A Paxos round may work out the same step several times,
+and must count its attempt only once.
+"""
 
 
 class TransactionCounts:
@@ -45,7 +48,9 @@ class TransactionCounts:
         fence: int = 0,
     ) -> Decision:
         """Apply a step to the register ``found`` by ``decision.decide``, and count the attempt if
-        the step ends it. ``request.content`` is the intent in a hold, and else the attempt's id."""
+        the step ends it. ``request.content`` is the intent in a hold, and the attempt's id in a
+        commit or a release.
+        """
         try:
             # ``after`` is the new register; None if the step changes nothing.
             outcome, after = decision = decide(found, request, version, wall_ms, fence)

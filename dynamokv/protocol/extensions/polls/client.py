@@ -4,8 +4,8 @@ The application learns of changed keys and of published messages by long polling
 at a member until there is news. ``PollRelay`` takes those polls to a member. ``ChannelPublisher``
 takes each ``Publish`` to an owner of its channel. This class passes each event to the right one.
 
-The core offers it incoming messages only while it is ``active``, so a process without watches and
-channels pays one check for each.
+The process's protocol core passes incoming messages to ``PollClient`` only while ``active`` is
+true. So a process without watches and channels pays only for one check per message.
 """
 
 from __future__ import annotations

@@ -3,12 +3,13 @@
 A *session* is the series of polls at one owner. It carries this member's subscriptions there, each
 a name with a number, its *handle*. The owner answers when it has news, and the next poll follows.
 
-The member's watches of keys have one ``OwnerPolls``, and its channels another. Each adds and drops
-subscriptions, calls ``flush`` after events, and gets the answers as a ``PollListener``. A
-``Poller`` numbers the polls of one session, and the member's RPC table matches their answers.
+The member's watches of keys have one ``OwnerPolls``, and its channels another. Each of these two
+users adds and drops subscriptions, calls ``flush`` after events, and gets the answers as a
+``PollListener``. A ``Poller`` numbers the polls of one session, and the member's RPC table matches
+their answers.
 
 When any partition has new owners, the watches begin all sessions again (``clear``), because an
-owner ends those that began under an earlier version of the topology.
+owner ends the sessions that began under an earlier version of the topology.
 """
 
 from __future__ import annotations
@@ -25,18 +26,21 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages.polls import News, PollKind
 
 RETRY_SECONDS: Final = 0.1
-"""Pause before an owner is polled again that has failed, or that cannot be polled yet."""
+"""The pause before the next try, if a poll has failed or an owner cannot be polled yet."""
 
 
 class PollListener(Protocol):
-    """What the answers of the owners are for."""
+    """Receives the answers of the owners, and is told when a session is lost."""
 
     def on_news(self, owner: NodeId, news: News, confirmed: float) -> None:
-        """An owner has answered, with what it had at the time ``confirmed`` or later. A
-        ``ValueError`` ends its session."""
+        """An owner has answered, with what it had at the time ``confirmed`` or later. If this
+        method raises ``ValueError``, the session at that owner is ended.
+        """
 
     def on_session_lost(self, owner: NodeId) -> None:
-        """The session at an owner has ended after it had been answered."""
+        """The session at an owner has ended. Not called if the owner had never answered in that
+        session.
+        """
 
 
 @dataclass(slots=True)
@@ -72,7 +76,7 @@ class OwnerPolls:
         self._all_wait = True
 
     def add(self, owner: NodeId, handle: int, name: bytes) -> None:
-        """Subscribe at an owner, or have it report again."""
+        """Subscribe at an owner, or have the owner report on an existing subscription again."""
         if owner not in self._links:
             calls = RpcCaller(self._state.calls, self._on_outcome)
             self._links[owner] = _Link(Poller(self._kind, self._state.rng), calls)
@@ -110,8 +114,9 @@ class OwnerPolls:
                 poll = poll._replace(id=state.new_id(), version=state.ring.version)
                 effects += link.calls.send(poll.id, owner, poll, poll.budget_ms / 1000)
             if link.calls.open:
-                # The RPC table times the poll out. But the member calls ``flush`` only while there
-                # is a deadline here, and has to do so after the poll's outcome.
+                # The RPC table times the poll out. Its deadline is still copied to ``due``: the
+                # member calls ``flush`` only while ``due`` is set, and has to call it after the
+                # poll has ended, to send the next poll.
                 self.due = min(self.due, *map(DEADLINE, link.calls.open.values()))
             elif link.poller.names:  # there are subscriptions, but no poll could be sent
                 self.due = min(self.due, now + RETRY_SECONDS)
@@ -139,7 +144,9 @@ class OwnerPolls:
         return []
 
     def _fail(self, owner: NodeId) -> None:
-        """Begin the session again after a pause. That heals restarts, lost messages and cuts."""
+        """Begin the session again after a pause. That recovers from a restart of the owner, a lost
+        message or a network partition.
+        """
         link = self._links[owner]
         self._all_wait = False
         link.calls.cancel_all()

@@ -2,8 +2,9 @@
 
 A listing walks through the partitions in order, one request for each page. ``Scan`` asks for the
 keys from the row ``start`` on, and ``ReadPage`` for their values too. The base class sends a
-request to the members in ``untried``, one after the other until one answers. This class tries the
-owners of the page's first partition first, because only an owner can answer from its own copy.
+request to the members in ``untried``, one after the other until one answers. This class begins with
+the owners of the partition in which the page starts, because only an owner can answer from its own
+copy.
 """
 
 from __future__ import annotations

@@ -5,17 +5,19 @@ at the end of the poll's *hold time*. A *session* is the numbered series of thes
 names only the subscriptions that were added or dropped since the last one. A subscription is a name
 (of a key or a channel) under a number, its *handle*. The *kind* says what the names stand for.
 
-An application uses a ``Poller`` for its member, and a member one for each owner. They send what
-``next_poll`` returns, and report the outcome by ``answered``, ``refused`` or ``restart``.
+An application uses a ``Poller`` for its member, and a member uses one ``Poller`` for each owner.
+Both send what ``next_poll`` returns, and report the outcome by ``answered``, ``refused`` or
+``restart``.
 
 Rules:
     - Answers count only in the order of their polls. After a gap or a failure the subscriber
       begins a new session with all its names, so nothing can be missed without notice.
-    - One poll waits at the member. A second one is sent only to add names, and only past a poll
-      that adds none. So a poll that is refused is always the latest, and can be taken back.
-    - The end of the last subscription is sent too, and that poll keeps the session for a next one.
-      Otherwise each short wait would leave a session behind at the member, which would go on noting
-      every change of its names.
+    - One poll waits at the member. A second poll is sent meanwhile only to add names, and only if
+      the waiting poll adds none. Only a poll that adds names can be refused for lack of room. So a
+      refused poll is always the latest one, and can be taken back.
+    - Even when the last subscription ends, a poll tells the member so. That poll also keeps the
+      session open, in case a new subscription follows. Without this poll, each short wait would
+      leave a session behind at the member, which would go on noting every change of its names.
     - Times are those of the subscriber's own monotonic clock. The member reports only durations,
       which are corrected for a clock that runs at another rate.
 """
@@ -29,13 +31,13 @@ from dynamokv.ports import Rng
 from dynamokv.wire.messages.polls import News, Poll, PollKind
 
 NAMES_PER_POLL: Final = 250
-"""A member reads this many keys in a few milliseconds."""
+"""The most names that one poll adds. A member reads this many keys in a few milliseconds."""
 
 ANSWER_SECONDS: Final = 2.0
 """A poll has failed if its answer is this much later than its hold time."""
 
 CLOCK_RATE_ERROR: Final = 0.03
-"""By how much the monotonic clocks of two hosts may differ in rate, as for leases."""
+"""By how much the monotonic clocks of two hosts may differ in rate. Read leases assume the same."""
 
 
 class Poller:
@@ -112,14 +114,16 @@ class Poller:
         if poll.number != next(iter(self._unanswered)):
             return None
         _, sent = self._unanswered.pop(poll.number)
-        # The member held the poll for ``held_ms``, and its news were ``age_ms`` old by then. Both
-        # are scaled so that the result is too early rather than too late.
+        # The member held the poll for ``held_ms``, and the answer's contents were ``age_ms`` old by
+        # then. Both durations are scaled so that the result is too early rather than too late.
         held_ms = news.held_ms * (1 - CLOCK_RATE_ERROR)
         return sent + (held_ms - news.age_ms * (1 + CLOCK_RATE_ERROR)) / 1000
 
     def refused(self, poll: Poll) -> bool:
-        """Take back a poll that left its session as it was; the next one repeats its changes.
-        False if a later poll is under way: the caller has to ``restart``."""
+        """Take back a poll that the member has refused without changing the session. The next poll
+        repeats its changes. Returns False if a later poll is under way: the caller then has to
+        ``restart``.
+        """
         if poll.number != self._number:
             return False
         del self._unanswered[poll.number]

@@ -1,10 +1,10 @@
 """Long polling from a client or a worker: chooses the member that serves its polls, and fails over.
 
 To watch keys or listen to channels, the application keeps a ``Poll`` waiting, which a member
-answers with ``News``. A *session* is the series of these polls, numbered from 1. There is one for
-each *kind*: one for keys, and one for channels. In it, a number, the *handle*, stands for each
-subscribed name. ``News`` lists as ``behind`` the handles that the member could not *confirm* as up
-to date.
+answers with ``News``. A *session* is the series of these polls, numbered from 1. A process has one
+session for each *kind*: one for keys, and one for channels. In a session, a number, the *handle*,
+stands for each subscribed name. ``News`` lists as ``behind`` the handles that the member could not
+*confirm* as up to date.
 
 The core passes each poll to ``begin``, and each answer to ``receive``. After a failure, the
 application begins a new session, by a poll with the number 1 that subscribes again.
@@ -13,8 +13,8 @@ Rules:
     - A session stays with its member. After a failure, the next session goes to another one.
     - A poll is never sent twice. Its subscriber begins a new session instead.
     - A member that is cut off from the other owners still answers, but confirms nothing. If that
-      lasts, its session is ended, so that another member is tried. The same subscription has to
-      stay behind for that, because every new subscription is behind for a moment.
+      lasts, its session is ended, so that another member is tried. That happens only if one and the
+      same subscription stays behind, because every new subscription is behind for a moment.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class _Relayed(NamedTuple):
 
 
 class _Route:
-    """The member that serves the session of one kind, and how well it does.
+    """The member that serves the session of one kind, and which handles it fails to confirm.
 
     Attributes:
         member: the link to that member; empty if there is none.
@@ -69,7 +69,7 @@ class PollRelay:
 
     Args:
         members: for a name, the members that can be reached, the best first.
-        why_absent: why there is none, for error texts.
+        why_absent: returns why no member can be reached, for error texts.
         on_change: is told the name of each watched key that has news, before its subscriber is.
 
     Attributes:
@@ -94,7 +94,7 @@ class PollRelay:
         self._routes: dict[int, _Route] = {}  # by kind
 
     def begin(self, ticket: int, poll: Poll) -> list[Effect]:
-        """Send a poll to the member of its session, if that understands it."""
+        """Send a poll to the member that serves its session. Fail the poll if there is none."""
         route = self._routes.setdefault(poll.kind, _Route())
         now = self._state.clock.monotonic()
         if poll.number == 1:
@@ -154,8 +154,9 @@ class PollRelay:
         return self._reply(id, Failed.because(0, FailedCode.UNAVAILABLE, why))
 
     def _note_behind(self, route: _Route, news: News) -> bool:
-        """Note which handles are behind. Returns whether the session should move: one has been
-        behind for too long, and another member can be reached."""
+        """Note which handles are behind. Returns whether the session should move: a handle has been
+        behind for too long, and another member can be reached.
+        """
         now = self._state.clock.monotonic()
         route.behind.intersection_update(news.behind)
         if not route.behind:

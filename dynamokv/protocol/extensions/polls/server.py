@@ -14,9 +14,10 @@ The router passes polls to ``on_poll``, and published messages to ``on_publish``
 by ``flush``, which the node calls after an event while this mechanism is ``active``.
 
 Rules:
-    - A member without sessions does nothing here.
-    - A member that is an owner itself polls its own copies by the same messages. They do not leave
-      the process, and a step handles only a few of them, so that it stays short.
+    - On a member without sessions, this mechanism has no work.
+    - A member that is an owner itself polls its own copies by the same messages. Those messages do
+      not leave the process, and one call of ``flush`` handles only a few of them, so that it stays
+      short.
 """
 
 from __future__ import annotations
@@ -40,7 +41,9 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages.polls import Poll, PollKind
 
 OWN_MESSAGES_PER_STEP: Final = 4
-"""Enough for a poll of the member's own copies, its answer, and the poll after that."""
+"""How many messages to itself a member handles in one ``flush``. That is enough for a poll of the
+member's own copies, its answer, and the poll after that.
+"""
 
 
 class PollServer(Mechanism):
@@ -52,7 +55,7 @@ class PollServer(Mechanism):
 
     Attributes:
         active: whether ``flush`` may have something to do.
-        due: when it certainly has, in the clock's monotonic seconds.
+        due: when ``flush`` certainly has something to do, in the clock's monotonic seconds.
     """
 
     def __init__(
@@ -76,7 +79,8 @@ class PollServer(Mechanism):
             PollKind.CHANNELS: self.channels,
         }
         self._kinds = self._for_members | self._for_applications
-        # The kinds that have sessions or deadlines. Only a poll gives a kind its first.
+        # The kinds that have sessions or deadlines. A kind is added only in ``on_poll``, because
+        # nothing but a poll can start a session.
         self._in_use: list[PollSessions[Any]] = []
         # Polls and answers from this member to itself, which ``flush`` delivers.
         self._own_messages: deque[Any] = deque()
@@ -96,7 +100,9 @@ class PollServer(Mechanism):
             return [answer(origin, m.Failed.because(origin.id, m.FailedCode.UNAVAILABLE, text))]
         self.active = True
         if sessions not in self._in_use:
-            # Keep the order of ``_kinds``: the owners' kinds come before those that poll them.
+            # Keep the order of ``_kinds``: the kinds that this member serves as an owner are
+            # flushed before the kinds that it serves to applications, which depend on their
+            # answers.
             self._in_use = [it for it in self._kinds.values() if it in (sessions, *self._in_use)]
         effects = sessions.on_poll(origin, poll)
         if is_member and poll.version < state.ring.version and origin.peer != state.node_id:
@@ -105,7 +111,9 @@ class PollServer(Mechanism):
         return effects
 
     def on_publish(self, origin: Origin, publish: m.Publish) -> list[Effect]:
-        """A message of this process or of one of its workers, or one for it as an owner."""
+        """Publish a message of this process or of one of its workers, or take a message that a peer
+        sends to this member as the channel's owner.
+        """
         self.active = True
         return self.publisher.begin(origin, publish)
 
@@ -117,10 +125,13 @@ class PollServer(Mechanism):
         return self.publisher.forget(ticket)
 
     def flush(self, effects: list[Effect]) -> list[Effect]:
-        """Add to the effects of an event what follows from it for the sessions."""
+        """Return the effects of an event, plus the polls and answers that are due after
+        that event.
+        """
         now = self._state.clock.monotonic()
         effects = self._for_others(effects + self._end_unserved() + self.publisher.flush(now))
-        # Flush the kinds, deliver one of their messages to this member itself, and repeat.
+        # Flush the kinds, deliver one message that this member has sent to itself, and repeat. So a
+        # poll of the member's own copies can be answered within this call.
         left = OWN_MESSAGES_PER_STEP
         while True:
             for sessions in self._in_use:

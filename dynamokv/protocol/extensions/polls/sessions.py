@@ -6,13 +6,14 @@ numbered from 1. A poll adds and drops subscriptions: names of keys or channels,
 that the subscriber chooses, its *handle*.
 
 Each ``PollKind`` has a subclass of ``PollSessions``. It calls ``mark`` when a
-subscription has news, and supplies them in ``contents``. The member calls ``on_poll`` for each
+subscription has news, and supplies the news in ``contents``. The member calls ``on_poll`` for each
 poll, and ``flush`` after events and at ``next_deadline``.
 
 Rules:
-    - A poll that does not continue its session ends it. The subscriber then begins a new one.
-    - Only handles are marked while no poll waits. So a slow subscriber skips states, and costs no
-      more memory than a quick one.
+    - A poll whose number is not the next one ends its session. The subscriber then begins a new
+      one.
+    - While no poll waits, this class only notes which handles have news, and does not keep each
+      change. So a slow subscriber skips states, and costs no more memory than a quick one.
     - A session that is not polled again is forgotten. No message is needed to end it.
     - Polls whose hold times end close together are answered in one step.
 """
@@ -34,10 +35,12 @@ T = TypeVar("T")
 """The *subject* of a subscription: what its kind keeps for it, such as a row key."""
 
 SESSIONS_MAX: Final = 10_000
-"""Sessions of one kind at one member. A process has one, for all its subscriptions."""
+"""The most sessions of one kind at one member. A process needs one session, for all its
+subscriptions.
+"""
 
 SUBSCRIPTIONS_MAX: Final = 500_000
-"""Subscriptions of one kind at one member, of all sessions together."""
+"""The most subscriptions of one kind at one member, of all sessions together."""
 
 HOLD_SECONDS: Final = (0.01, 10.0)
 """The shortest and the longest time that a poll is kept waiting."""
@@ -46,7 +49,9 @@ LAPSE_SECONDS: Final = 3.0
 """A session is forgotten if no poll has come for this long after an answer."""
 
 EARLY: Final = 0.25
-"""Share of its hold time by which a poll may be answered early, together with others."""
+"""A poll may be answered early by this share of its hold time, so that several polls are answered
+in one step.
+"""
 
 UNKNOWN_SESSION: Final = "this member does not know the session: begin a new one"
 
@@ -56,13 +61,13 @@ class PollSession(Generic[T]):
 
     Attributes:
         key: the subscriber's link, and its id for the session.
-        number: that of the last poll.
+        number: the number of the last poll.
         version: the ring's version, as the subscriber knew it when the session began.
         subjects: what each handle is subscribed to.
         changed: the handles that have news, oldest first.
         hold: seconds for which its polls may wait.
         waiting: the origin of the poll that waits, if any.
-        since: when that poll arrived, or else when the last one was answered.
+        since: when the waiting poll arrived; if none waits, when the last poll was answered.
     """
 
     def __init__(self, key: tuple[bytes, int], version: int, now: float) -> None:
@@ -77,7 +82,7 @@ class PollSession(Generic[T]):
 
     @property
     def due(self) -> float:
-        """When its poll has to be answered, or else when it is forgotten."""
+        """When the waiting poll has to be answered; if none waits, when the session lapses."""
         return self.since + (LAPSE_SECONDS if self.waiting is None else self.hold)
 
 
@@ -86,7 +91,7 @@ class Contents(NamedTuple):
 
     Attributes:
         confirmed: with this answer, the subscriber has all news up to this monotonic time.
-        handles, records: parallel lists of the subscriptions with news, and those news.
+        handles, records: parallel lists of the subscriptions with news, and the news of each.
         seals: for watched keys, the checksum that makes each record's vector clock usable in a put.
         behind: the handles for which ``confirmed`` does not hold.
     """
@@ -104,7 +109,7 @@ class PollSessions(abc.ABC, Generic[T]):
     Attributes:
         due: when a poll has to be answered, or a session forgotten.
         hold: the shortest hold time among the sessions.
-        subscriptions: their number, in all sessions.
+        subscriptions: the number of subscriptions in all sessions together.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -126,7 +131,9 @@ class PollSessions(abc.ABC, Generic[T]):
 
     @abc.abstractmethod
     def contents(self, session: PollSession[T], now: float) -> Contents:
-        """The news of a session. The handles that it reports are taken from ``changed``."""
+        """The news of a session. The handles that it reports are removed from
+        ``session.changed``.
+        """
 
     @property
     def next_deadline(self) -> float:
@@ -227,8 +234,9 @@ class PollSessions(abc.ABC, Generic[T]):
             return self.end(session, failed)
         confirmed, handles, records, seals, behind = self.contents(session, now)
         # The two hosts' clocks differ, so the answer has only durations: how long the poll was held
-        # here, and how long before now its news were ``confirmed``.
-        # A poll of this member to itself arrives within a step, and so after ``now`` was read.
+        # here, and how long before now its contents were ``confirmed``. A poll from this member to
+        # itself can arrive after ``now`` was read, so ``max`` keeps the durations from being
+        # negative.
         held_ms = max(0, int((now - session.since) * 1000))
         age_ms = max(0, ceil((now - confirmed) * 1000))
         session.waiting = None

@@ -10,18 +10,19 @@ subscription. Messages wait for the next poll in a bounded queue of that session
 
 A message carries its publisher's id, its own ``number``, and the number of that publisher's
 ``previous`` message on the channel. By this chain, subscribers detect lost messages. A publisher's
-numbers are unique across all its channels. It may change to another owner at any time, so a member
-subscribes at all owners of a channel.
+numbers are unique across all its channels. A publisher may switch to another owner at any time, so
+a member subscribes at all owners of a channel.
 
 Rules:
-    - An owner takes messages only while it reaches a majority of the channel's owners. So the
-      subscribers on the larger side of a network partition miss nothing that was acknowledged on
-      the smaller side, once the partition is noticed.
+    - An owner takes messages only while it reaches a majority of the channel's owners. In a network
+      partition, an owner on the smaller side cannot pass messages to the subscribers on the larger
+      side. Once it has noticed the partition, it refuses messages, so that no publisher is told of
+      a success that those subscribers miss.
     - If the previous message has not passed through this owner, ``previous`` gets the flag
       ``ELSEWHERE``. Say that a subscriber's first message from a publisher names a predecessor.
       Without the flag, the predecessor passed through here before the subscription began, and
-      nothing is lost. With the flag, the subscriber reports a gap if it may have been subscribed by
-      then.
+      nothing is lost. With the flag, the subscriber reports a gap if its subscription may have
+      begun before the predecessor was published.
 """
 
 from __future__ import annotations
@@ -41,8 +42,10 @@ from dynamokv.wire.messages import channels as wire
 NO_MAJORITY: Final = "no majority of the channel's owners can be reached"
 
 REMEMBERED_MAX: Final = 50_000
-"""Pairs of publisher and channel whose last message an owner remembers, in about 10 MB. It also
-forgets silent publishers. That costs at most a needless ``ELSEWHERE``."""
+"""An owner remembers the last message for at most this many pairs of publisher and channel, which
+takes about 10 MB. It also forgets publishers that have long been silent. At worst, the next message
+of a forgotten pair gets the flag ``ELSEWHERE`` needlessly.
+"""
 
 
 class OwnedChannels(QueuedSessions[bytes]):
@@ -62,8 +65,8 @@ class OwnedChannels(QueuedSessions[bytes]):
         """Queue a message for all subscribers of its channel. The caller sets the answer's id."""
         ring = self._ring
         name = publish.names[0]
-        # ``groups`` are the owners, and in a joint move also the next owners. Each needs a
-        # majority.
+        # ``groups`` has the owners as one group and, while the partition moves, may have the next
+        # owners as a second. This member must reach a majority of each group.
         if not is_majority(self._peers.up, ring.groups(partition_of(ring.locate(name)[0]))):
             return Failed.because(0, FailedCode.UNAVAILABLE, NO_MAJORITY)
         self._counters["messages_published"] += 1
@@ -96,5 +99,5 @@ class OwnedChannels(QueuedSessions[bytes]):
     def contents(self, session: PollSession[bytes], now: float) -> Contents:
         """The answer to a poll: what its session has queued."""
         # ``take`` removes one answer's worth from the queue, and returns its handles and records.
-        # Messages have no contexts to seal, and no subscription is reported as lagging behind.
+        # ``seals`` is only for watched keys, and no subscription is reported as lagging behind.
         return Contents(now, *self.take(session), seals=[], behind=[])

@@ -2,21 +2,21 @@
 
 A *channel* has owners like a key. Any one of them can take a ``Publish``: it queues the message for
 the subscribers, and answers ``Published``. Nothing is stored. Each message carries a number, and
-that of the publisher's previous one on the channel. By this *chain*, subscribers detect duplicates
-and losses.
+the number of the publisher's previous message on the channel. By this *chain*, subscribers detect
+duplicates and losses.
 
-The core calls ``begin`` for a new message, ``receive`` for an answer, and ``flush`` after events
-and at the time ``due``. A client uses ``ChannelPublisher``. The subclasses for workers and members
-change where a message is sent.
+The process's protocol core calls ``begin`` for a new message, ``receive`` for an answer, and
+``flush`` after events and at the time ``due``. A client uses ``ChannelPublisher``. The subclasses
+for workers and members change where a message is sent.
 
-Any answer but ``Published`` ends one attempt. ``Refresh`` says that the member knows later owners,
-so the call waits for that topology and starts over. After a ``Refused``, or a ``Failed`` with the
-code ``UNAVAILABLE``, the next owner is tried. Other failures go to the caller. If no owner is left,
-the call pauses and tries them all again, or fails, as other requests do.
+Any answer but ``Published`` ends one attempt. ``Refresh`` says that the member has a newer
+topology, so the call waits for that topology and starts over. After a ``Refused``, or a ``Failed``
+with the code ``UNAVAILABLE``, the next owner is tried. Other failures go to the caller. If no owner
+is left, the call pauses and tries them all again, or fails, as other requests do.
 
 Rules:
     - Messages of one channel are sent in the order of their calls, to the first owner that can be
-      reached. While one has to wait, so do those after it.
+      reached. While a message has to wait, the later messages of its channel wait too.
     - A message without an answer is sent to the next owner. Subscribers recognise it by its number,
       so it is delivered once. If all attempts fail after that, the outcome is ``INDETERMINATE``.
     - A message that was certainly not published leaves no gap in the chain of numbers.
@@ -41,19 +41,25 @@ from dynamokv.wire import messages as m
 
 CALLS_MAX: Final = 10_000
 CALLS_BYTES_MAX: Final = 64 * limits.MiB
-"""Unanswered messages of a process, with those that an owner holds back for a moment."""
+"""The most unanswered messages that a process may have, and their total size. At an owner, the
+messages that peers have sent to it count too, until it has passed them on.
+"""
 
 LATE_SECONDS: Final = 1.0
-"""An owner answers without asking anyone. After this time the next owner is tried as well."""
+"""If an owner has not answered after this time, the next owner is tried as well. The time is short
+because an owner answers without asking any other member.
+"""
 
 LOOK_SECONDS: Final = 0.05
 """Time between two checks for timeouts and ended pauses, while any message is unanswered."""
 
 
 def owners_in_order(ring: RingMap, name: bytes) -> list[NodeId]:
-    """The owners of a channel, the first owner first. In a move, those that stay come first, and
-    those that go come last. Subscribers may learn of the move's end, and unsubscribe at such an
-    owner, while it still takes messages."""
+    """The owners of a channel, the first owner first. While the partition moves, the owners that
+    stay come first, and the owners that leave come last. A leaving owner is the worst choice:
+    subscribers may learn that the move has ended, and unsubscribe there, while that owner still
+    takes messages.
+    """
     partition = partition_of(ring.locate(name)[0])
     groups = ring.groups(partition)
     owners = list(dict.fromkeys(chain(ring.owners[partition], *groups)))
@@ -70,9 +76,10 @@ class PendingPublish:
         origin: who gets the answer: this process (``LOCAL``) or a peer, and its id for the request.
         member: the member whose answer is awaited; empty while the call waits to be sent.
         late_at: when the next owner is tried.
-        paused_until: it waits after all owners have failed; ``-inf`` if it has never waited.
-        epoch: it is not sent before this process has the topology of this epoch.
-        tried: why each member has not taken it.
+        paused_until: the end of the pause that the call makes after all owners have failed;
+            ``-inf`` if the call has never paused.
+        epoch: the call is not sent before this process has the topology of this epoch.
+        tried: by member, why that member has not taken the message.
         is_uncertain: an attempt has had no answer, so the message may have been published.
     """
 
@@ -90,10 +97,10 @@ class PendingPublish:
 
 
 class ChannelPublisher:
-    """The messages that a client publishes. Subclasses are those of workers and members.
+    """The messages that a client publishes. Workers and members use subclasses.
 
     Attributes:
-        calls: the unanswered ones, by the ids under which they are sent.
+        calls: the unanswered messages, by the ids under which they are sent.
         due: when ``flush`` has something to do, in the clock's monotonic seconds.
     """
 
@@ -116,8 +123,8 @@ class ChannelPublisher:
         now = state.clock.monotonic()
         if not request.publisher:
             numbers = state.requests.message_numbers
-            # ``give`` fills in the publisher's id, the number and the previous one. The id is
-            # random. It is never 0, because that says that a message has yet to be numbered.
+            # ``give`` fills in the publisher's id, the number and the previous number. The id is
+            # random. It is never 0, because the id 0 means that a message has yet to be numbered.
             numbers.identity = numbers.identity or int.from_bytes(state.rng.randbytes(8)) | 1
             request = numbers.give(request, now)
         self.calls[id] = PendingPublish(id, origin, request, now)
@@ -127,7 +134,7 @@ class ChannelPublisher:
         return self.flush(now)
 
     def receive(self, member: bytes, message: Any) -> list[Effect]:
-        """An answer whose id is in ``calls``. ``flush`` sends what has to be sent again."""
+        """Handle an answer whose id is in ``calls``. ``flush`` sends what has to be sent again."""
         call = self.calls[message.id]
         kind = type(message)
         if kind is m.Published:
@@ -178,7 +185,8 @@ class ChannelPublisher:
         for owner in owners_in_order(state.ring, call.request.names[0]):
             if owner in call.tried:
                 continue
-            # An owner that has not answered on its new connection may be unable to confirm.
+            # Skip an owner that has not yet answered on its new connection: it is not known to
+            # understand ``Publish``.
             if owner in peers.up and (state.features.has_answered(owner) or owner == state.node_id):
                 return self._send(call, owner, now)
             if peers.connecting.get(owner, 0) > now:
@@ -213,7 +221,9 @@ class ChannelPublisher:
         return failed.code != m.FailedCode.UNAVAILABLE
 
     def _again(self, call: PendingPublish, why: str = "") -> None:
-        """Let a call wait to be sent again; with a reason, to another member."""
+        """Queue a call to be sent again. If ``why`` gives a reason for the failure, the member that
+        failed is skipped.
+        """
         if why:
             call.tried[call.member] = why
         call.member = b""
@@ -256,13 +266,15 @@ class ChannelPublisher:
         self._unsent.discard(call.id)
         self._bytes -= len(call.request.value)
         if not may_be_published:
-            # The next message then names this one's predecessor, so the chain has no gap.
+            # The next message then names the predecessor of this unpublished message, so the chain
+            # has no gap.
             self._state.requests.message_numbers.take_back(call.request)
 
 
 class WorkerPublisher(ChannelPublisher):
-    """The messages of a worker, which its shared member takes to the owners. While there is no
-    member, they wait for the next one.
+    """Publishes the messages of a *worker*: a process that does not join the ring, but uses a
+    member that the processes of its host share. That member takes the messages to the owners. While
+    the host has no member, the messages wait until one has started.
 
     Args:
         member: returns the link to the member; empty while there is none.
@@ -298,7 +310,8 @@ class WorkerPublisher(ChannelPublisher):
 
 
 class MemberPublisher(ChannelPublisher):
-    """The messages of a member and its workers, and those that others send to it as an owner.
+    """Publishes the messages of a member and of its workers. It also takes the messages that other
+    processes send to this member as a channel's owner.
 
     Args:
         fan_out: passes a message to the subscribers at this member.

@@ -29,27 +29,31 @@ from dynamokv.wire.messages.channels import GAP, is_message
 T = TypeVar("T")
 
 QUEUE_MESSAGES_MAX: Final = 10_000
-"""Messages that wait for one session: about a second of a busy publisher."""
+"""The most messages that wait for one session: about a second of a busy publisher."""
 
 QUEUE_BYTES_MAX: Final = 16 * limits.MiB
-"""Their bytes: room for a burst of the largest values."""
+"""The most bytes that wait for one session. That is room for a burst of the largest values."""
 
 TOTAL_BYTES_MAX: Final = 128 * limits.MiB
-"""Bytes in all queues of one kind. A message counts once for each queue that has it."""
+"""The most bytes in all queues of one subclass together. A message counts once for each queue that
+has it.
+"""
 
 ENTRY_BYTES: Final = 100
 """What an entry of a queue costs beside its record, so that small messages count too."""
 
 _QUEUED: Final = -1
-"""``PollSession.changed`` holds the handles that have news. This one, which no subscription has, is
-in it while the session's queue has records."""
+"""``PollSession.changed`` holds the handles that have news. This placeholder, which is the handle
+of no subscription, is in ``changed`` while the session's queue has records.
+"""
 
 
 class _SessionQueue:
     """What one session has not been sent yet, as handles with their records.
 
     Attributes:
-        marks: what is left of the dropped entries, as an ordered set. They are sent first.
+        marks: the ``GAP`` and ``SUBSCRIBED`` marks that stand in for entries dropped from a full
+            queue, as an ordered set. They are sent before ``entries``.
     """
 
     def __init__(self) -> None:
@@ -64,7 +68,7 @@ class QueuedSessions(PollSessions[T]):
     def __init__(self, state: ProcessState) -> None:
         super().__init__(state.clock)
         self._counters = state.counters
-        # At most 1. It shrinks the limit of all queues in a process with little memory.
+        # A factor of at most 1, which lowers ``TOTAL_BYTES_MAX`` in a process with little memory.
         self._scale = state.settings.queue_scale
         self._queues: dict[PollSession[T], _SessionQueue] = {}
         self._bytes = 0

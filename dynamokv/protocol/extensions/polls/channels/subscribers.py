@@ -9,25 +9,27 @@ Both hops from the owner are long polls, and each series of polls is a *session*
 
     publisher --Publish--> owner --News--> this member --News--> application
 
-In each session, a number, the *handle*, stands for a subscription. What is passed on for it is a
+In each session, a number, the *handle*, stands for a subscription. Each subscription receives a
 series of *records*:
 
     a message
     SUBSCRIBED    the subscription *stands*: it gets all messages from here on
     GAP           messages may be missing here
 
-This member *hears* an owner once that has answered ``SUBSCRIBED``, until the session there ends. An
-owner is *gone* if neither this member nor its peers reach it, so that publishers pass it by.
+This member *hears* an owner from the owner's answer ``SUBSCRIBED`` until the session at that owner
+ends. An owner is *gone* if neither this member nor its peers reach it, so that publishers
+presumably skip it.
 
 Rules:
     - A new subscription stands when the owners have answered a poll that was sent after it
       arrived. So it gets all later messages, and no earlier ones.
-    - A gap is marked when the session at an owner ends, when it has begun again, and when a message
-      comes from another owner than the one before.
+    - A gap is marked when the session at an owner ends, and again when a new session begins there.
+      It is also marked when two successive messages come from different owners.
     - An owner that this member does not hear, but others do, may be taking messages. While that
       lasts, a gap is marked before every message.
-    - A channel is confirmed while this member hears a majority of its owners, and the one that
-      publishers are expected to use. Otherwise its subscribers are told that it is behind.
+    - A channel is *confirmed* while this member hears a majority of its owners, including the owner
+      that publishers are expected to use. Otherwise its subscribers are told that the channel is
+      *behind*: messages may not be reaching them.
 """
 
 from __future__ import annotations
@@ -50,10 +52,12 @@ from dynamokv.wire.messages.polls import News, PollKind
 from dynamokv.wire.messages.probes import ProbedState
 
 PATIENCE_SECONDS: Final = 1.0
-"""A new subscription waits this long for all owners. Then those that confirm it are enough."""
+"""A new subscription waits this long for all owners. After that, a majority is enough, if it
+includes the owner that publishers are expected to use.
+"""
 
 REVIEW_SECONDS: Final = 0.5
-"""Time between two looks at the channels of which some owner is not heard."""
+"""Seconds between two runs of ``_review``, while an owner is not heard or a subscription waits."""
 
 
 class SubscribedChannel:
@@ -66,7 +70,7 @@ class SubscribedChannel:
         heard: the owners that this member hears, each with the time of its last ``SUBSCRIBED``.
         source: the owner that its next message is expected from.
         subscribers: the applications' subscriptions that stand, as (session, handle).
-        newcomers: those that do not stand yet, and since when they wait.
+        newcomers: the subscriptions that do not stand yet, each with the time of its arrival.
     """
 
     def __init__(self, handle: int, name: bytes) -> None:
@@ -116,7 +120,8 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
                 self._place(channel)
         if now >= self._review_due:
             self._review(now)
-        # The owners first: a session that fails there leaves marks to send.
+        # Poll the owners first: if a session fails there, the applications have to be sent a
+        # ``GAP``.
         effects = self.polls.flush(now, self.hold) + super().flush(now)
         if self._review_due == inf and (self._starting or self._incomplete):
             self._review_due = now + REVIEW_SECONDS
@@ -172,7 +177,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
             self.put(session, handle, record)
 
     def _welcome(self, channel: SubscribedChannel, now: float) -> None:
-        """Let those newcomers stand for which the owners have answered since they arrived."""
+        """Make each waiting subscription stand, if the owners have answered since it arrived."""
         awaited = [owner for owner in channel.owners if not self._is_gone(owner)]
         for newcomer, since in list(channel.newcomers.items()):
             heard = [owner for owner, asked in channel.heard.items() if asked >= since]
@@ -264,8 +269,10 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
         )
 
     def _is_gone(self, owner: NodeId) -> bool:
-        """Whether neither this member reaches an owner, nor those that it has asked to try. A
-        gossiped state from ``SUSPECT`` on says that their probes have failed too."""
+        """Whether an owner is out of reach, both for this member and for the peers that this member
+        has asked to probe it. A gossiped state of ``SUSPECT`` or worse says that those probes have
+        failed.
+        """
         if owner in self.state.peers.up:
             return False
         gossiped = self._reach.gossiped_state(owner)

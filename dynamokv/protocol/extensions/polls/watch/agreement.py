@@ -10,17 +10,21 @@ return the older state. So a watch shows the agreed record.
 A record is *agreed* if a majority has it or a later one, and a majority has it or an earlier one.
 Of three owners, that is the median.
 
-- The first majority makes it stay. Every later quorum includes an owner that has it, so neither a
-  ``get`` nor another member's watch shows an earlier state afterwards.
-- The second majority makes it complete. A write that was acknowledged at ``QUORUM`` before those
-  owners reported is on one of them, so the record includes it.
+- The first condition keeps readers from going back in time. Every later quorum includes an owner
+  that has the record or a later one, so neither a ``get`` nor another member's watch shows an
+  earlier state afterwards.
+- The second condition ensures that no write is missing. A write that was acknowledged at ``QUORUM``
+  before the owners reported is on at least one owner of every majority. So it is in one of the
+  copies that the record includes.
 
-Copies are compared, and never merged with what the watch has shown before. Otherwise a key whose
-tombstone was collected while the watch was cut off would keep its old value.
+Copies are compared, and never merged with what the watch has shown before. Otherwise, if a key was
+deleted and its tombstone collected while the watch was cut off, the watch would go on showing the
+old value.
 
-The copies of a busy key may never agree, because each owner reports at another moment. Then a
-*sample* takes the two steps one after the other: it merges the copies of a majority, as a read
-does, and is shown once a majority has reported that it has all of that.
+The copies of a busy key may never agree, because each owner reports at another moment. Then the
+watch meets the two conditions one after the other. First it merges the copies of a majority, as a
+read does, and keeps the result as a *sample*. It shows the sample once a majority of the owners has
+reported that record or a later one.
 """
 
 from __future__ import annotations
@@ -38,8 +42,9 @@ Groups: TypeAlias = tuple[tuple[NodeId, ...], ...]
 """The owners of a key. While its partition moves, the next owners are a second group."""
 
 CACHED_BYTES_MAX: Final = 32 * 1024
-"""Each report of an owner compares the same few records again. Up to this size of a pair, the last
-results are kept."""
+"""The same few records are compared again after each report of an owner. So the results of the last
+merges are cached, if the two records together have at most this size.
+"""
 
 _join_small: Final = lru_cache(maxsize=8)(records.join_records)
 
@@ -101,9 +106,11 @@ def majority_time(times: Mapping[NodeId, float], groups: Groups) -> float:
 def sample_of(
     copies: Mapping[NodeId, bytes], times: Mapping[NodeId, float], groups: Groups
 ) -> TimedRecord | None:
-    """The sample of the majority that has answered last; None without a majority. ``times``: when
-    each owner had its copy. An older copy is left out, because it may have a value whose tombstone
-    was collected since."""
+    """Merge the copies of the majority that has answered most recently; None without a majority.
+    ``times`` says when each owner had its copy. The copies of owners that answered earlier are left
+    out: such a copy may still have a value that has since been deleted, and whose tombstone has
+    been collected.
+    """
     time = majority_time(times, groups)
     recent = [copy for owner, copy in copies.items() if times[owner] >= time]
     return TimedRecord(merged(recent), time) if time > -inf else None

@@ -1,8 +1,8 @@
 """The coordinator's side of watches: a member watches keys at their owners, for its own
 application, its workers and its clients. All of them share its sessions at the owners.
 
-A watch must never show a state that a later ``get`` could go back on, so the news of one owner is
-not enough. This member polls all owners, and compares their copies.
+A watch must never show a state if a later ``get`` could still return an older state, so the news of
+one owner is not enough. This member polls all owners, and compares their copies.
 
 A key is *confirmed* up to a time if its state includes every write that was acknowledged at
 ``QUORUM`` before then. Each answer of an owner confirms all its unchanged keys at once.
@@ -16,7 +16,7 @@ of them, and their answers arrive at ``on_news``:
 3. A reports version 2. It is *ahead*: a quorum read of B and C could still return version 1. So
    nothing new is shown, and the key is *unsettled* (``_judge``).
 4. B reports version 2 as well. Now every quorum has it, and the client gets it (``_show``). If no
-   second owner had reported it within 50 ms, ``_repair`` would have sent them A's record.
+   second owner had reported it within 50 ms, ``_repair`` would have sent A's record to B and C.
 
 A *session* is the series of long polls of one subscriber, in which a number, the *handle*, stands
 for each key. The base class keeps the applications' sessions: it calls ``subscribe`` and
@@ -29,15 +29,17 @@ majority, is shown once a majority has all of it.
 Rules:
     - A new subscriber gets a state that is confirmed up to its arrival, even if the key is watched
       already. So it sees the writes that it has made, or has heard of.
-    - An owner confirms nothing past the moment at which it was asked for a key that it has not
-      reported yet.
+    - While an owner has yet to report a key that it was asked for, its answers confirm no key
+      beyond the time of that question. Otherwise they would confirm the unreported key too.
     - A state is not replaced by one that is confirmed up to an earlier time. The last copy of a
-      silent owner may have a value whose tombstone was collected since.
+      silent owner may have a value that has since been deleted, and whose tombstone has been
+      collected.
     - If an owner stays ahead of the majority, its record is sent to the others, as in read repair.
-      The write may have been acknowledged together with an owner that is now gone.
-    - Each answer says up to which time its keys are confirmed. Keys without a majority are named as
-      *behind*, so that they do not hold back the others. A busy key always lags a little, and would
-      be behind for ever. So the answer's time is lowered to that key's time instead.
+      The write may have been acknowledged, with its second copy on an owner that is now gone.
+    - Each answer to an application says up to which time its keys are confirmed. Keys without a
+      majority are named as *behind*, so that they do not lower that time for the other keys. A busy
+      key always lags a little, and would be behind for ever. So the answer's time is lowered to
+      that key's time instead.
 """
 
 from __future__ import annotations
@@ -63,7 +65,9 @@ from dynamokv.util.backoff import Backoff
 from dynamokv.wire.messages.polls import News, Poll, PollKind
 
 WATCHED_BYTES_MAX: Final = 256 * limits.MiB
-"""A member keeps the state of each key that it watches. Above this sum it takes no more keys."""
+"""A member keeps the state of each key that it watches. Once those states have more bytes than this
+together, it refuses to watch further keys.
+"""
 
 REPAIR_SECONDS: Final = (0.05, 5.0)
 """How long the copies of a key may differ before they are repaired: at first, and at most. An
@@ -79,10 +83,11 @@ class KeyWatch:
         copies: what each owner has reported last.
         reported: a time at or before each of these reports.
         record: the state that is shown; None before the owners have agreed on one.
-        confirmed: up to when it is confirmed, whatever the owners report from now on. While its
-            witnesses go on answering, ``_time_of`` gives a later time.
+        confirmed: the time up to which ``record`` is confirmed, whatever the owners report from now
+            on. While the ``witnesses`` go on answering, ``_time_of`` gives a later time.
         witnesses: the owners whose copies are not ahead of ``record``.
-        sample: waits until a majority has it, while the copies keep differing.
+        sample: the merged copies of a majority, taken while the copies keep differing. It is shown
+            once a majority has it.
         sampled_after: the state that was shown when the sample was taken.
         subscribers: the handles under which each session gets its states.
         newcomers: the subscriptions that wait for their first state, and since when.
@@ -128,7 +133,8 @@ class KeySessions(PollSessions[KeyWatch]):
         # When each owner was asked for the keys that it has not reported yet, oldest first.
         self._asked: defaultdict[NodeId, dict[int, float]] = defaultdict(dict)
         # The keys with an owner that is ahead, or without a majority of reports. The times in
-        # ``_confirmed`` do not confirm these. For each: when to repair it, and its backoff.
+        # ``_confirmed`` do not confirm these keys. The values are the time of a key's next repair,
+        # and its backoff.
         self._unsettled: dict[KeyWatch, tuple[float, Backoff]] = {}
         self._starting: dict[KeyWatch, None] = {}  # the keys with newcomers
         self._repair_due = inf
@@ -201,8 +207,9 @@ class KeySessions(PollSessions[KeyWatch]):
         times = {
             groups: agreement.majority_time(self._confirmed, groups) for groups in self._by_groups
         }
-        # Owners answer at least once in each hold time, the longest that a poll waits. Groups that
-        # have been silent for two do not lower the time: their keys are behind instead.
+        # Owners answer at least once in each hold time, the longest that a poll waits. If a group
+        # of owners has had no majority of answers for two hold times, it does not lower the time
+        # that this answer confirms. The group's keys are reported as behind instead.
         oldest = now - 2 * session.hold
         confirmed = min((time for time in times.values() if time >= oldest), default=oldest)
         stalled = [self._by_groups[groups] for groups, time in times.items() if time < confirmed]
@@ -240,7 +247,8 @@ class KeySessions(PollSessions[KeyWatch]):
             self._confirmed[owner] = min(confirmed, next(iter(asked.values()), inf))
         for watch in reported:
             self._judge(watch)
-        # A report may be dated before its subscriber arrived. Any later answer confirms it again.
+        # A key's report may date from before a newcomer arrived. Any later answer confirms the key
+        # up to a later time, even without naming it, so check all newcomers again.
         for watch in list(self._starting):
             self._welcome(watch)
 
@@ -249,7 +257,7 @@ class KeySessions(PollSessions[KeyWatch]):
         handles = self.polls.handles_at(owner)
         self._confirmed.pop(owner, None)
         # ``polls`` begins a new session with all keys. Until the owner has reported each of them,
-        # ``-inf`` keeps its answers from confirming any other.
+        # ``-inf`` keeps its answers from confirming any key.
         self._asked[owner] = dict.fromkeys(handles, -inf)
         for watch in map(self._by_handle.__getitem__, handles):
             watch.copies.pop(owner, None)
@@ -273,7 +281,8 @@ class KeySessions(PollSessions[KeyWatch]):
             self._unsettled.pop(watch, None)
             watch.sample = None
         else:
-            # The first difference is usually a write on its way. Take a sample from the second on.
+            # When copies first differ, a write is usually on its way. So take a sample only if the
+            # key was unsettled already.
             if watch.sample is None and watch in self._unsettled:
                 times = self._times(watch, watch.copies)
                 watch.sample = agreement.sample_of(watch.copies, times, watch.groups)
@@ -283,7 +292,9 @@ class KeySessions(PollSessions[KeyWatch]):
             self._welcome(watch)
 
     def _use_sample(self, watch: KeyWatch, sample: agreement.TimedRecord) -> None:
-        """A majority has the sample. A state that was shown meanwhile may be a later one."""
+        """Show the sample, which a majority now has. If the state that is shown includes the sample
+        already, only advance the time up to which that state is confirmed.
+        """
         watch.sample = None
         if watch.record is not None and agreement.includes(watch.record, sample.record):
             watch.confirmed = max(watch.confirmed, sample.time)
@@ -308,7 +319,9 @@ class KeySessions(PollSessions[KeyWatch]):
                 self.mark(session, handle)
 
     def _welcome(self, watch: KeyWatch) -> None:
-        """Give their first state to the newcomers up to whose arrival the key is confirmed."""
+        """Give each newcomer its first state, if the key is confirmed up to the newcomer's
+        arrival.
+        """
         confirmed = self._time_of(watch)
         for (session, handle), since in list(watch.newcomers.items()):
             if since <= confirmed:
@@ -340,8 +353,8 @@ class KeySessions(PollSessions[KeyWatch]):
         for watch, (due, backoff) in list(self._unsettled.items()):
             if due <= now:
                 self._unsettled[watch] = now + backoff.take(), backoff
-                watch.sample = None  # the owners may have collected it, or lost it
-                self._judge(watch)  # their times have advanced
+                watch.sample = None  # the owners may have collected or lost the sampled record
+                self._judge(watch)  # the owners have since confirmed their copies up to later times
                 answers = {owner: [copy] for owner, copy in watch.copies.items()}
                 effects += repair(
                     self.state, [watch.key], [agreement.merged(watch.copies.values())], answers
@@ -359,7 +372,9 @@ class KeySessions(PollSessions[KeyWatch]):
         self._unsettle(watch)
 
     def _ask(self, watch: KeyWatch, since: float) -> None:
-        """Have all owners report a key. Until one has, it confirms nothing past ``since``."""
+        """Have all owners report a key. Until an owner has reported it, that owner's answers
+        confirm no key beyond the time ``since``.
+        """
         for owner in watch.owners:
             self.polls.add(owner, watch.handle, watch.name)
             self._asked[owner].setdefault(watch.handle, since)
@@ -376,7 +391,7 @@ class KeySessions(PollSessions[KeyWatch]):
             self._asked[owner].pop(watch.handle, None)
 
     def _follow_topology(self) -> None:
-        """Owners have changed, which ends all sessions at them. Ask for every key again."""
+        """Partitions have moved, which ends all sessions at the owners. Ask for every key again."""
         self._version = self.state.ring.version
         for known in (self.polls, self._by_groups, self._confirmed, self._asked):
             known.clear()

@@ -12,8 +12,10 @@ Rules:
     - Subscribing and reading are one step, so no write falls between them.
     - Only durable records are reported. Every applied batch counts, so writes that arrive by
       repair, by hints or with a moving partition are reported too.
-    - A session ends when any partition has new owners, as other requests are refused then.
-    - A copy that cannot be read, or is in doubt, is not reported, and confirms nothing meanwhile.
+    - A session ends when any partition has new owners, just as other requests that were sent under
+      an older topology are refused.
+    - A copy is not reported while it cannot be read, or may not count in a quorum (after damage,
+      for example). The answers list its handle as ``behind`` meanwhile.
 """
 
 from __future__ import annotations
@@ -49,9 +51,11 @@ class WatchedReplicas(PollSessions[bytes]):
     def __init__(self, state: NodeState) -> None:
         super().__init__(state.clock)
         self.state = state
-        # By row key, its subscriptions as (session, handle). The store reports writes of these.
+        # By row key, its subscriptions as (session, handle). The store reports writes of these
+        # rows.
         self._watchers = state.store.watched
-        # By session, the handles that its last answer could not read, and the cold ones of those.
+        # By session, the handles whose rows could not be read for its last answer. ``_cold`` has
+        # those among them whose rows were cold.
         self._unread: dict[PollSession[bytes], list[int]] = {}
         self._cold: dict[PollSession[bytes], list[int]] = {}
 
@@ -111,8 +115,9 @@ class WatchedReplicas(PollSessions[bytes]):
                 continue
             session.changed.pop(handle, None)
             try:
-                # After a miss, a session with many keys must not fetch them all at once.
-                # ``attempt`` lets the read raise ``WouldBlock``, and not wait for the disk.
+                # A session with many keys must not fetch them all at once, so after the first cold
+                # row, only cached rows are read. ``attempt`` lets the read raise ``WouldBlock``,
+                # and not wait for the disk.
                 record = attempt(self._read, session.subjects[handle], bool(cold))
             except WouldBlock:
                 record = None
@@ -128,7 +133,8 @@ class WatchedReplicas(PollSessions[bytes]):
         if unread:
             self._unread[session] = unread
         # The answer confirms that the subscriber has all changes up to ``now``, except for the
-        # handles ``behind``. An owner sends no ``seals``, the checksums of contexts.
+        # handles ``behind``. An owner sends no ``seals``, the checksums that let an application use
+        # a record's vector clock in a put.
         return Contents(now, handles, found, seals=[], behind=[*unread, *session.changed])
 
     def _read(self, key: bytes, only_cached: bool) -> bytes | None:
