@@ -8,9 +8,9 @@ Everything else is left to the *general path*, the operations of ``coordinator/`
 ``extensions/paxos/``, in one of two ways:
 
 - A handler returns ``None``, before the request has had any effect.
-- A request under way meets an unexpected event: another answer, a timer, a lost link or a new
-  topology. The table of pending requests then calls its ``full()``, which returns the general
-  operation at the same stage.
+- A request under way meets an event that it does not expect: an unusual answer, a timer, a lost
+  link or a new topology. The table of pending requests then calls the request's ``full()``, which
+  returns the general operation at the same stage.
 
 Both paths give the same records and answers, and tests and simulations compare them. The rules
 about owners, versions and load are defined outside this package, and both paths call them.

@@ -1,15 +1,16 @@
 """A linearizable read of one atomic key on the fast path: one round trip, and nothing is written.
 
 An atomic key is a register that its owners (replicas) decide by Paxos. Its value is decided if a
-majority of the owners holds it, and none of those has promised a later ballot than the value's. So
-this member sends another owner a Prepare with the ballot that it has promised itself, and a digest
-of its record. If the digest matches, ``finish`` replies. At any other answer, a general operation
-takes over.
+majority of the owners holds it, and none of those owners has promised a later ballot than the one
+that wrote the value. So this member sends another owner a Prepare with this member's own promised
+ballot, and a digest of its own record. If the digest matches, ``finish`` replies. At any other
+answer, a *general operation* takes over: the slower code that handles every case.
 
 The message depends on where the read comes from. A read of this process's application can be served
 by any owner, and sends a ``PrepareAll``, which only checks an existing promise. A peer's read
 (``origin.peer``) has come here because this member is the key's *coordinator*, the owner that
-proposes its writes. It sends a ``Prepare``, whose ballot has to be this member's own.
+proposes its writes. For such a read, this member sends a ``Prepare``, whose ballot has to be the
+one under which it proposes.
 
 A *read lease* lets a member serve reads from its own copy. So a value is returned only when no
 holder of such a lease has an older one.
@@ -35,11 +36,12 @@ from dynamokv.wire.messages.atomic import Prepare, PrepareAll
 
 
 class FastAtomicRead(FastRead):
-    """One such read. The constructor of its base class keeps the ``request``, its ``origin``, its
-    ``keys``, and the ring's ``epoch``.
+    """One read of an atomic key. The constructor of its base class keeps the ``request``, its
+    ``origin``, its ``keys``, and the ring's ``epoch``.
 
     Attributes:
-        found: the ballot that this member has promised, its record, and the register in that.
+        found: the ballot that this member has promised, its record, and the register in that
+            record.
         asked, yes: the peers that were sent ``prepare``, and the owners that agree so far.
         sent: the messages, kept for retransmission.
         updater: applies requests to registers. Only the general operation needs it.
@@ -61,10 +63,11 @@ class FastAtomicRead(FastRead):
         if found is None:
             return None  # The value or the promise is of an outdated ballot.
         ballot, record, _ = self.found = found
-        # A newer promise that is not yet on disk needs a full round, as does a lock's expiry timer.
+        # The general path is needed if a newer promise is not on disk yet. It is also needed for a
+        # lock, whose expiry is decided by a timer.
         if ballot != state.acceptor.promised(partition) or is_lock_row(key):
             return None
-        id = state.requests.last_id + 1  # the one that ``pending.enter`` gives it
+        id = state.requests.last_id + 1  # the id that ``pending.enter`` will give this read
         version = state.ring.version
         budget_ms = self.request.budget_ms
         digests = [digest(record)]
@@ -99,7 +102,7 @@ class FastAtomicRead(FastRead):
         _, record, register = self.found
         outcome = read(register, state.clock.wall_ms())
         if outcome is None or self.epoch != state.ring.epoch:
-            return None  # it has expired or a transaction holds it, or the topology has changed
+            return None  # the key has expired or is in a transaction, or the topology has changed
         # As the coordinator, this member may have proposed a later value meanwhile.
         if self.origin.peer and not _is_newest(state, self.keys[0], record):
             return None

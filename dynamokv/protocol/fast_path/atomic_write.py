@@ -7,7 +7,7 @@ latest value. So it computes the next one, logs it, and sends the Accept at once
 Usually the coordinator counts the answers itself (``FastAtomicWrite``). But another owner may
 *submit* its application's write: then all answers go straight to that owner, which saves half a
 round trip (``coordinate_for``). A result of ``None`` leaves the write to the general path, which
-runs both phases, before it has had any effect.
+runs both phases. The write has had no effect by then.
 
 A ``FastAtomicWrite`` only holds data, and has no handlers. At a refusal or at its deadline,
 ``full`` turns it into the general operation.
@@ -37,13 +37,15 @@ _WRITE_FAILED: Final = e.WriteFailed(id=0, reason="")  # of no request; the runt
 
 
 class FastAtomicWrite(FastWrite):
-    """One call, or a batch of calls, that this member answers itself. ``FastQuorums`` counts the
-    owners that accept it into ``yes``, and at a majority sends the ``reply`` that is prepared here.
+    """One call, or a batch of calls, that this member answers itself. ``FastQuorums`` adds each
+    owner that accepts the write to ``yes``, and at a majority sends the ``reply`` that is prepared
+    here.
 
     Attributes:
         accept, sent: the proposal, and the effects that carry it, kept for retransmission.
         outcomes: the result of each call.
-        asked, coordinator: the owners that may answer, and the one that must: this member.
+        asked, coordinator: the owners that may answer, and the owner that has to be in the
+        majority, which is this member.
         written: the new records, for read leases.
     """
 
@@ -100,15 +102,17 @@ def coordinate_for(
     keys: list[bytes],
     others: Owners,
 ) -> list[e.Effect] | None:
-    """Propose a write that another owner has submitted. All owners answer that one, so this member
-    keeps no pending request."""
+    """Propose a write that another owner has submitted. All owners answer the submitter, so this
+    member keeps no pending request.
+    """
     submitter, id = origin
     calls = calls_of(request)
     if (proposed := updater.apply_without_prepare(keys, calls)) is None:
         return None
     ballots, keys, made, outcomes = proposed
     # The Accept carries the outcomes of the calls, from which the submitter makes its reply.
-    # ``brief`` encodes one, without the value if that is just what the call has written.
+    # ``brief`` encodes an outcome. It leaves the value out if the call itself has written that
+    # value, because the submitter has it already.
     accept = SubmittedAccept(
         id=id,
         version=state.ring.version,
@@ -130,5 +134,6 @@ def coordinate_for(
         *replicate(state, id, None, accept, others),  # without rows, this only sends
     ]
     # The submitter waits for the holders of read leases that it knows of. If this member knows of
-    # others, ``delayed`` holds ``stored`` back until they cannot serve an older value.
+    # others, ``delayed`` holds the message ``stored`` back until those holders cannot serve an
+    # older value.
     return delayed(state, submitter, accept, effects)

@@ -73,7 +73,7 @@ class FastPath:
 
 
 def _start_for_peer(state: ExtendedState, start: FastStart) -> FastHandler:
-    """The handler of a get or put that a client, or a member without a copy, sends to this one."""
+    """The handler of a get or put that a client, or a member without a copy, sends here."""
     queue_delay = state.load.queue_delay
 
     def handle(peer: bytes, request: m.GetRequest | m.PutRequest) -> list[Effect] | None:
@@ -95,9 +95,11 @@ def _if_current(
 ) -> FastHandler:
     """Serve only messages that name this member's topology, and have not timed out in the queue.
 
-    A coordinator's write to this replica has two more conditions. Its sender must be a member. And
-    no large write may be half merged (``large.is_busy``): this write could be a *barrier*, whose
-    answer says that all earlier writes are durable, and only the general path checks for that.
+    A coordinator's write to this replica (``is_replica_write``) has two more conditions. Its sender
+    must be a member. And this member must not be in the middle of merging a large write
+    (``large.is_busy``). The reason is that the new write could be a *barrier*, whose answer says
+    that all earlier writes are durable. Only the general path makes a barrier wait for the large
+    write.
     """
     ring = state.ring
     is_over = state.load.queue_delay.is_over

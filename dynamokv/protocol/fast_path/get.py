@@ -1,9 +1,9 @@
 """A get of ordinary keys on the fast path: a digest read with R = 2.
 
 This member reads its own records, and sends their digests to one other owner (replica). If that
-answers that they match, ``FastQuorums`` calls ``FastGet.finish``, which replies. If they differ or
-the answer is late, the general ``GetOp`` takes over, which asks further owners, merges versions and
-repairs.
+owner answers that the digests match its records, ``FastQuorums`` calls ``FastGet.finish``, which
+replies. If they differ or the answer is late, the general ``GetOp`` takes over, which asks further
+owners, merges versions and repairs.
 
 A ``FastGet`` only holds data, and has no handlers. ``start`` makes and registers it, and ``full``
 turns it into the general operation.
@@ -34,7 +34,7 @@ def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Eff
     """Start a get. ``None`` leaves it to the general path, before it has had any effect."""
     state = quorums.state
     names = request.names
-    # The general path avoids slow peers, and also asks those that are just back from an outage.
+    # The general path avoids slow peers, and also asks the peers that are just back from an outage.
     if request.level not in LEVELS or state.peers.slow or state.peers.returned:
         return None
     keys, owners = state.ring.locate_all(names)  # no owners if they differ between the keys
@@ -102,7 +102,8 @@ class FastGet(FastRead):
         found = self.found
         # Under a read lease, this member may serve the next reads of these records alone.
         state.after_read(self.began, self.keys, found, self.yes)
-        # A caller that means to write back asks for *seals*: checksums of the causal contexts.
+        # A caller that means to write back asks for *seals*: checksums that let it use the records'
+        # vector clocks as the causal contexts of a put.
         seals = seals_of(state, self.keys, found) if self.request.sealed else []
         done = _new_get_done(
             id=self.origin.id,
@@ -115,10 +116,11 @@ class FastGet(FastRead):
         return [answer(self.origin, done)]
 
     def full(self, state: ExtendedState) -> GetOp:
-        """The general operation that takes over. It is not started, but put into the state in
-        which its ``start`` would have left it: ``reads`` has the local answer, ``waiting`` the peer
-        that was asked, and ``spare`` the owner that a hedge asks, at the time ``turn``. ``backoff``
-        is the pause between hedges."""
+        """The general operation that takes over. It is not started, but put into the state in which
+        its ``start`` would have left it. ``reads`` has the local answer, and ``waiting`` has the
+        peer that was asked. ``spare`` has the remaining owner, which is asked too (a *hedge*) if no
+        answer has come by the time ``turn``. ``backoff`` is the pause between hedges.
+        """
         kind = SloppyGet if self.request.level in SLOPPY else GetOp
         get = kind(self.id, self.origin, self.request, self.began)
         get.epoch = self.epoch

@@ -1,9 +1,13 @@
 """A put of ordinary keys on the fast path, with W = 2.
 
-For each key, this member makes a new version, which supersedes those that the writer's causal
-context covers, or without a context all that this member holds.
+For each key, this member makes a new version, which supersedes the versions that the writer's
+causal context covers. Without a context, it supersedes all versions that this member holds.
 
-It writes the new records to its disk, and sends them to the other owners (replicas).
+An owner may report *siblings*: versions that the put does not supersede. If each key has a context,
+these are meant to stay, and need no further round (``keeps_siblings``). An increment, whose context
+is ``INCREMENT``, is the exception, because siblings may change its expiry.
+
+This member writes the new records to its disk, and sends them to the other owners (replicas).
 ``FastQuorums`` counts the confirmations, and sends the reply that is prepared here. If an owner
 fails, is late or reports a write that the put has missed, the general ``PutOp`` takes over.
 
@@ -67,17 +71,17 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
 
     put = FastPut(state, origin, request, keys, owners, size)
     if request.level in SLOPPY and request.sloppy:
-        put.turn = silent_at(state, put.deadline, others)  # Then fallback members are asked.
+        # At the time ``turn``, other members are asked to stand in for silent owners.
+        put.turn = silent_at(state, put.deadline, others)
     clock_before = state.hybrid.last, state.hybrid.needs_ceiling
     # Make a ``NewVersion`` of each key: its new record, and the causal context for the caller. A
     # refused key gets an error instead, and a batch that has to be split gets nothing at all.
-    if request.contexts:  # It has one for each key, or none at all.
+    if request.contexts:  # A request has a context for each key, or none at all.
         put.versions = make_all(state, request, keys)
         put.keeps_siblings = all(request.contexts)
-        # Siblings that an owner reports need no further round if each key has a context. But an
-        # increment, whose context is ``INCREMENT``, may get another expiry from them.
+        # An increment has to see the siblings that owners report (see the module's docstring).
         put.keeps_siblings &= request.contexts[0] != INCREMENT
-        is_refused = NewVersion not in map(type, put.versions)  # each key, or the batch
+        is_refused = NewVersion not in map(type, put.versions)  # all keys, or the whole batch
     else:
         put.versions = make_plain(state, request, keys, request.values)
         is_refused = _OVER_SET in put.versions
@@ -85,7 +89,7 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         state.hybrid.take_back(clock_before)  # so that both paths make the same versions
         return None  # The general path reports it.
     errors: list[int] = []
-    if request.contexts[1:]:  # With several, ``WriteSet`` drops refused and repeated keys.
+    if request.contexts[1:]:  # With several keys, ``WriteSet`` drops refused and repeated keys.
         writes = WriteSet(keys, put.versions, request.contexts)
         keys, records, contexts = writes.keys, writes.records, writes.contexts
         count_refusals(state, errors := writes.errors)
@@ -95,8 +99,9 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     sent_bytes = sum(map(len, keys + records), MESSAGE_BYTES)
     id = pending.enter(put, others, sent_bytes)  # registers it, and takes the peers' credit
     if sent_bytes - size > LARGE_RECORDS_BYTES:
-        state.load.large_records.hold(id, sent_bytes - size)  # the siblings that it keeps
-    # ``yes`` collects the owners that have stored it. The reply and ``written`` share that list.
+        # The bytes of the siblings that the new records keep.
+        state.load.large_records.hold(id, sent_bytes - size)
+    # ``yes`` lists the owners that have stored the put. The reply and ``written`` share the list.
     put.coordinator = state.node_id
     put.asked = owners
     put.yes = []
@@ -137,9 +142,10 @@ def _abstain_if_unfit(quorums: FastQuorums, id: int, keys: list[bytes]) -> None:
 class FastPut(FastWrite):
     """A put that waits for the owners to store its new ``versions``, one for each key.
 
-    ``FastQuorums`` adds each owner that has stored them to ``yes``. With this member and one more,
-    it sends ``reply``. ``awaits_own_disk``: two peers are not enough. ``keeps_siblings``: an
-    owner's report of siblings counts as a plain acknowledgement.
+    ``FastQuorums`` adds each owner that has stored them to ``yes``. Once that list has this member
+    and one more owner, ``FastQuorums`` sends ``reply``. Two peers without this member are not
+    enough (``awaits_own_disk``). If ``keeps_siblings`` is set, an owner's report of siblings counts
+    as a plain acknowledgement.
 
     Its timer fires at ``turn``, which is usually its ``deadline``.
     """

@@ -4,16 +4,18 @@ This file says which owners qualify, and counts their answers. A read is complet
 confirms this member's copy, and a write when two owners have it on disk. At any other answer, a
 handler returns ``None``: then the general path, which can handle every case, takes over.
 
-Each message to a peer holds flow-control *credit*. Its answer gives that back, and is a sample of
-the peer's latency.
+Flow control limits what may be in flight to each peer: each message takes some of the peer's
+*credit*. The answer gives that credit back, and is a sample of the peer's latency.
 
 A fast request is a ``FastOperation``, which holds data and has no handlers of its own:
-    - Its file, such as ``put.py``, makes it with the ``keys`` and their ``owners``, and sends the
-      messages. ``pending.enter`` registers it in ``pending.operations``, and takes the credit.
+    - The module for its type of request, such as ``put.py``, creates it with the ``keys`` and their
+      ``owners``, and sends the messages. ``pending.enter`` registers it in ``pending.operations``,
+      and takes the credit.
     - ``FastQuorums`` adds each owner that confirms it to ``yes``. At the quorum, ``pending.end``
       removes it, and the caller gets the reply.
-    - At any other answer, or at its timer, the table calls its ``full``. That returns a general
-      operation, which takes its place under the same id, and handles the event.
+    - At any other answer, or when its timer fires, the table of pending requests calls the
+      operation's ``full``. That returns a general operation, which replaces the fast one under the
+      same id, and handles the event.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ LEVELS: Final = MAJORITIES | {MAJORITY}
 as ``QUORUM``, and the level that is given as the number 2."""
 
 OWNER_COUNTS: Final = (2, 3)
-"""The numbers of owners of which ``MAJORITY`` is a majority."""
+"""The fast path serves only keys with two or three owners, so that two answers are a majority."""
 
 
 class HealthyOthers(dict[Owners, Owners]):
@@ -79,7 +81,7 @@ class FastRead(_Counted):
 
     @abstractmethod
     def finish(self, state: ExtendedState) -> list[Effect] | None:
-        """Reply, since the digests match. ``None`` if the general path has to."""
+        """Reply, since the digests match. ``None`` if the general path has to reply instead."""
 
 
 class FastWrite(_Counted):
@@ -88,7 +90,7 @@ class FastWrite(_Counted):
     Attributes:
         coordinator: the owner that makes the new records, which need not be this member.
         reply: what the caller gets at the quorum; ``None`` until the records are known here.
-        written: those records. ``acknowledge`` holds the reply back until no holder of a read
+        written: the new records. ``acknowledge`` holds the reply back until no holder of a read
             lease, which serves reads from its own copy, has older ones.
         awaits_own_disk: the reply waits for this member's disk, even if both peers have the write.
         keeps_siblings: each key has a context, so the write replaces only what its writer has seen.
@@ -112,7 +114,8 @@ class FastQuorums:
 
     def on_stored(self, owner: Any, stored: m.Replicated) -> list[Effect] | None:
         """An owner, which may be this member, has stored a write. Reply once this member and one
-        more have, the coordinator among them."""
+        more owner have stored it, provided that the write's coordinator is one of them.
+        """
         state = self.state
         id = stored.id
         write = self.pending.operations.get(id)
@@ -125,7 +128,7 @@ class FastQuorums:
         lacks_own = has_quorum and not is_own and state.node_id not in yes
         if owner in yes or (lacks_own and not write.awaits_own_disk):
             # A duplicate, or both peers were quicker than this member's disk. The general path
-            # knows whether to wait for that.
+            # knows whether to wait for the disk.
             return self.on_answer(owner, stored)
         yes.append(owner)
         now = state.clock.monotonic()
@@ -158,9 +161,9 @@ class FastQuorums:
                 return None
             self.pending.end(id, now)
         elif operation is not None:
-            # The answer is for a general operation. After such an answer, the router checks whether
-            # background work is due. A *light* operation, such as a forwarded request, never causes
-            # any, so it gets its answer directly.
+            # The answer is for a general operation. Normally the router has to deliver it, and then
+            # check whether background work is due. A *light* operation, such as a forwarded
+            # request, never causes such work, so it gets its answer directly.
             return self.pending.reply(id, peer, answer) if operation.is_light else None
         elif (id, peer) in state.calls.open:
             return None  # it answers a background request, such as one of repair

@@ -1,8 +1,8 @@
 """A submitted write: another owner proposes it, and this member counts the acceptors' answers.
 
 An atomic key is a register that its owners (replicas) decide by Paxos, and its *coordinator* is the
-owner that proposes. If the caller is at another owner, that member acts as the Paxos learner, which
-saves the way back through the coordinator::
+owner that proposes. If the caller's process is another owner, that owner acts as the Paxos learner,
+which saves the way back through the coordinator::
 
     this member                 coordinator                 third owner
     Submit              ->      proposes, and logs
@@ -48,20 +48,23 @@ _LOST: Final = "the coordinator's proposal was lost"
 
 
 class FastSubmission(FastWrite):
-    """A submitted write while all goes well. It has no handlers: ``FastQuorums`` counts for it.
+    """A submitted write while all goes well. It has no handlers: ``FastQuorums`` counts its
+    answers.
 
     1. The constructor notes the request, its ``size`` in bytes, the key's ``owners``, the
        ``epoch`` of the topology, and when the write ``began``.
-    2. ``start`` registers it with the table of pending requests (``enter``), which sets its ``id``,
-       and ``asked`` to the coordinator. It notes the ring's ``version``, which the request carries.
+    2. ``start`` registers it with the table of pending requests (``enter``), which gives it an
+       ``id``, and puts the coordinator into ``asked``. ``start`` also notes the ring's ``version``,
+       which the request carries.
     3. ``on_proposal`` widens ``asked`` to all owners, and prepares the ``reply`` and the records
        that it acknowledges (``written``).
     4. From then on, ``FastQuorums`` adds each owner that has stored the write to ``yes``. At a
        majority it sends the reply, once no holder of a read lease has older records. The fast path
        serves at most three owners, so ``MAJORITY`` is always 2.
 
-    At any other event, the table calls ``full``, and passes the event to the result. That inherits
-    ``sent``: messages that the table sends again if their answers are a second or two late.
+    At any other event, the table of pending requests calls ``full``, and passes the event to the
+    ``SubmittedWrite`` that ``full`` returns. The ``SubmittedWrite`` inherits ``sent``: the messages
+    that are sent again if their answers are a second or two late.
     """
 
     is_light = True  # no answer to it causes background work
@@ -76,8 +79,9 @@ class FastSubmission(FastWrite):
         self.yes = []
         state.load.retries.earn()  # each request pays for a fraction of a retry
         submit = Send(coordinator, submit_of(id, self.version, self.request))
-        # ``untold`` has the notices of ended writes that wait for a message to a lease holder.
-        # Those that are meant for the coordinator travel in the frame of this one.
+        # Holders of read leases have to be told when a write has ended. Such notices wait in
+        # ``untold`` until some other message goes to the holder. So the notices for the coordinator
+        # are sent together with this ``Submit``.
         notices = state.sent_with_write((coordinator,)) if state.leases.untold else ()
         return [submit, *notices]
 
@@ -95,7 +99,8 @@ def on_proposal(
     write = quorums.pending.operations.get(proposal.id)
     # Stay on the fast path for the first proposal, if all owners are still healthy.
     # ``healthy_others`` is a cache that fills itself: it gives the owners without this member, or
-    # none if one is not healthy. Otherwise ``full_operation`` makes the write a ``SubmittedWrite``.
+    # nothing if an owner is not healthy. If the write cannot stay on the fast path,
+    # ``full_operation`` makes the write a ``SubmittedWrite``.
     if (
         type(write) is FastSubmission
         and not write.proposal
@@ -125,14 +130,17 @@ def _await_owners(
     accept: Accept | AcceptAll,
     others: Sequence[NodeId],
 ) -> list[Effect]:
-    """Account for the Accept as if this member had sent it, because it gets the answers: take
-    flow-control credit from ``others``, and return the messages. These are not sent now, but kept
-    in ``sent``, from which the table of pending requests repeats those that get no answer."""
+    """Account for the Accept as if this member had sent it, because this member gets the answers.
+    Take flow-control credit from ``others``, and return the messages. The caller does not send
+    them, but keeps them in ``sent``, so that the table of pending requests can repeat a message
+    that gets no answer.
+    """
     size = sum(map(len, accept.records), MESSAGE_BYTES)
     sent_at = (write.began + state.clock.monotonic()) / 2  # an estimate
-    # The tuple is the message's size, its time and its deadline, for which ``-inf`` means none. The
-    # proposal may be lost between the coordinator and the third owner, which must not count as
-    # unresponsive for that. Any later answer from that owner returns the credit.
+    # The tuple is the message's size, its time and its deadline, which is ``-inf`` for none. There
+    # is no deadline because the proposal may be lost between the coordinator and the third owner,
+    # and the third owner must not count as unresponsive then. Any later answer from that owner
+    # returns the credit.
     state.load.credit.take_from(others, write.id, (size, sent_at, -inf), fetches=False)
     return [Send(owner, accept) for owner in (write.coordinator, *others)]
 
@@ -141,10 +149,10 @@ class SubmittedWrite(ForwardOp):
     """A submitted write that handles every event.
 
     Until the proposal or an owner's answer to it arrives, it is a forwarded request like any other:
-    ``asked`` has the owner whose reply is awaited, and ``untried`` those to try next. Afterwards, a
-    failure goes back to the caller as ``REPEAT``, which makes it retry. That is safe, because a key
-    remembers the unique ids (*tokens*) of its recent writes, and applies none twice. If it may
-    have forgotten the token, the retry fails as uncertain.
+    ``asked`` has the owner whose reply is awaited, and ``untried`` the owners to try next. After
+    that point, a failure goes back to the caller as ``REPEAT``, which makes the caller retry. That
+    is safe, because a key remembers the unique ids (*tokens*) of its recent writes, and applies
+    none twice. If the key may have forgotten the token, the retry fails as uncertain.
 
     Attributes:
         yes, no: the owners that have stored the proposal, and those that will not.
@@ -190,8 +198,8 @@ class SubmittedWrite(ForwardOp):
         self, state: ExtendedState, proposal: SubmittedAccept, accept: Accept | AcceptAll
     ) -> None:
         """The coordinator has proposed the write. Await the owners that can still answer."""
-        # ``untried`` are the owners after the coordinator in the order of attempts: all others,
-        # unless an attempt has failed.
+        # ``untried`` has the owners that were never sent the request itself. Those are all owners
+        # but the coordinator, unless an earlier attempt has failed.
         silent = [it for it in self.untried if it not in (state.node_id, *self.yes, *self.no)]
         self.no += tuple([it for it in silent if it not in state.peers.up])
         others = [it for it in silent if it in state.peers.up]
@@ -199,8 +207,9 @@ class SubmittedWrite(ForwardOp):
         self.sent = _await_owners(state, self, accept, others)
 
     def on_reply(self, state: Any, peer: bytes, message: Message) -> list[Effect]:
-        # Both mean "stored". An acceptor may merge the proposal like an ordinary write, and then
-        # answer as a replica does, with ``Siblings`` if the key keeps another version.
+        # ``Replicated`` and ``Siblings`` both mean "stored". An acceptor may merge the proposal
+        # like an ordinary write, and then answer as a replica does, with ``Siblings`` if the key
+        # keeps another version.
         if type(message) is Replicated or type(message) is Siblings:
             if peer not in self.yes:
                 self.yes.append(peer)
@@ -226,7 +235,7 @@ class SubmittedWrite(ForwardOp):
 
     def on_timer(self, state: Any, now: float) -> list[Effect]:
         if self.proposal and self.coordinator in self.yes and len(self.yes) >= MAJORITY:
-            # It is decided, and has waited long enough for the own disk.
+            # The write is decided, and has waited long enough for this member's disk.
             return self._finish(state, self.proposal)
         if self.yes and self.proposal is None:
             return self._repeat(state, _LOST)
@@ -246,7 +255,8 @@ class SubmittedWrite(ForwardOp):
         me = state.node_id
         if self.coordinator not in yes:
             if yes and self.proposal is None:
-                # The third owner's answer has overtaken the proposal. Wait a while for that.
+                # The third owner's answer has overtaken the proposal. Wait a while for the
+                # proposal.
                 self.turn = min(self.turn, state.clock.monotonic() + LOST_SECONDS)
             return []
         if self.proposal is None:
@@ -255,8 +265,8 @@ class SubmittedWrite(ForwardOp):
             if {*self.no, self.coordinator}.issuperset(self.owners):
                 return self._repeat(state, "no majority of the owners accepted the write")
             return []
-        # It is decided. If this member holds read leases (``leased``), it gives its own disk a
-        # moment to store the write too.
+        # The write is decided. If this member holds read leases (``leased``), it gives its own disk
+        # a moment to store the write too.
         if me not in yes and me not in self.no and state.leases.leased:
             self.turn = min(self.turn, state.clock.monotonic() + OWN_DISK_SECONDS)
             return []
