@@ -10,5 +10,5 @@
 
 Beside them, ``management`` serves the calls of operators, and ``request_gate`` refuses requests
 that were sent under an outdated topology. ``identity_row`` stores who the member is, and
-``own_rows`` repairs its bookkeeping.
+``own_rows`` repairs the rows in which a member stores its own state.
 """

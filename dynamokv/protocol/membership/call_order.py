@@ -2,12 +2,13 @@
 
 The member that serves a call repeats its request until the leader grants it. Requests may be
 delayed, also beyond a restart or a change of the leader. So a request to leave may arrive after the
-``stay`` that has called it off, and one for n=5 after a later n=3. Only the ring record reaches
-every later leader, so the order of the calls is kept there.
+call ``stay`` that has cancelled the leave. Likewise, a request for n=5 copies may arrive after a
+later request for n=3. Only the ring record reaches every later leader, so the order of the calls is
+kept there.
 
 The record does not list the calls. Instead, each ``stay`` and each change of ``n`` is confirmed by
-a record of its own, called a *verdict*: one that changes ``n``, or changes nothing. A member
-recognises a verdict by comparing it with the record before. For example::
+a record of its own, called a *verdict*: a record that either changes ``n``, or changes nothing at
+all. A member recognises a verdict by comparing it with the record before. For example::
 
     epoch 7   leave() begins, and its request, which names epoch 7, is delayed
     epoch 8   the verdict for a stay() is chosen
@@ -15,12 +16,12 @@ recognises a verdict by comparing it with the record before. For example::
 
 Rules:
     - A ``stay`` or a change of ``n`` succeeds only by a verdict that the leader has proposed after
-      it heard of the call. The present record proves nothing: it may be outdated, or a voter may
-      have accepted the next one already.
+      it heard of the call. It is not enough that the present record looks as the call wants: that
+      record may be outdated, or a voter may have accepted the next one already.
     - A leave or a change of ``n`` names the epoch at which its call began, also when a client
-      repeats it elsewhere. After a later verdict it is *overtaken*, and the leader refuses it. A
-      verdict does not say which call it is for, so the error says to repeat a call that is still
-      wanted.
+      repeats the call at another member. After a later verdict, the call is *overtaken*, and the
+      leader refuses it. A verdict does not say which call it is for, so it also overtakes unrelated
+      calls. The error therefore advises the caller to repeat the call if it is still wanted.
     - A member that has just started, or has missed records, must assume that one of the records
       that it has not seen was a verdict. So a leader may suspect a verdict that never was. The
       member that serves the call may know better: as long as it can rule out a verdict since the
@@ -38,14 +39,17 @@ from dynamokv.protocol.membership.agreeing.ballots import Ballots
 from dynamokv.ring.record import RingRecord
 
 _CONTENT: Final = attrgetter("level", "voters", "members", "versions", "moves")
-"""Any record but a verdict changes one of these. The owners change with the versions."""
+"""Every record that is not a verdict changes at least one of these fields. The owners need not be
+compared, because a partition with new owners also has a new version.
+"""
 
 
 class Verdicts:
     """What one member knows of the ring's verdicts.
 
     Attributes:
-        epoch: the epoch of the last record which is a verdict, or may follow a missed one.
+        epoch: the epoch of the last record that is a verdict, or before which this member may have
+            missed a verdict.
         own_epoch: the epoch of the last verdict which this member has proposed.
     """
 

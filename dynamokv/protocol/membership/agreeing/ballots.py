@@ -2,15 +2,18 @@
 
 ``paxos.py`` has the acceptor and the proposer as pure state machines. But messages get lost, and a
 voter that crashes must remember its votes. So this module stores each vote before it answers, and
-repeats unanswered requests. The leader's ``Changes`` calls ``propose``, and ``Lifecycle`` adopts
-the value that ``on_answer`` returns. The acceptor's state is one row of the store::
+repeats unanswered requests. The *voters* are the few members that act as acceptors, and the
+*leader* is the first voter that is up. The leader's ``Changes`` calls ``propose``, and
+``Lifecycle`` adopts the value that ``on_answer`` returns. The acceptor's state is one row of the
+store::
 
     votes row = CBOR [version = 1, epoch, promised, accepted, value]
 
-A voter that has lost this row could help to choose a second record. So it does not vote until the
-other voters have chosen a record that it has proposed itself. That record ends the epoch to which
-its lost votes belonged. Meanwhile it leaves the row unreadable, so that it still knows of the loss
-after a restart. And it takes its ballots from the clock, so that it uses no ballot twice.
+A voter that has lost this row could help to choose a second record for the same epoch. So it does
+not vote until the other voters have chosen a record that it has proposed itself. That record ends
+the epoch to which its lost votes belonged. Until then, the voter leaves the row unreadable, so that
+it still knows of the loss after a restart. And it takes its ballots from the clock, so that it uses
+no ballot twice.
 """
 
 from __future__ import annotations
@@ -39,7 +42,9 @@ REPEAT_SECONDS: Final = 1.0
 """Requests without an answer are sent again after this time."""
 
 ATTEMPT_SECONDS: Final = 5.0
-"""An attempt without an outcome is given up after this time. The next one completes it."""
+"""An attempt without an outcome is given up after this time. If a voter has accepted its value, the
+next attempt may complete that value.
+"""
 
 RIVAL_SECONDS: Final = 0.5
 """Two proposers that outbid each other wait for a random part of this time."""
@@ -52,8 +57,10 @@ class Ballots:
         seeds: the voters before the first record exists, when the seeds elect a ring's founder.
         forgot: this node has lost its votes, and must not vote. ``Lifecycle`` sets this at the
             start if the row is damaged. It is cleared when an attempt of this node has succeeded.
-        won_epoch: the epoch of the last record that was chosen as this node's own value, and not
-            as one that a voter had accepted earlier. So it was chosen after that attempt began.
+        won_epoch: the epoch of the last record that this node has proposed as its own value, and
+            that was chosen. A value that a voter had accepted earlier, and that this node only
+            completed, does not count. So the record is known to have been chosen after this node's
+            attempt began.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
@@ -82,7 +89,7 @@ class Ballots:
         self._end()
 
     def propose(self, value: bytes) -> list[Effect]:
-        """Begin an attempt to have this value chosen. Another one may be chosen instead."""
+        """Begin an attempt to have this value chosen. Another value may be chosen instead."""
         now = self.state.clock.monotonic()
         self._value = value
         self._until = now + ATTEMPT_SECONDS
@@ -92,8 +99,8 @@ class Ballots:
             self._above = max(self._above, self.state.dots.mint().to_bytes(8))
         votes, self._prepare = self.acceptor.new_ballot(self.state.node_id, self._above)
         stored = BallotStored(self._prepare)
-        # The own promise is stored first, so that no ballot is used twice. A node that has lost its
-        # votes stores nothing.
+        # This node's own promise is stored first, so that no ballot is used twice. A node that has
+        # lost its votes stores nothing.
         return self.on_ballot_stored(stored) if self.forgot else [self._write(votes, stored)]
 
     def outlive_lost_votes(self) -> list[Effect]:
@@ -102,7 +109,8 @@ class Ballots:
         if not self.forgot or topology is None or self.is_busy:
             return []
         if self.state.node_id not in topology.voters or len(topology.voters) < 3:
-            # It had no vote, or no record is chosen without it.
+            # Lost votes do no harm here. Either this node is no voter, or there are so few voters
+            # that no record can be chosen without this node.
             self.forgot = False
             return []
         # Without steps, ``batched`` returns the same record in the next epoch.
@@ -132,8 +140,9 @@ class Ballots:
         return self._ask()
 
     def on_request(self, peer: bytes, request: VoteRequest) -> list[Effect]:
-        """Vote, as an acceptor. The request gate has made sure that this node knows the request's
-        epoch."""
+        """Vote, as an acceptor. The request gate (``request_gate.py``) has made sure that this node
+        knows the request's epoch.
+        """
         if self.forgot:
             return []
         voted = self.acceptor.receive(request)
@@ -145,7 +154,8 @@ class Ballots:
                 return [Send(peer, answer)]
             effects, _ = self.on_answer(peer, answer)  # a refusal chooses no value
             return effects
-        # The vote counts once it is durable. The own one comes back as the completion ``Voted``.
+        # The vote counts once it is durable. A vote for this node's own attempt then comes back as
+        # the event ``Voted``.
         return [self._write(votes, Voted(answer) if here else Send(peer, answer))]
 
     def on_answer(self, peer: bytes, answer: VoteAnswer) -> tuple[list[Effect], bytes | None]:

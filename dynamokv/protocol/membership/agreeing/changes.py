@@ -1,17 +1,18 @@
 """Topology changes: the leader decides what the next ring record contains, and proposes it.
 
-When members come or go, partitions need other owners. A record cannot simply name the new owners:
-they have no data yet, and a quorum of them need not overlap a quorum of the old owners. So a
-partition moves from its owners to its *next owners* in three phases, as in Raft's joint consensus::
+When members come or go, partitions need other owners. The *ring record* lists the members and each
+partition's owners. A record cannot simply name the new owners: they have no data yet, and a quorum
+of them need not overlap a quorum of the old owners. So a partition moves from its owners to its
+*next owners* in three phases, as in Raft's joint consensus::
 
     copying   the next owners copy in the background, and report when they have *caught up*
     joint     requests need a quorum of both; the next owners compare again, and are *complete*
     settled   the next owners are the owners
 
-The leader is the first voter that is up. At each ``tick``, it builds the next record from *steps*,
-which are functions from one record to the next. Some steps were asked for (``Wanted``), such as a
-join, and ``_next_record`` finds the others. ``Ballots`` then has the voters choose the record by
-Paxos.
+A few members, the *voters*, choose each record. The leader is the first voter that is up. At each
+``tick``, the leader builds the next record from *steps*, which are functions from one record to the
+next. Some steps were asked for (``Wanted``), such as a join, and ``_next_record`` finds the others.
+``Ballots`` then has the voters choose the record by Paxos.
 
 The record gives each member a state. ``UP`` means that the member stays in the ring, and not that
 it is reachable. ``LEAVING`` means that it hands its partitions over, and ``LOST`` that the ring has
@@ -22,31 +23,36 @@ Rules:
     - One record carries all changes that are due. So the number of records hardly grows with the
       number of members that join at once.
     - A copying partition becomes joint when all of its new owners have caught up, and enough next
-      owners are up to serve it. It settles when all new ones are complete, and with them a write
-      quorum of the next owners. So each acknowledged write keeps its number of copies. Lost owners
-      do not count.
-    - A move to fewer owners ends if one of them is lost, and is planned again.
+      owners are up to serve it. (A *new* owner is a next owner that is no owner yet.) The partition
+      settles when all new owners are complete, and the complete next owners form a write quorum. So
+      each acknowledged write keeps its number of copies. Lost owners do not count.
+    - A move that reduces the number of owners is aborted if one of the next owners is lost, and is
+      planned again.
     - A joint partition returns to copying while a new owner is unreachable, because requests would
       wait for that owner. The new owner keeps what it has copied.
-    - A move is aborted if a new owner has stopped copying for lack of room, which frees its rows.
-    - Ready partitions wait for each other, to share a record. But they do not wait for a move that
-      is *blocked* by a member that is down.
+    - A move is aborted if a new owner has stopped copying for lack of room. That owner can then
+      delete the rows that it has copied.
+    - Partitions that are ready for their next phase wait for each other, so that one record
+      advances them all. But they do not wait for a move that is *blocked* by a member that is down.
     - A move to a newcomer that owns nothing is aborted if the newcomer is silent for a while. But
       the move back to a member that has stepped aside stays planned.
-    - The leader is *hurried*, and hardly waits to batch changes, in two cases. A member is
-      stopping, and its platform will soon kill it. Or one of a partition's two owners is down, and
-      requests wait until the partition has shrunk to the other.
-    - A member in memory that is silent for a while is lost: it cannot return with its data. One
-      with a data directory stays a member until it is removed, on request or by ``removals``.
+    - The leader is *hurried*, and hardly waits to batch changes, in two cases. The first is a
+      member that is stopping, because its platform will soon kill it. The second is a partition
+      with two owners of which one is down, because requests wait until the other is made the only
+      owner.
+    - A member in memory that is silent for a while is lost: it cannot return with its data. A
+      member with a data directory stays a member until it is removed, on request or by
+      ``removals``.
     - But a silent member in memory may still be running behind a network cut. So it is not given up
       if a partition would have too few owners left to copy from.
-    - A member in memory whose process is known to have ended is lost in any case. A partition that
-      has lost too many such owners goes on with the others, because their data cannot return.
+    - A member in memory whose process is known to have ended is lost in any case. If a partition
+      has lost too many such owners, it goes on with its remaining owners, because the lost data
+      cannot return.
     - A member with a full disk cannot store a record or a copy. So moves treat it as unreachable,
       and another member votes in its place if there is one.
     - A region begins to own data once ``n`` of its members are there. Moves need a write quorum of
-      the next owners in each region, so none ends while a region is cut off. Nor does such a region
-      lose a member for its silence.
+      the next owners in each region, so no move ends while a region is cut off. A silent member of
+      such a region is not given up.
     - A change is not refused while an earlier proposal may still be chosen, because that proposal
       may contain the change. The next record settles the question.
     - A voter that is down for a minute is replaced by another member. No data moves for that.
@@ -102,29 +108,36 @@ JOINT_MIN: Final = 64
 """The number of partitions that may be joint at a time, even if that exceeds the share above."""
 
 READY_SHARE: Final = 8
-"""Joint moves begin when an eighth of all partitions has caught up, or all moving ones have. Each
-record holds up the requests of every member and client."""
+"""Partitions become joint in batches: when an eighth of all partitions has caught up, or when all
+moving partitions have. Batches save records, and each record briefly delays the requests of every
+member and client.
+"""
 
 READY_SECONDS: Final = 10.0
 """Partitions that are ready for their next phase wait this long for the others."""
 
 RECORD_SECONDS: Final = 0.01
-"""The pause between two records is this time for each member, and a second at most. Every member
-has to store every record."""
+"""The pause between two records is this time multiplied by the number of members, but at most a
+second. It grows with the ring because every member has to store every record.
+"""
 
 TAKEOVER_SECONDS: Final = 2.0
-"""A voter waits this long for each voter before it, so that seldom two propose at once."""
+"""Before a voter takes over as the leader, it waits this long for each voter that precedes it in
+the list. So two voters seldom propose at once.
+"""
 
 HURRIED_SECONDS: Final = 0.25
-"""In a hurry, this takes the place of ``READY_SECONDS`` and ``TAKEOVER_SECONDS``."""
+"""While the leader is hurried, this takes the place of ``READY_SECONDS`` and
+``TAKEOVER_SECONDS``.
+"""
 
 
 class Wanted(NamedTuple):
     """A change that was asked for.
 
     Attributes:
-        steps: they make the change, or raise ``ValueError`` to refuse it.
-        done: whether a record has it.
+        steps: the functions that make the change, or raise ``ValueError`` to refuse it.
+        done: returns whether a record contains the change.
         origin: who gets the answer, if anyone does.
         refusal: the reason with which it is refused if the present record does not allow it.
     """
@@ -153,7 +166,7 @@ class Moving(NamedTuple):
     """The next owners of a partition.
 
     Attributes:
-        new: those that are no owners yet.
+        new: the next owners that do not own the partition yet.
         following: all next owners, new or not, except the lost ones.
         quorums: for each region, its part of ``following``, and how many of these are needed for
             a write quorum.
@@ -168,19 +181,20 @@ class Moving(NamedTuple):
 
 
 class Changes:
-    """The changes of one node. Every member has them, but only the first voter that is up proposes.
+    """One node's part in changing the ring record. Every member has this object, but only the first
+    voter that is up proposes.
 
     Attributes:
-        wanted: by the member that they are about.
+        wanted: the changes that were asked for, usually by the id of the member that each is about.
         when_idle: functions that other mechanisms add. If no other change is due, each is called
             with the present record, and may return a next one.
-        is_in_round: whether partitions are being regrouped into fewer sets of owners, and this
-            record is halfway there. A plan would then move them back, to even out the loads.
-            ``Regrouping`` sets this function.
+        is_in_round: returns whether a record is halfway through a regrouping, which gathers the
+            partitions into fewer sets of owners. The usual plan is skipped then, because it would
+            move the partitions back to even out the loads. ``Regrouping`` sets this function.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
         attendance: who is up, and who has said that it stops.
-        departures, removals: which members in memory have ended, and which others are away too
-            long.
+        departures, removals: which members in memory have ended, and which members with a data
+        directory have been away too long.
         hint_reports: which leaving members still hold hints.
         rooms: how much each member stores, and may store.
     """
@@ -197,17 +211,19 @@ class Changes:
         self.when_idle: list[Callable[[RingRecord], RingRecord | None]] = []
         self.is_in_round: Callable[[RingRecord], bool] = lambda _: False
         self.due = math.inf
-        # By partition and next owner, the epoch that its last report names. "Caught up" names the
-        # epoch at which the move began, and "complete" the partition's version.
+        # By partition and next owner, the epoch that its last report names. A report of "caught up"
+        # names the epoch at which the move began. A report of "complete" names the partition's
+        # version.
         self._reports: dict[int, dict[bytes, int]] = {}
-        self._first_since = math.inf  # since when it is the first voter up; -inf once it leads
+        # Since when this node is the first voter that is up; -inf once it leads.
+        self._first_since = math.inf
         # Who is up, and who has announced a stop: a permanent one (``exiting``), or a restart
         # (``pausing``).
         self._presence = self.attendance.presence()
         self._is_hurried = False
         self._proposed_in = 0  # the epoch in which it last proposed
         self._next_at = 0.0  # the earliest time for the next proposal
-        self._phase_at = 0.0  # when moves last could change their phases
+        self._phase_at = 0.0  # when moves were last allowed to enter their next phase
         self._silent: dict[NodeId, float] = {}  # since when each member is down or has a full disk
         self._plans = MovePlans()
 
@@ -220,7 +236,7 @@ class Changes:
         self.wake()
 
     def wake(self) -> None:
-        """Something may have to change."""
+        """Have the next ``tick`` check whether a new record is needed."""
         self.due = min(self.due, self.state.clock.monotonic())
 
     def on_report(self, peer: bytes, message: CopyReport) -> list[Effect]:
@@ -232,14 +248,14 @@ class Changes:
         return []
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
-        """Reports about earlier versions do not count any more."""
+        """Drop the reports about the ``changed`` partitions, which now have new versions."""
         for partition in changed:
             self._reports.pop(partition, None)
         self.attendance.on_topology_changed(changed)
         self.due = self.state.clock.monotonic()
 
     def answer_granted(self) -> list[Effect]:
-        """Answer those whose change is in the present topology, and forget these changes."""
+        """Answer the requests whose change is in the present topology, and forget these changes."""
         topology = self.state.ring.record
         effects = list[Effect]()
         for node_id, wanted in list(self.wanted.items()):
@@ -289,10 +305,11 @@ class Changes:
         return effects + self.ballots.propose(codec.encode(encode(record)))
 
     def _claim_lead(self, topology: RingRecord, now: float) -> bool:
-        """Take or give up the lead, and return whether this node proposes. The voters before it get
-        some time to return first."""
+        """Take or give up the lead, and return whether this node proposes. Before it takes over, it
+        gives the voters that precede it some time to come back.
+        """
         if self.state.leader() != self.state.node_id:
-            # Those who asked for changes repeat that, to the member that leads.
+            # Whoever asked for a change will repeat the request to the member that leads.
             self.wanted.clear()
             self._first_since = math.inf
             return False
@@ -323,8 +340,9 @@ class Changes:
     def _next_record(
         self, topology: RingRecord, now: float
     ) -> tuple[list[Effect], RingRecord | None]:
-        """The record with all changes that are due, if there are any, and the answers to those that
-        the topology does not allow."""
+        """Return the answers to requests that are granted or refused by now, and the record with
+        all changes that are due (``None`` if no change is due).
+        """
         # A request is repeated until its sender has the record with the change.
         effects = self.answer_granted()
         steps: list[Step] = []
@@ -335,8 +353,8 @@ class Changes:
                 for step in wanted.steps:
                     changed = step(changed)
             except ValueError as error:
-                # The open proposal may contain this change, so have a record chosen before
-                # refusing.
+                # An earlier proposal that may still be chosen could contain this change. A refusal
+                # would then be false, so have a record chosen first.
                 if self._has_open_proposal(topology):
                     steps.append(RingRecord.batched)  # a record that changes nothing will do
                     after = after.batched()
@@ -366,13 +384,13 @@ class Changes:
                 after = step(after)
                 steps.append(step)
         if self._plans.under_way:
-            # All of this is found again when the plan is ready.
+            # Propose nothing yet. These steps are found again when the plan is ready.
             self.due = now
             self._phase_at = phase_at
             return effects, None
         if steps:
             return effects, topology.batched(*steps)
-        # Nothing is due, so the first idle job that has a record may propose it.
+        # Nothing is due, so propose the first record that a function in ``when_idle`` returns.
         return effects, next(filter(None, (find(topology) for find in self.when_idle)), None)
 
     def _has_open_proposal(self, topology: RingRecord) -> bool:
@@ -383,8 +401,9 @@ class Changes:
         )
 
     def _ended_or_silent(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
-        """Mark the members in memory as lost whose processes have ended. If there are none, mark
-        those that have been silent for a while."""
+        """Give up the members in memory whose processes have ended. If there are none, give up the
+        members in memory that have been silent for a while.
+        """
         living = [it for it in after.members if it.state is not MemberState.LOST]
         up = self.state.peers.up
         down = [m.node_id for m in living if not m.durable and m.node_id not in up]
@@ -392,8 +411,9 @@ class Changes:
         silent = [member for member in down if self._is_silent(member, limits.REMOVE_SECONDS, now)]
         lost = [member for member in down if member in ended]
         if silent and not lost:
-            # Silence says nothing in a region of which at least half is out of reach. Of the
-            # others, ``expendable`` keeps those whose partitions have enough owners left.
+            # If at least half of a region is out of reach, its silent members may only be cut off,
+            # so they stay. Of the other silent members, ``expendable`` returns those whose
+            # partitions would have enough owners left.
             reached = [it for it in silent if not is_cut_off(after, after.region_of[it], up)]
             lost = lost_owners.expendable(after, reached)
         staying = ids_in_state(after.members, MemberState.UP).difference(lost)
@@ -404,14 +424,15 @@ class Changes:
             yield partial(RingRecord.marked, node_id=node_id, state=MemberState.LOST)
 
     def _overdue(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
-        """A member that has been away for ``remove_after``, and can be spared."""
+        """Remove a member that has been away for ``remove_after``, and can be spared."""
         if (node_id := self.removals.due(after, now)) is not None:
             yield voting_without(self.state.peers, after, [node_id])
             yield lambda record: lost_owners.removed(record, node_id)
 
     def _phases(self, after: RingRecord, topology: RingRecord, now: float) -> Iterable[Step]:
-        """Moves that go on, go back or end. Ready partitions wait for each other for a while, so
-        that a single record has them all."""
+        """The steps that advance, postpone or abort moves. Partitions that are ready for their next
+        phase wait for each other for a while, so that a single record advances them all.
+        """
         may_wait = now - self._phase_at < (HURRIED_SECONDS if self._is_hurried else READY_SECONDS)
         found = self._next_phases(after, topology, now, may_wait=may_wait)
         if aborted := found[NextPhase.ABORTED]:
@@ -463,15 +484,20 @@ class Changes:
         return found
 
     def _possible_owners(self, after: RingRecord, topology: RingRecord, now: float) -> set[NodeId]:
-        """Members that may get partitions. One that owns nothing must not be silent for long."""
-        # A member that has stepped aside counts as an owner, so that it keeps its way back.
+        """Members that may get partitions. A member that owns nothing is left out if it has been
+        silent for long.
+        """
+        # A member that has stepped aside counts as an owner, so that the moves back to it stay
+        # planned.
         owning = stepped_aside(topology).union(*topology.owners)
         staying = ids_in_state(after.members, MemberState.UP)
         silent = {it for it in staying - owning if self._is_silent(it, limits.REMOVE_SECONDS, now)}
         return staying - silent
 
     def _after_copying(self, moving: Moving, partition: int, began: int) -> NextPhase:
-        """Joint, if all new owners have caught up, and enough next owners are up to serve it."""
+        """The next phase of a copying partition. It becomes joint if all new owners have caught up,
+        and enough next owners are up to serve it.
+        """
         up = self._working
         takers = up - self._presence.exiting - self._presence.pausing
         if not (moving.new <= takers and moving.are_enough(up)):
@@ -483,8 +509,9 @@ class Changes:
     def _after_joint(
         self, moving: Moving, complete: set[bytes], staying: set[NodeId], now: float
     ) -> NextPhase:
-        """Settled, if the copies of enough next owners are complete; copying again, if requests
-        would wait for a silent one."""
+        """The next phase of a joint partition. It settles if the copies of enough next owners are
+        complete. It returns to copying if requests would wait for a silent next owner.
+        """
         new, following, _ = moving
         if complete >= new | (staying & following) and moving.are_enough(complete):
             return NextPhase.SETTLED
@@ -499,31 +526,37 @@ class Changes:
         return {node for node, reported in reports.items() if reported == epoch}
 
     def _regions(self, after: RingRecord, topology: RingRecord, _: float) -> Iterable[Step]:
-        """Regions that have enough members now. Members that join in this very record count,
-        although there is no connection to them yet."""
+        """Let the regions that now have enough members begin to own data. Members that join in this
+        very record count, although there is no connection to them yet.
+        """
         new = after.region_of.keys() - topology.region_of.keys()
         for name in due_regions(after, self._working | new):
             yield partial(RingRecord.with_region, name=name)
 
     def _plan(self, after: RingRecord, topology: RingRecord, now: float) -> Iterable[Step]:
-        """Moves that bring the owners closer to their shares, as far as they fit."""
+        """Begin moves that bring each member closer to its share of the partitions, as far as the
+        members have room.
+        """
         if self.is_in_round(after):
             return
         # A newcomer has just asked for its place, though there is no link to it yet.
         new = after.region_of.keys() - topology.region_of.keys()
         presence = self._presence._replace(up=self._presence.up | new)
         next_owners = self._plans.due(after, presence, self.rooms.known, now)
-        # The plan replaces a move that is under way. If it names the present owners, the move just
-        # ends.
+        # The plan replaces a move that is under way. If the plan names the present owners, the move
+        # just ends.
         if replaced := [partition for partition in next_owners if after.moves[partition]]:
             yield lambda record: record.aborted(replaced)
         if begun := {p: it for p, it in next_owners.items() if it != after.owners[p]}:
             yield lambda record: record.begun(begun)
 
     def _gone(self, after: RingRecord, topology: RingRecord, _: float) -> Iterable[Step]:
-        """Members that leave or are lost, and own nothing any more. One that begins to leave stays
-        for this record, which tells it that it was not removed against its will. It also stays,
-        without a vote, until it has handed its hints on."""
+        """Remove the members that leave or are lost, once they own nothing.
+
+        A member is not removed by the same record that marks it as leaving: that record tells it
+        that it was not removed against its will. A leaving member also stays, without a vote, until
+        it has handed its hints on.
+        """
         just_leaving = ids_in_state(after.members, MemberState.LEAVING)
         just_leaving -= ids_in_state(topology.members, MemberState.LEAVING)
         used = just_leaving.union(*after.owners)
@@ -532,7 +565,8 @@ class Changes:
         leaving = {member.node_id for member in gone}
         if leaving.intersection(after.voters):
             if not self.state.peers.up.intersection(voters_of(after)) - leaving:
-                # They stay until another member can vote, and can learn that it does.
+                # The leaving voters stay until a member that can replace them is up, and so can
+                # learn that it has become a voter.
                 return
             yield voting_without(self.state.peers, after, leaving)
         for member in gone:
@@ -546,11 +580,11 @@ class Changes:
         kept = {it for it in after.voters if not self._is_silent(it, limits.VOTER_SECONDS, now)}
         # ``voters_of`` lists the members that may vote, and ``choose_voters`` picks among them.
         able = {it for it in voters_of(after) if it in up or it in kept}
-        # If the voters change anyway, none is chosen that is down.
+        # If the voters change anyway, choose only members that are up.
         if able & up and choose_voters(after, able) != after.voters:
             able &= up
-        # Leave out those with a full disk, and those about to restart, unless that makes for fewer
-        # voters.
+        # Leave out the members that have a full disk or are about to restart, unless the ring would
+        # then have fewer voters.
         for unfit in (self.state.peers.full, self._presence.pausing):
             sound = able - unfit
             if sound and len(choose_voters(after, sound)) == len(choose_voters(after, able)):
@@ -570,19 +604,20 @@ def _moving(record: RingRecord, owners: Owners, next_owners: Owners) -> Moving:
 
 
 def _is_hurried(record: RingRecord, presence: Presence) -> bool:
-    """Whether a member is handing over, or a partition without a third owner has one down."""
+    """Whether a member is about to stop, or a partition has two owners of which one is down."""
     if presence.up & (presence.exiting | presence.pausing):
         return True
-    # Two owners need each other for a quorum. So if one is down, requests wait until the partition
-    # has shrunk to the other. But no partition shrinks if ``n`` or the number of members is at most
-    # two.
+    # Two owners need each other for a quorum. So if one is down, requests wait until the other is
+    # made the only owner. But that is never done if ``n`` or the number of members is at most two.
     if min(record.n, len(record.members)) <= 2 or len(presence.up) == len(record.members):
         return False
     return any(len(it) == 2 and not presence.up.issuperset(it) for it in set(record.owners))
 
 
 def _with_too_few_owners(after: RingRecord, _: RingRecord, __: float) -> Iterable[Step]:
-    """Partitions with too few owners left to copy from, if the lost ones were in memory."""
+    """Let a partition go on with its remaining owners, if it has too few to copy from and the lost
+    owners were in memory.
+    """
     lost = lost_owners.lost_members(after)
     in_memory = {m.node_id for m in after.members if m.node_id in lost and not m.durable}
     if in_memory and (partitions := lost_owners.partitions_at_risk(after, without=in_memory)):
@@ -590,7 +625,9 @@ def _with_too_few_owners(after: RingRecord, _: RingRecord, __: float) -> Iterabl
 
 
 def voting_without(peers: Peers, record: RingRecord, gone: Iterable[NodeId]) -> Step:
-    """The step to other voters than these: if possible, members that are up and can write."""
+    """The step that chooses voters without the members in ``gone``. It prefers members that are up
+    and can write.
+    """
     able = set(voters_of(record)).difference(gone)
     reached = (able & peers.up) or able
     working = (reached - peers.full) or reached

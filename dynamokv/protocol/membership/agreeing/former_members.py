@@ -1,7 +1,8 @@
 """Former members: the connections to members that have left are kept for a while.
 
-A member that leaves is the last to learn of it, and coordinates writes until then. Without the
-connection, it would miss the replicas' answers, and the topology that removes it.
+A member that leaves is the last to learn of it, and coordinates writes until then. If the others
+closed their connections to it at once, it would miss the replicas' answers, and the topology that
+removes it.
 """
 
 from __future__ import annotations
@@ -26,12 +27,14 @@ class FormerMembers:
         self._until: dict[NodeId, float] = {}
 
     def add(self, peers: Iterable[NodeId]) -> None:
-        """These are no members any more."""
+        """Note that these peers have left the ring."""
         until = self.state.clock.monotonic() + LINGER_SECONDS
         self._until.update(dict.fromkeys(peers, until))
 
     def tick(self, now: float) -> list[Effect]:
-        """Disconnect from those whose time is over, and forget what was known of them."""
+        """Disconnect from the former members whose time is over, and forget what was known
+        of them.
+        """
         over = [peer for peer, until in self._until.items() if until <= now]
         for peer in over:
             del self._until[peer]

@@ -1,4 +1,5 @@
-"""Durable version negotiation: the feature level that each other member has last named.
+"""Stores the *feature level* that each other member has last named: the number that says which
+features its release supports.
 
 ``finish-upgrade`` raises the ring's feature level only if every member is known to support the new
 level, even a member that is down. Members name their levels when they connect. But a deploy
@@ -11,9 +12,11 @@ loads at its start. ``RingLevel`` calls ``store`` once a second, and uses ``of_a
 
 Rules:
     - The row is written only while the ring's level can still rise.
-    - It may be outdated, because the member may have been rolled back since. So it is used only for
-      members that are down, while most voters are up, and not just after a start.
-    - A row that cannot be read counts as empty, which keeps the ring's level down.
+    - A stored level may be outdated, because its member may have been rolled back since. So it is
+      used only for a member that is down. Even then, most voters must be up, and this member must
+      not have just started: otherwise the other member may be running, and only not be connected.
+    - A row that cannot be read counts as empty, which is safe: at worst it delays the rise of the
+      ring's level.
 """
 
 from __future__ import annotations
@@ -30,15 +33,16 @@ from dynamokv.records.keys import RELEASES_ROW
 from dynamokv.wire.messages.features import FEATURE_LEVEL
 
 CONNECT_SECONDS: Final = 2.0
-"""Time for running members to connect after a start. It is shorter than the usual timeout, so a
-call that comes right after the start can wait for it."""
+"""Time for running members to connect after a start. It is shorter than the usual timeout of a
+call, so a ``finish-upgrade`` right after the start can wait that long.
+"""
 
 _ENTRY: Final = Struct(">16sQ")
 """A node id, and its level."""
 
 
 class KnownReleases:
-    """The row of one member."""
+    """Reads and writes the row in which one member stores the levels of the others."""
 
     def __init__(self, state: NodeState) -> None:
         self._state = state

@@ -4,9 +4,9 @@ A *plan* says which partitions should move to which owners. The leader needs one
 that it may propose, but planning blocks the event loop, and so delays requests. So this module
 caches the plan, and the leader calls ``due`` for the moves that begin now.
 
-A plan follows from the ring record and from a ``Presence``, which says which members are up, are
-about to stop, or are ``crowded`` (have no room for another partition). Only the moves that fit into
-the members' free space begin. The others are *waiting*.
+A plan follows from the ring record and from a ``Presence``, which says which members are up, which
+are about to stop, and which are ``crowded`` (have no room for another partition). Only the moves
+that fit into the members' free space begin. The others are *waiting*.
 
 Rules:
     - A plan is made only if its inputs have changed. If only the members' free space has changed,
@@ -14,10 +14,11 @@ Rules:
     - A new record needs no new plan either while the ring is *calm*: partitions move, all members
       are up, and no copy is missing.
     - But even a calm ring plans again after ``CALM_SECONDS``. Otherwise one move that hangs would
-      keep the partitions that have settled from moving on.
-    - A plan of many partitions is made in steps, between which requests are served. If its inputs
-      have changed meanwhile, the next plan is made in a single step. Otherwise a busy ring might
-      never get a valid plan.
+      keep the old plan in force, and partitions that have finished their moves could never get a
+      further move.
+    - A plan of many partitions is made in steps, between which requests are served. If the inputs
+      have changed before such a plan is ready, the next plan is made in a single step. Otherwise a
+      busy ring might never get a valid plan.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ CALM_SECONDS: Final = 10.0
 """The longest time for which a calm ring goes without a plan."""
 
 STEPWISE_PARTITIONS: Final = 128
-"""Fewer partitions are planned in one step, of about 3 ms."""
+"""A ring with fewer partitions than this is planned in one step, which takes about 3 ms."""
 
 
 class _Plan(NamedTuple):
@@ -50,7 +51,7 @@ class _Plan(NamedTuple):
     moves: Moves
 
     def holds_for(self, record: RingRecord, presence: Presence, now: float) -> bool:
-        """Whether it is still valid, apart from which members are crowded."""
+        """Whether the plan is still valid, apart from which members are crowded."""
         if presence != self.presence._replace(crowded=presence.crowded):
             return False
         old = self.record
@@ -59,7 +60,7 @@ class _Plan(NamedTuple):
         return record == old or (is_alike and is_recent and _is_calm(record, presence))
 
     def waiting(self, record: RingRecord) -> Moves:
-        """Its moves of the partitions that are still as it found them."""
+        """The plan's moves, for the partitions that have not changed since the plan was made."""
         old = self.record
         return {
             p: following
@@ -110,7 +111,8 @@ class MovePlans:
             self._last = plan
         # ``admit`` returns the moves that may begin now, and books their space in the ledger.
         admitted = admit(record, plan.waiting(record), ledger, presence) if plan.moves else {}
-        # Another record may be chosen, or none. Then these moves are still waiting.
+        # Admitted moves are not removed from the plan. The voters may choose a record without them,
+        # and then they have to be admitted again.
         self._in_vain = (None, None) if admitted else (record, rooms)
         return admitted
 

@@ -3,11 +3,12 @@
 An operator who adds or removes a member wants to know how long that takes, so ``status()`` shows
 both figures. A move is first *copying*, and then *joint*, while old and new owners serve together.
 Every member sees these phases in the topology, so each estimates the rate by itself. An average
-since the start would hide a stall. So the rate covers only the time from the sixteenth last
-topology change until now. It follows a change of pace, and falls while the moves stand still.
+since the start would hide a stall. So the rate covers only the time since the oldest of the last 16
+topology changes. The rate thus follows a change of pace, and falls while the moves stand still.
 
 The topology has only the moves that have begun. Others are *waiting*: for room, for a member, or
-for their turn (``ring/admission.py``). They count too, so each member plans them for itself.
+for their turn (``ring/admission.py``). The estimate has to include them, so each member runs the
+planner itself to find them.
 """
 
 from __future__ import annotations
@@ -24,7 +25,9 @@ from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 
 STEPS: Final = 16
-"""Topology changes over which the rate is measured. A count suits partitions of any size."""
+"""The number of topology changes over which the rate is measured. Unlike a fixed time, a number of
+changes suits both small and large partitions.
+"""
 
 JOINT_WORK: Final = 1 / 8
 """The share of a move's work that is left when it becomes joint: the comparison of the copies."""
@@ -54,7 +57,7 @@ class MoveRate:
         now = self._clock.monotonic()
         before = self._moves
         self._moves = topology.moves if topology is not None else ()
-        # Moves begin, or have all ended: measure anew.
+        # Start a new measurement when the first moves begin, and when the last have ended.
         if topology is None or not any(before) or not any(self._moves):
             self._steps.clear()
             self._steps.append((now, 0.0))
@@ -78,7 +81,7 @@ class MoveRate:
         }
 
     def per_second(self) -> float | None:
-        """Partitions per second; None until one has made a step."""
+        """Partitions per second; None until some move has made progress."""
         if len(self._steps) < 2:
             return None
         began, first = self._steps[0]
@@ -99,13 +102,13 @@ def begun(record: RingRecord) -> Moves:
 
 
 def _is_same_change(old: RingRecord, record: RingRecord) -> bool:
-    """Whether a record is this one, or a later step of the same change."""
+    """Whether ``record`` is the same as ``old``, or a later step of the same change."""
     is_alike = record.has_same_layout(old)
     return record is old or (is_alike and any(record.moves))
 
 
 def _work(move: PartitionMove) -> float:
-    """What is left of a move; a whole one counts as 1."""
+    """The work that is left of a move, where a whole move counts as 1."""
     return 1.0 if move.phase is MovePhase.COPYING else JOINT_WORK
 
 

@@ -1,4 +1,4 @@
-"""Single-decree Paxos: the voters of one epoch choose one value, the record of the next epoch.
+"""Single-decree Paxos: the voters of one epoch choose one value, the next ring record.
 
 A ``RingAcceptor`` is one voter's part, and a ``RingProposer`` is one attempt to have a value
 chosen. They follow Lamport, "Paxos Made Simple" (2001). ``ballots.py`` stores their state and sends
@@ -11,16 +11,20 @@ A voter refuses a low ballot with ``Outvoted``, and an old epoch with ``Supersed
 
 Rules:
     - *The voters of the last record decide.* A value needs promises of a majority of them, and then
-      acceptances of a majority. Two majorities share a voter; without it, two values could be
-      chosen.
-    - *Promises are durable*, and so are acceptances, before they are answered. Otherwise a voter
-      that crashed could help to choose a second value. A process that lost its disk is no voter.
+      acceptances of a majority. Any two majorities share a voter, which keeps two different values
+      from being chosen.
+    - *Promises are durable*, and so are acceptances: a voter stores each before it answers.
+      Otherwise a voter that crashed could help to choose a second value. A process that lost its
+      disk gets a new node id, and so is no longer a voter.
     - *A proposer completes what it finds.* A value that some voter has accepted may be chosen
-      already, so the proposer sends the one with the highest ballot, and not its own.
-    - *A newer voter refuses*, and names its epoch. It has dropped its votes of earlier epochs, and
-      could vote for another value. A voter with an older record fetches the newer one first.
+      already, so the proposer sends the accepted value with the highest ballot, and not its own
+      value.
+    - *A voter with a newer record refuses*, and names its epoch. It has dropped its votes of
+      earlier epochs, so by voting it could help to choose a second value. A voter with an older
+      record fetches the newer one first.
     - *A ballot is used once*, also by a proposer that crashed and forgot it. Two values under one
-      ballot cannot be told apart. So the proposer's own acceptor promises the ballot first.
+      ballot cannot be told apart. So the proposer's own acceptor first promises the ballot, and
+      stores that promise.
 
 Two proposers may outbid each other forever. The caller prevents that: it lets them wait for
 different times before they try again.
@@ -40,8 +44,9 @@ _COUNTER_BYTES = 8
 
 
 class Chosen(NamedTuple):
-    """The outcome of a proposer that succeeded. The value may be another proposer's; then propose
-    again, in the next epoch."""
+    """The outcome of a proposer that succeeded. The value may be another proposer's; the caller
+    then proposes its own value again, in the next epoch.
+    """
 
     value: bytes
 
@@ -69,8 +74,8 @@ class AcceptorState(NamedTuple):
 class RingAcceptor:
     """The part of one voter.
 
-    Its methods return a state together with a message. The message may leave as soon as that state
-    is durable. States are written in the order in which they were returned, and a later one
+    Its methods return a state together with a message. The message may be sent as soon as that
+    state is durable. States are written in the order in which they were returned, and a later one
     replaces all earlier ones. After a restart, the acceptor is made from the last durable state.
     """
 
@@ -81,7 +86,7 @@ class RingAcceptor:
 
     def adopt(self, epoch: int) -> None:
         """The voter has the record of this epoch. Votes about that record or earlier ones are
-        dropped; for a record that it had already, nothing changes."""
+        dropped; if the voter had this record already, nothing changes."""
         if epoch > self.state.epoch:
             self.state = AcceptorState(epoch)
 
@@ -91,8 +96,8 @@ class RingAcceptor:
         """Begin an attempt of the proposer in the same process, in the newest epoch.
 
         Args:
-            node: id of this process. One that restarts without its disk has a new id.
-            above: the ballot for which the last attempt was refused.
+            node: id of this process. A process that restarts without its disk has a new id.
+            above: the rival's ballot, because of which the last attempt was refused.
         """
         last = max(self.state.promised, above)
         ballot = (int.from_bytes(last[:_COUNTER_BYTES]) + 1).to_bytes(_COUNTER_BYTES) + node
@@ -102,7 +107,7 @@ class RingAcceptor:
     def receive(
         self, request: votes.VoteRequest
     ) -> tuple[AcceptorState | None, votes.VoteAnswer] | None:
-        """Vote, or refuse. A refusal comes without a state, and may leave at once.
+        """Vote, or refuse. A refusal comes without a state, and may be sent at once.
 
         Returns None if the request is of a newer epoch. Then fetch that record, ``adopt`` its
         epoch, and pass the request again.
@@ -126,7 +131,8 @@ class RingAcceptor:
         else:
             self.state = AcceptorState(state.epoch, request.ballot, request.ballot, request.value)
             answer = votes.RingAccepted(request.epoch, request.ballot)
-        # A repeated request changes nothing, but its first answer may still wait for the disk.
+        # A repeated request changes nothing, but the state from its first arrival may not be
+        # durable yet. So this answer has to wait for the disk too.
         return self.state, answer
 
 
@@ -158,7 +164,7 @@ class RingProposer:
 
     @property
     def has_own_value(self) -> bool:
-        """Whether it has found no value to complete."""
+        """Whether it proposes its own value, because no voter has reported an accepted one."""
         return not self._found
 
     def requests(self) -> list[tuple[bytes, votes.VoteRequest]]:

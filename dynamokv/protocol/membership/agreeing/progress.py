@@ -2,16 +2,16 @@
 what blocks it.
 
 A move of partitions can take hours, or wait forever for a member that is down. The operator has to
-tell these cases apart, and needs the cure for the second. The functions only read the member's
-``Lifecycle``. A move copies a partition from its owners to its ``next_owners``. A *lost* member is
-one that the ring has given up, and nothing is copied from it.
+tell these cases apart, and has to know what to do about a move that waits. The functions only read
+the member's ``Lifecycle``. A move copies a partition from its owners to its ``next_owners``. A
+*lost* member is one that the ring has given up, and nothing is copied from it.
 
 Rules:
     - Moves that are *waiting*, and so are not in the topology yet, count like those that have
       begun. Otherwise a change that goes in several steps would report the end of the present step
       as its own end.
-    - Moves that would only even out the loads at an owner without room are not reported. Otherwise
-      one small member would keep ``status --check`` from ever passing.
+    - A move is not reported if it would only even out the loads, and its new owner has no room for
+      it. Otherwise one small member would keep ``status --check`` from ever passing.
     - A change with an obstacle gets no estimate of its end, even while some of its partitions still
       move.
 """
@@ -51,13 +51,19 @@ _WRONG_CLOCK: Final = (
 )
 
 _ByRole: TypeAlias = defaultdict[tuple[NodeId, bool], set[NodeId]]
-"""Other members, by a member and its role in moves: whether it gives partitions, or takes them."""
+"""Maps (member, whether it gives partitions rather than takes them) to a set of members on which
+its moves depend.
+"""
 
 
 def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
-    """By member in hex: what it is doing, how many partitions and rows are left, how fast they
-    move, and what they wait for. The rows are estimated from this member's own partitions; None if
-    it has none. Changes that run at once share the rate of the ring, and the time left."""
+    """The progress of each member that gives or takes partitions, by its node id in hex.
+
+    An entry says what the member is doing, how many partitions and rows are left, how fast they
+    move, and what they wait for. The rows are estimated from this process's own partitions, and are
+    None if it has none. Changes that run at once each get a share of the ring's rate, and all
+    report the same time left.
+    """
     topology = life.state.ring.topology
     if topology is None:
         return {}
@@ -105,8 +111,10 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
 
 
 def _waiting(life: Lifecycle) -> Moves:
-    """The moves that have yet to begin, as the next owners by partition. To find them takes a run
-    of the planner, which holds up requests. So that is skipped if all moves begin at once."""
+    """The moves that have yet to begin, as the next owners by partition. Finding them takes a run
+    of the planner, which delays requests. So the planner is skipped in the usual case, in which no
+    move can be waiting.
+    """
     record = life.state.ring.record
     rooms = life.changes.rooms.known  # by member, what is known of its free space
     crowded = RoomLedger(record, rooms).crowded  # the members without room for another partition
@@ -121,7 +129,7 @@ def _waiting(life: Lifecycle) -> Moves:
         and not crowded
     )
     waiting = {} if is_usual else life.move_rate.waiting(life.state.member_ids_up())
-    # Leave out the moves that would only even out the loads at an owner without room.
+    # Leave out the moves to a member without room, if they would only even out the loads.
     if not (full_owners := crowded and crowded.intersection(chain(*record.owners))):
         return waiting
     urgent = set(needed(record, waiting))  # these add a missing copy
@@ -133,7 +141,7 @@ def _waiting(life: Lifecycle) -> Moves:
 
 
 def _rows_of_partition(state: NodeState) -> float | None:
-    """The average over the partitions of which this node has a whole copy."""
+    """The average number of rows in the partitions of which this node has a whole copy."""
     trees = state.trees.by_partition.items()  # Merkle trees count their rows
     me = state.node_id
     rows = [tree.rows for partition, tree in trees if me in state.ring.owners_of(partition)]
@@ -155,9 +163,9 @@ class _Obstacles:
         self._lost = lost_members(record)
         self._working = state.peers.up - state.peers.full - self._lost
         self._wrong_clocks = life.reach.vitals.wrong_clocks()
-        self._needed: _ByRole = defaultdict(set)  # those without which its moves cannot end
-        self._involved: _ByRole = defaultdict(set)  # those whose clocks matter to its moves
-        self._crowded: _ByRole = defaultdict(set)  # those that have no room for its moves
+        self._needed: _ByRole = defaultdict(set)  # the members that a member's moves need
+        self._involved: _ByRole = defaultdict(set)  # the members whose clocks matter to its moves
+        self._crowded: _ByRole = defaultdict(set)  # the members without room for its moves
         moves = begun(record) | waiting
         if self._wrong_clocks or not self._working.issuperset(record.region_of):
             # Some member does not work, or has a wrong clock. Moves between the same owners depend
@@ -177,16 +185,17 @@ class _Obstacles:
         working = self._working
         new = set(following).difference(owners)
         old = set[NodeId]()
-        # The owners count only if those of them that work may lack an acknowledged write.
+        # The move needs all present owners only if the working ones may lack an acknowledged write.
         if not have_all_writes(record, owners, working):
             old.update(owners)
-        # All next owners count if, in some region, those of them that work are no majority.
+        # It needs all next owners if, in some region, the working ones are no majority.
         parts = record.by_region(following).values()
         if any(2 * len(working.intersection(part)) <= len(part) for part in parts):
             old.update(following)
         for member in (*owners, *new):
             gives = member not in new
-            # A move that has not begun can go around the other new owners.
+            # A move that has not begun can still be planned without a new owner that is down. So
+            # until it begins, a new owner does not depend on the other new owners.
             self._needed[member, gives] |= old | (new if gives or not is_waiting else {member})
             self._involved[member, gives].update(owners, new)
 
@@ -214,7 +223,7 @@ class _Obstacles:
 
     @cached_property
     def _common_obstacle(self) -> str:
-        """Why no move can end."""
+        """The obstacle that blocks all moves; empty if there is none."""
         state = self._life.state
         # The partitions whose remaining owners may lack an acknowledged write.
         if self._lost and (incomplete := partitions_at_risk(state.ring.record, without=self._lost)):
@@ -225,8 +234,9 @@ class _Obstacles:
         return ""
 
     def of(self, node_id: NodeId, *, leaves: bool) -> str:
-        """What the moves from this member (if it ``leaves``), or else to it, wait for; empty while
-        they make progress."""
+        """What a member's moves wait for; empty while they make progress. These are the moves away
+        from the member if ``leaves`` is set, and otherwise the moves to it.
+        """
         state = self._life.state
         role = (node_id, leaves)
         if undecided := why_undecidable(state):
@@ -254,8 +264,9 @@ class _Obstacles:
 
 
 def filling(life: Lifecycle) -> dict[str, Any] | None:
-    """Progress of this member's copies: what was copied, how fast, and from which members. None
-    when it has none to make."""
+    """Progress of the copying of partitions to this member: what was copied, how fast, and from
+    which members. None when it has nothing to copy.
+    """
     state = life.state
     copies = life.transfers
     # The partitions that this member copies, and does not own yet.
@@ -263,7 +274,7 @@ def filling(life: Lifecycle) -> dict[str, Any] | None:
     if not new:
         return None
     seconds = state.clock.monotonic() - copies.began
-    # The counters run since the start, so their values from before the copying are taken off.
+    # The counters run since the start, so their values from before the copying are subtracted.
     rows = state.counters["repaired_by_exchange_fetched"] - copies.rows_before
     size = state.counters["copied_bytes"] - copies.bytes_before
     waiting = _waiting(life)
@@ -282,7 +293,8 @@ def filling(life: Lifecycle) -> dict[str, Any] | None:
             state.node_id in following and state.node_id not in state.ring.owners[partition]
             for partition, following in waiting.items()
         ),
-        # By old owner: whether all copies from it have been found equal to its own.
+        # By old owner: whether this member's copies match that owner's, in all partitions that this
+        # member copies from it.
         "sources": {
             source.hex(): all(
                 source in copies.moving[p].equal for p in new if source in state.ring.owners[p]

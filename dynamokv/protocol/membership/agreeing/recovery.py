@@ -1,11 +1,12 @@
 """Recovery: removes members that are permanently lost, also if they were a majority of the voters.
 
-Normally, the voters agree on each removal. If most voters are lost, they can never choose a record
-again, and the ring could not replace its lost copies. So there are two ways.
+Normally, a few members, the *voters*, agree on each removal by choosing a new ring record. If most
+voters are lost, they can never choose a record again, and the ring could not replace its lost
+copies. So a recovery takes one of two ways, depending on how many voters are left.
 
-While a majority of the voters is left, they choose the record as usual (``VotedRecovery``). A
-forced record could override one that they choose at the same moment. The request is retried at the
-current leader until the topology has the change.
+While a majority of the voters is left, they choose the record as usual (``VotedRecovery``). Nothing
+is forced then, because a forced record could override one that they choose at the same moment. The
+request is retried at the current leader until the topology has the change.
 
 Without a majority, recovery is forced (``Recovery``): the remaining members continue from the
 newest record that any of them has, in an epoch above all that a lost member may know::
@@ -14,10 +15,11 @@ newest record that any of them has, in an epoch above all that a lost member may
                              <── RecoverState ───  its record, and the one that it has accepted
                   that member adopts the forced record, and announces it
 
-Every call enters at ``Recovery.begin``. A forced one ends in ``VotedRecovery`` too, which finds the
-change in the record already, and only waits until the remaining owners have compared their copies.
-A call ends as ``done``, as ``refused`` if nothing has changed, or as ``undecided`` if the change
-may still come. A member that does not lead *forwards* its call to the leader.
+Every call enters at ``Recovery.begin``. After a forced recovery, the call goes on to
+``VotedRecovery`` too. That class finds the change in the record already, and only waits until the
+remaining owners have compared their copies. A call ends as ``done`` if it has succeeded, as
+``refused`` if nothing has changed, or as ``undecided`` if the change may still come. A member that
+does not lead *forwards* its call to the leader.
 
 A member *in memory* has no data directory. A partition is *at risk* if its remaining owners may
 lack an acknowledged write.
@@ -26,9 +28,11 @@ Rules:
     - In a forced recovery, every remaining member has to answer. A silent member may know a newer
       record, and may vote for another one.
     - A record that any member has accepted may have been chosen, so it counts as the newest.
-    - A partition needs N - W + 1 of its N owners. With fewer, acknowledged writes may be lost, and
-      the caller has to accept that. The remaining owners then continue alone, or an empty copy if
-      no owner remains. Otherwise requests and moves would wait for the lost owners forever.
+    - A partition with N owners and a write quorum of W needs N - W + 1 remaining owners, so that
+      one of them has each acknowledged write. With fewer, acknowledged writes may be lost, and the
+      caller has to accept that. The remaining owners then continue alone, and a partition without
+      any owner starts again empty. Otherwise requests and moves would wait for the lost owners
+      forever.
     - The remaining owners compare their copies before they serve
       (``repair/recovery/survivors.py``), so all of them have to be up. The call ends when this
       member has made its comparisons.
@@ -36,8 +40,8 @@ Rules:
       as undecided.
     - The first member that is up forces a recovery by itself if most voters were in memory and have
       exited (``departures``): they cannot return with their votes or their data. Silence is not
-      enough, because the voters may be running behind a network cut. Then the member waits, and
-      logs a warning.
+      enough, because the voters may be running behind a network cut. If the voters are only silent,
+      the member waits, and logs a warning.
     - A removed member that returns finds the higher epoch, and stops.
 """
 
@@ -74,7 +78,9 @@ from dynamokv.wire import messages as m
 SUPERSEDED: Final = "this recovery was superseded by another recovery call"
 
 CHOICE_SECONDS: Final = 10.0
-"""How long a call waits: a voter that has to take over does so within a few seconds."""
+"""How long a call waits for the voters. A voter that has to take over as the leader does so within
+a few seconds.
+"""
 
 
 class _WaitingCall(NamedTuple):
@@ -85,7 +91,7 @@ class _WaitingCall(NamedTuple):
         lost: the members to give up.
         until: when the call ends without a record.
         was_asked: a leader may have proposed the record. That holds for every forwarded call,
-            because an earlier leader may have had it.
+            because an earlier leader may have received the call.
     """
 
     request: m.ManageRequest
@@ -155,7 +161,7 @@ class VotedRecovery:
             is_forwarded = state.ring.is_member(origin.peer)
             return [] if leader is None or is_forwarded else [Send(leader, call.request)]
         if any(_key(it) in self._changes.wanted for it in self._calls.values()):
-            return []  # a record changes the owners of a partition only once
+            return []  # one recovery at a time: a record may change a partition's owners only once
         # This member leads. The outcome of its own proposal arrives at ``_on_answer``.
         wanted = Wanted(
             steps=(lambda record: self._checked(record, call),),
@@ -233,15 +239,17 @@ def _is_done(record: RingRecord, lost: frozenset[NodeId]) -> bool:
 
 
 def _record_without(record: RingRecord, lost: frozenset[NodeId]) -> RingRecord:
-    """The next record, without these members. Partitions with too few owners belong to those that
-    are left."""
+    """The next record, without these members. A partition that is at risk goes on with its
+    remaining owners.
+    """
     # ``voters_of`` lists the members that may vote, and ``with_voters`` picks among them.
     after = record.with_voters(set(voters_of(record)) - lost)
     members = [
         replace(member, state=MemberState.LOST) if member.node_id in lost else member
         for member in after.members
     ]
-    # ``with_voters`` has raised the epoch, and ``with_what_is_left`` does so again. Undo one.
+    # ``with_voters`` has raised the epoch, and ``with_what_is_left`` does so again. Undo the first
+    # raise.
     after = replace(after, epoch=record.epoch, members=tuple(members))
     return with_what_is_left(after, partitions_at_risk(after, without=lost_members(after)))
 
@@ -264,7 +272,8 @@ class _Attempt(NamedTuple):
 
 
 class Recovery:
-    """The entry of all recoveries of one node. It forces those that the voters cannot choose.
+    """Receives all calls for a recovery at one node, and forces the recoveries that the voters
+    cannot choose.
 
     Args:
         adopt: adopts an encoded record, and announces it.
@@ -294,9 +303,10 @@ class Recovery:
             return []  # a member repeats its request until it has the record
         found = lost_members(topology)
         up = state.member_ids_up() - state.peers.displaced
-        # The addresses of lost members, at which their successors may run.
+        # The addresses of lost members, at which new members may be running by now.
         taken_over = {member.address for member in topology.members if member.node_id in found}
-        # An earlier leader may have proposed a forwarded call, so only ``Changes`` refuses it.
+        # A forwarded call is never refused here, because an earlier leader may have proposed its
+        # change. Only ``Changes`` refuses it, once no such proposal can be chosen.
         is_forwarded = state.ring.is_member(origin.peer)
         for name in request.members:
             member = named(topology, name, lost=True)
@@ -316,7 +326,9 @@ class Recovery:
         return self._ask([origin], lost, accept_loss=request.accept_loss)
 
     def tick(self, now: float) -> list[Effect]:
-        """Give up what takes too long. Recover from the loss of voters in memory."""
+        """Go on with the waiting calls, and end those that take too long. Force a recovery if most
+        voters were in memory and have exited.
+        """
         if now < self.due:
             return []
         self.due = self.state.deadlines.next_upkeep(now)
@@ -365,7 +377,7 @@ class Recovery:
         return [Report("ring", "WARNING", text)]
 
     def on_request(self, peer: bytes, message: m.RecoverRequest) -> list[Effect]:
-        """Tell what this node knows, and what it has accepted."""
+        """Answer with this node's ring record, and with any next record that it has accepted."""
         topology = self.state.ring.topology
         votes = self._ballots.acceptor.state
         if topology is None or not self.state.ring.is_member(peer):

@@ -9,8 +9,9 @@ member probes a single target: first directly, and then through other members, i
 
 ``Reachability`` passes the detector time, messages and connection events, and sends the messages
 that it returns. Every message also carries *updates*, the gossip that a member is alive, slow,
-suspected or down. A *full* probe and its answer carry all of them. The ``MemberTable`` keeps the
-updates and this node's own evidence, and derives the *verdict* on each member: up, slow or down.
+suspected or down. A *full* probe and its answer carry all updates that their senders have. The
+``MemberTable`` keeps the updates and this node's own evidence, and derives the *verdict* on each
+member: up, slow or down.
 
 A probe that gets no answer has two deadlines::
 
@@ -20,15 +21,16 @@ A probe that gets no answer has two deadlines::
 An *extra* probe, sent before the target's turn, uses no helpers, and ends at its first deadline.
 A *link* is the connection to a member.
 
-This module writes its evidence into the table's entry for each member. A member counts as slow
-while a probe is overdue (``silent_since``), and if it has sent nothing since its link broke
-(``is_unheard``). Its own messages (``heard_at``) and a helper's report that it is alive
-(``vouched_at``) keep a suspect from being declared down. ``needs_verdict`` is the ordered set of
+This module writes its evidence into the table's entry for each member. By that evidence, a member
+counts as slow while a probe is overdue (``silent_since``), and if it has sent nothing since its
+link broke (``is_unheard``). A suspect's own messages (``heard_at``) and a helper's report that it
+is alive (``vouched_at``) keep it from being declared down. ``needs_verdict`` is the ordered set of
 members whose verdicts are renewed at the end of the step.
 
 Rules:
-    - Once a period, the next member of a shuffled round is probed. So each member finds a failed
-      one within two rounds, and some member finds it within about a period.
+    - A node goes through all other members in a shuffled order, a *round*, and probes the next one
+      in each period. So each member finds a failed one within two rounds, and some member finds it
+      within about a period.
     - If a probe is not answered in time, routing avoids the target at once, and helpers are asked
       to probe it. The target is suspected only if no helper gets an answer either. So one broken
       connection does not declare a member down.
@@ -44,8 +46,8 @@ Rules:
     - Probes measure the round trip to each member, and their timeouts follow it. So a far member is
       not a slow one.
     - The load is bounded. In a period, one member of the round and ``rechecks`` others are probed.
-      Each member has at most one outstanding probe, and ``relays_max`` are outstanding for others.
-      A message carries at most ``news_max`` updates.
+      Each member has at most one outstanding probe, and this node has at most ``relays_max`` probes
+      outstanding as a helper. A message carries at most ``news_max`` updates.
 """
 
 from __future__ import annotations
@@ -84,7 +86,8 @@ class FailureDetector:
     Attributes:
         member_table: the status of all members, and counters.
         health: Lifeguard's local health score of this member.
-        origin: when the first period begins. All others begin whole periods later.
+        origin: when the first period begins. Each later period begins a whole number of periods
+            after it.
     """
 
     def __init__(
@@ -156,7 +159,7 @@ class FailureDetector:
             known.heard_at = now
             known.is_unheard = False
             # Of two updates about a member, the higher ``rank`` is the later. If the sender has not
-            # seen the latest one about itself, later messages to it carry that.
+            # seen the latest update about itself, later messages to the sender carry that update.
             known.lacks_own_update = updates[0].rank < known.update.rank
             member_table.needs_verdict[peer] = None
         if type(message) is Probe:
@@ -262,7 +265,9 @@ class FailureDetector:
         return out
 
     def _begin_period(self, now: float, lag: float) -> None:
-        """Begin a period: probe the next member of the round, and a few that are in question."""
+        """Begin a period: probe the next member of the round, and a few whose health is in
+        doubt.
+        """
         late = lag >= self.settings.late
         self.member_table.record_lag(int(lag * 1000), late)
         if late:
@@ -300,7 +305,7 @@ class FailureDetector:
         linked = peer.linked is not False  # None: no news of the connection yet
         full = linked and now >= self._full_at
         if full:
-            # Try again soon. An answer puts the next full probe off for longer.
+            # Plan another full probe soon, in case this one is lost. An answer postpones it.
             self._full_at = now + self.settings.full_retry
         deadline = now + self._timeout(id) * self.health.timeout_factor
         self._own_probes[self._id] = OwnProbe(id, deadline, full=full, uses_helpers=uses_helpers)
@@ -319,8 +324,8 @@ class FailureDetector:
         asked = self._own_probes[id]
         target = asked.target
         if asked.helpers:
-            # A helper without an answer sends a negative one. If that is missing too, this node may
-            # be the one that receives nothing.
+            # A helper that gets no answer from the target sends a ``ProbeNack``. If that is missing
+            # too, this node may be the one that receives nothing.
             self.health.change(+len(asked.silent_helpers))
             self._forget(id)
             self.member_table.accuse(target, now)
@@ -362,7 +367,10 @@ class FailureDetector:
     # --- answers ----------------------------------------------------------------------------------
 
     def _on_ack(self, peer: NodeId, id: int, now: float) -> None:
-        """The answer is to a probe that this node relays, from a helper, or from the target."""
+        """Handle a ``ProbeAck``, which is one of three things. It may answer a probe that this node
+        has sent as a helper. It may be a helper's report that the target is alive. Or it may be the
+        target's answer to this node's own probe.
+        """
         relay = self._relays.get(id)
         asked = self._own_probes.get(id)
         if relay is not None and relay.target == peer:

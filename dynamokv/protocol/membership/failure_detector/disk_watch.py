@@ -1,22 +1,22 @@
 """Disk stall detection: a disk that does not answer counts as failed, until it answers again.
 
 A member with a hanging disk answers every probe, so only the member itself can notice. It first
-reports the stall. Then it *withdraws*: as with a disk that refuses writes, it leaves calls, leases
-and leadership to others. Its copy falls behind, so that copy is not read either, and peers keep
-hints for it.
+reports the stall. Then it *withdraws*: it leaves calls, leases and leadership to other members,
+just as it does if its disk refuses writes. Its copy falls behind, so that copy is not read either,
+and peers keep the writes that the member misses as hints.
 
 Rules:
     - The member checks its unfinished disk jobs periodically. The time between two checks counts
       only up to a limit, so a process that was paused does not blame its disk.
-    - A member withdraws only while the other owners of its partitions are a majority that is up,
-      has working disks, and has lost no writes. A slow disk is better than none, so a lone member
-      stays, and so do members that are all slow.
-    - It withdraws only a moment after its report. By then it has heard of other members whose disks
-      have stalled at the same time.
+    - A member withdraws only while each of its partitions has a majority of sound owners without
+      it. An owner is sound if it is up, has a working disk, and has lost no writes. A slow disk is
+      better than none, so a lone member stays, and so do members that are all slow.
+    - A member does not withdraw until a moment after its report. By then it has heard of other
+      members whose disks have stalled at the same time.
     - Once it has withdrawn, calls that already wait for its disk go on with the other owners.
-    - A member that has to stay refuses writes while too many wait for its disk.
-    - The stall ends when the disk has been quick for a while. A withdrawn member tests it by
-      writing its identity every second.
+    - A member that cannot withdraw refuses new writes while too many writes wait for its disk.
+    - The stall ends when the disk has been quick for a while. A withdrawn member tests its disk
+      every second, by writing the row with its identity.
     - A write that waits for a compaction counts as a stall too, because it makes no difference to
       the caller why the write waits.
 """
@@ -39,17 +39,20 @@ SLOW_SECONDS: Final = 0.7
 """A disk is quick while no job is seen to last this long."""
 
 STALL_SECONDS: Final = 1.4
-"""A job that is seen to last this long is a stall. It may have begun a second before the first
-look."""
+"""A job that is seen to last this long is a stall. The job may really be up to a second older,
+because a quick disk is checked only once a second.
+"""
 
 WITHDRAW_SECONDS: Final = 1.2
-"""From the report to the withdrawal. Other members may take their first look a second later."""
+"""The time from the report of a stall to the withdrawal. It exceeds a second because other members,
+whose disks may have stalled too, can take a second longer to notice that.
+"""
 
 QUICK_SECONDS: Final = 2.5
 """How long a disk has to be quick to end a stall: enough for a test write to show as slow."""
 
 LOOK_SECONDS: Final = 0.25
-"""Time between two looks at a slow disk. A quick disk gets one look a second."""
+"""The time between two checks of a slow disk. A quick disk is checked once a second."""
 
 BACKLOG_BYTES_MAX: Final = 16 * limits.MiB
 """The most bytes of writes that may wait for a stalled disk. Writes stay queued after their calls
@@ -71,8 +74,9 @@ class DiskWatch(Mechanism):
     unfinished. Times are monotonic seconds.
 
     Args:
-        reach: spreads this member's stall by the failure detector's gossip, and learns of others'.
-        on_withdrawn: gets each member that withdraws, this one or a peer.
+        reach: spreads this member's stall by the failure detector's gossip, and learns of the
+            stalls of other members.
+        on_withdrawn: is called with each member that withdraws, this one or a peer.
     """
 
     upkeep_needs_ready = True
@@ -118,7 +122,7 @@ class DiskWatch(Mechanism):
         withdraws = lasts and (is_slow or had_withdrawn) and self._can_be_spared()
         is_backlogged = is_stalled and state.reader.backlog_bytes() > BACKLOG_BYTES_MAX
         state.health.on_stall(withdraws=withdraws, is_backlogged=is_backlogged)
-        # It has withdrawn, or too many writes wait.
+        # This member has withdrawn, or too many writes wait for its disk.
         if state.health.holds_off_writes:
             # Repair would queue further writes, and its scans could block the event loop.
             state.load.background_rate.suspend(now + limits.UPKEEP_SECONDS)
@@ -141,7 +145,7 @@ class DiskWatch(Mechanism):
         return max(self._waited.values(), default=0.0)
 
     def _can_be_spared(self) -> bool:
-        """Whether each majority that this member counts for is reached without it."""
+        """Whether each group of owners that includes this member has a majority without it."""
         ring = self._state.ring
         peers = self._state.peers
         me = self._state.node_id
@@ -151,6 +155,6 @@ class DiskWatch(Mechanism):
         # Late in a move, requests also need a majority of the partition's next owners.
         moving = [it for it in ring.requested if type(it) is JointOwners]
         groups = {*ring.owners, *(it.next_owners for it in moving)}
-        # With regions, calls may need a majority of the owners in this one.
+        # With regions, calls may need a majority of the owners in this member's region.
         groups |= {tuple([it for it in owners if it not in ring.abroad]) for owners in groups}
         return all(2 * len(sound.intersection(it)) > len(it) for it in groups if me in it)

@@ -2,18 +2,21 @@
 
 A broadcast of each change would need messages of its own, and could get lost. So updates ride on
 the probes and answers that are sent anyway, and spread like an epidemic. An *update* says that a
-member is ``ALIVE``, ``SLOW``, ``SUSPECT`` or ``DOWN``, in ascending order. The ``MemberTable``
-keeps the latest one about each member, and asks ``Dissemination`` which of them to attach to the
-next probe or answer.
+member is ``ALIVE``, ``SLOW``, ``SUSPECT`` or ``DOWN``, and these states rank in that order. The
+``MemberTable`` keeps the latest one about each member, and asks ``Dissemination`` which of them to
+attach to the next probe or answer.
 
 Rules:
     - Updates about a member are ordered by incarnation, then by state. The greater one wins on
       every node, so the order of arrival does not matter.
-    - Only a member itself raises its incarnation, and only with the states ``ALIVE`` and ``SLOW``.
-      Otherwise a peer could overrule a refutation.
-    - Every message begins with an update about its sender, so a probe and its answer spread it too.
-    - Each node sends an update a limited number of times, the least sent ones first. If an update
-      is lost on all its ways, the next full exchange repairs that (``Probe.full``).
+    - A member's *incarnation* is a number that only the member itself raises, when it announces
+      that it is ``ALIVE`` or ``SLOW``. That is how it refutes a suspicion. If peers could raise the
+      number, they could overrule the refutation.
+    - Every message begins with an update about its sender, so a probe and its answer also bring the
+      two members up to date about each other.
+    - Each node sends an update a limited number of times, the least sent ones first. A node that an
+      update never reaches gets it in the next *full* exchange, in which two nodes send each other
+      all their updates (``Probe.full``).
 
 Sources: Das, Gupta, Motivala, "SWIM" (2002); Dadgar, Phillips, Currey, "Lifeguard" (2018).
 """
@@ -50,9 +53,11 @@ NEVER = Incarnation(0, 0)
 
 
 class Update(NamedTuple):
-    """A state of a member, as reported by the member ``by``. ``lag_ms`` is the lag of the member's
-    event loop, as measured by itself. ``boot_ms`` and ``counter`` are its incarnation. In an update
-    about itself, a member may put a reserved id into ``by``, to report a full or stalled disk."""
+    """A state of a member, as reported by the member ``by``. ``lag_ms`` is the lag of the event
+    loop of the member ``id``, as that member has measured it. ``boot_ms`` and ``counter`` are its
+    incarnation. In an update about itself, a member may put a reserved id into ``by``, to report a
+    full or stalled disk.
+    """
 
     id: NodeId
     boot_ms: int
@@ -97,8 +102,9 @@ class Dissemination:
         self._told[id] = 0
 
     def again(self, id: NodeId, times: int) -> None:
-        """A peer has older information: send the update at least once more, of at most
-        ``times``."""
+        """Have the update about this member sent at least once more, because a peer has older
+        information. ``times`` is how often a new update is sent.
+        """
         self._told.setdefault(id, times - 1)
 
     def forget(self, id: NodeId) -> None:

@@ -8,8 +8,9 @@ node, and the other way round. So the table keeps gossip and own evidence apart,
 The ``FailureDetector`` reports the outcome of its probes here. An *update* says that a member is
 ``ALIVE``, ``SLOW``, ``SUSPECT`` or ``DOWN``, and who says so (``by``). Of two updates, the higher
 ``rank`` wins: first the incarnation, which only that member raises, and then the state in this
-order. A member reports its own disk by a reserved id in ``by``: ``DISK`` if that refuses writes,
-``STALLED_DISK`` if it hangs, and ``WITHDRAWN`` if the member is also not to be asked meanwhile.
+order. A member reports trouble with its own disk by a reserved id in ``by``. ``DISK`` means that
+the disk refuses writes, and ``STALLED_DISK`` that it hangs. ``WITHDRAWN`` means that it hangs, and
+that the member should get no requests meanwhile.
 
 A verdict only routes requests. Placement and quorums never use it, because two nodes with different
 verdicts would count different quorums.
@@ -18,9 +19,10 @@ A suspicion begins when a probe is overdue, and the *helpers*, other members tha
 probe the same target, get no answer either.
 
 Rules:
-    - Updates converge to the same state on all nodes. A verdict belongs to this node alone, and its
-      own connection counts first. Without a connection no request can be routed, whatever others
-      report. If a member answers this node, it is up, even if a peer suspects it.
+    - Updates converge to the same state on all nodes. A verdict belongs to this node alone, and
+      this node's own connection to the member counts for more than gossip. Without a connection no
+      request can be routed, whatever others report. If a member answers this node, it is up, even
+      if a peer suspects it.
     - A working connection proves that the process is alive. If it does not answer probes, it is
       slow, not down. A restarted member also counts as slow until its first message, because its
       port opens before it can serve.
@@ -58,24 +60,27 @@ class DetectorSettings(NamedTuple):
     """Settings of the failure detector; times are seconds."""
 
     period: float = 0.5
-    """Between two probes of the round. So some peer probes each member about once a period."""
+    """The time between two regular probes, which go to the other members in turn (a *round*). So
+    some peer probes each member about once a period.
+    """
 
     answer_within: float = 0.3
-    """Timeout of a probe of a near member. An answer takes 1 ms, or some 100 ms during a garbage
-    collection."""
+    """Timeout of a probe of a near member. An answer usually takes 1 ms, but can take around 100 ms
+    while Python collects garbage.
+    """
 
     helpers: int = 3
     """Number of members that are asked for an indirect probe (SWIM's k)."""
 
     late: float = 0.2
-    """Lag of the event loop from which on a member counts as slow."""
+    """A member counts as slow if its event loop regularly lags by this time or more."""
 
     health_max: int = 8
     """Worst local health score: timeouts are then nine times as long (Lifeguard's S)."""
 
     suspicion_periods: float = 8.0
     """Shortest suspicion timeout, in periods, for up to ten members. It grows with the logarithm of
-    their number. Routing does not wait for it."""
+    their number. Requests avoid a suspect at once, without waiting for this timeout."""
 
     suspicion_spread: float = 6.0
     """Longest suspicion timeout, as a multiple of the shortest (Lifeguard's beta)."""
@@ -84,27 +89,38 @@ class DetectorSettings(NamedTuple):
     """Number of further accusers that reduce the timeout to the shortest (Lifeguard's K)."""
 
     retell: int = 3
-    """How often each node sends an update, times the logarithm of the members (SWIM's lambda)."""
+    """SWIM's lambda. Multiplied by the logarithm of the number of members, it says how often each
+    node sends an update.
+    """
 
     news_max: int = 8
-    """Updates in a message, without those about its sender and its receiver."""
+    """The most updates in a message, not counting those about its sender and its receiver."""
 
     recheck_every: float = 1.0
-    """Between two probes of a member that is not up. On its return it answers all of them."""
+    """The shortest time between two extra probes of a member that is not up. They are kept rare
+    because a paused member has to answer all of them when it resumes.
+    """
 
     rechecks: int = 3
-    """Members that are probed before their turn in a period, beside the next one of the round."""
+    """The most members that are probed before their turn in one period, beside the next one of the
+    round.
+    """
 
     relays_max: int = 256
-    """Outstanding indirect probes for other members. Further requests are dropped, and the other
-    helpers answer them."""
+    """The most probes that this node has outstanding as a helper. Further requests are dropped, and
+    the other helpers answer them.
+    """
 
     full_every: float = 30.0
-    """Between two full exchanges, which repair lost updates."""
+    """The time between two *full* exchanges, in which two members send each other all their
+    updates. That makes up for lost updates.
+    """
 
     full_retry: float = 1.0
-    """Replaces ``full_every`` until the first full exchange after a new connection succeeds. So the
-    start of a large ring does not cause a full exchange between all pairs."""
+    """After a new connection, this shorter time replaces ``full_every`` until a full exchange has
+    succeeded. The exchange is not made with each new connection, because the start of a large ring
+    would then cause one between all pairs of members.
+    """
 
 
 class MemberVerdict(Enum):
@@ -124,7 +140,7 @@ class MemberStatus(NamedTuple):
 
 
 class Suspicion:
-    """SWIM suspicion: the time in which a suspect can refute it."""
+    """SWIM suspicion: the time in which a suspect can show that it is alive."""
 
     def __init__(self, now: float, accuser: NodeId, members: int, settings: DetectorSettings):
         self.start = now
@@ -197,7 +213,7 @@ class Peer:
 
     @property
     def disputed(self) -> bool:
-        """Whether the update about it may differ from its own view."""
+        """Whether the member may not know or accept the update that this node has about it."""
         return self.known and (self.lacks_own_update or self.update.state >= ProbedState.SUSPECT)
 
     @property
@@ -258,8 +274,8 @@ class MemberTable:
 
     Attributes:
         full: the members that cannot write, because their disks refuse or they have withdrawn.
-        stalled: those whose disks hang.
-        withdrawn: those of the stalled ones that are not to be asked.
+        stalled: the members whose disks hang.
+        withdrawn: the stalled members that should get no requests.
         refuses_writes: this node's disk has lately refused a write.
         address_of: names an accuser in the reason for a verdict.
         own: the update that this node spreads about itself.
@@ -286,10 +302,10 @@ class MemberTable:
         self.stalled: set[NodeId] = set()
         self.withdrawn: set[NodeId] = set()
         self.refuses_writes = False
-        self._stall = b""  # ``STALLED_DISK`` or ``WITHDRAWN`` while the own disk hangs
+        self._stall = b""  # ``STALLED_DISK`` or ``WITHDRAWN`` while this node's disk hangs
         self.needs_verdict: dict[NodeId, None] = {}
         self._to_check: list[NodeId] = []
-        self._lateness = Lateness()  # whether the own event loop is late as a rule
+        self._lateness = Lateness()  # whether this node's event loop is late as a rule
         self._dissemination = Dissemination()  # counts how often each update was sent
         self._times = 0  # how often each update is sent
 
@@ -462,7 +478,9 @@ class MemberTable:
         self.own = Update(self.me, *incarnation, state, self.own.lag_ms, NodeId(by))
 
     def _note_disk(self, id: NodeId, by: bytes) -> None:
-        """File a member by the state of its disk, which the field ``by`` of its update names."""
+        """Update the sets ``full``, ``stalled`` and ``withdrawn`` for one member. ``by`` is the
+        field of its update, in which a reserved id reports the state of its disk.
+        """
         for members, reserved_ids in (
             (self.full, (DISK, WITHDRAWN)),
             (self.stalled, (STALLED_DISK, WITHDRAWN)),
