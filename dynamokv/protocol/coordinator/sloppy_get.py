@@ -1,18 +1,19 @@
 """A get at the level ``SLOPPY_QUORUM`` or ``ANY``, as in section 4.6 of the Dynamo paper.
 
-It is an ordinary get while the key's *owners*, the N members that store it, can reach the level. If
-they cannot, it *spreads*: it asks the first N reachable members of the key's preference list. Those
-that are no owners are *fallback members*, and answer with what their hints hold. A member that
-fails or is silent is passed over, and the next one takes its place.
+It is an ordinary get while enough of the key's *owners*, the N members that store it, can answer
+for the level. If too few can, the get *spreads*: it asks the first N reachable members of the key's
+preference list. The members among these that are not owners are *fallback members*, and answer with
+what their hints hold. A member that fails or is silent is passed over, and the next member of the
+list takes its place.
 
 A fallback member knows only the writes since the owners went away. So the get waits for all members
-that it has asked, and not only for R of them. For the same reason, it reports a key as missing only
-if an owner has answered.
+that it has asked, and not only for the R answers that the level needs. For the same reason, it
+reports a key as missing only if an owner has answered.
 
 An example, with the owners A, B and C, and R = 2. A and B are down, so the get spreads to C, D and
-E. If C is silent for about a second, the get replies with the hints of D and E, provided that they
-have each key. If they do not, it spreads again without C. If the key is still missing then, and C
-still counts as up, it asks C again, and waits for it.
+E. If C is silent for about a second, the get replies with the hints of D and E, provided that these
+hints contain every requested key. Otherwise the get spreads again without C. If a key is still
+missing then, and C still counts as up, the get asks C again, and waits for its answer.
 """
 
 from __future__ import annotations
@@ -50,12 +51,15 @@ class SloppyGet(GetOp):
     """One ``GetRequest`` that needs no owner. Its stage is ``COLLECT`` until it has replied.
 
     Attributes:
-        quorum: counts the answers. Once the get spreads, its ``owners`` are all who are asked.
+        quorum: counts the answers. Once the get spreads, ``quorum.owners`` lists all members that
+            are asked, including the fallback members.
         reads, waiting: the answers so far, and the members that have yet to answer.
-        key_owners: set once the get spreads. While this is empty, it is an ordinary get.
+        key_owners: the real owners of the keys. It is empty until the get spreads.
         passed_over: the members that have failed this get, and why.
-        silent_from: when those that have not answered count as silent; 0 before the first timer.
-        needs_owner: the fallback members lack a key, so silent members are awaited.
+        silent_from: the time from which members that have not answered count as silent. It is 0
+            until the get spreads or its first timer fires.
+        needs_owner: whether the get waits for silent members, and does not pass over them. That is
+            necessary once the fallback members have turned out to lack a key.
     """
 
     key_owners: tuple[NodeId, ...] = ()
@@ -64,12 +68,13 @@ class SloppyGet(GetOp):
     needs_owner = False
 
     def start(self, state: NodeState) -> list[Effect]:
-        """Begin with the owners. It is called again when they have changed."""
+        """Begin by asking the owners. This is called again when the key's owners have changed."""
         self.key_owners = ()
         self.passed_over = {}
         self.silent_from = 0.0
         if state.peers.full and self.stage is COLLECT and self._are_owners_full(state):
-            # They still answer reads, but the latest writes have gone to fallback members.
+            # Owners with full disks still answer reads, but the latest writes have gone to fallback
+            # members.
             return self._spread(state, {})
         return super().start(state)
 
@@ -84,8 +89,8 @@ class SloppyGet(GetOp):
 
     def _lose(self, state: NodeState, code: FailedCode, detail: str) -> list[Effect]:
         """The members that were asked cannot reach the level: go on without the failed ones."""
-        # ``_end`` fails the get. It does so if an owner is merely overloaded, and if nobody has
-        # failed, as when the caller's region has too few owners for the level.
+        # Do not spread, but fail the get, in two cases: an owner is merely overloaded, or no member
+        # has failed at all, as when the caller's region has too few owners for the level.
         if self.quorum.has_failed_for(NotAsked.NO_CREDIT) or not self.quorum.failed:
             return self._end(code, detail)
         return self._spread(state, self.quorum.failed)
@@ -100,7 +105,8 @@ class SloppyGet(GetOp):
         self.version = state.ring.version
         self.key_owners = owners
         self.passed_over = {**self.passed_over, **failed}
-        # Puts pass over members with full disks, and so reach further along the list.
+        # Puts pass over members with full disks, and so write to members further along the
+        # preference list. Ask that many more members.
         level = self.request.level
         extra = len(state.peers.full)
         self.quorum = quorum = first_reachable(state, level, owners, self.passed_over, extra)
@@ -134,8 +140,8 @@ class SloppyGet(GetOp):
             reads.read_local(state)
 
     def _hedge(self, state: NodeState, now: float) -> list[Effect]:
-        """An answer is late. Hedge as usual at first. Later, pass over the silent members, if
-        enough others are left."""
+        """Handle a late answer. At first, ask a spare owner, as an ordinary get does. From
+        ``silent_from`` on, pass over the silent members, if enough other members are left."""
         if self.stage is not COLLECT:
             return super()._hedge(state, now)
         self.silent_from = self.silent_from or silent_at(state, self.deadline, self.waiting)
@@ -149,7 +155,7 @@ class SloppyGet(GetOp):
             if others.result is not LOST and not self.needs_owner:
                 return self._spread(state, failed)
             self.silent_from = silent_at(state, self.deadline, ())
-        # A get that has spread has asked all at once, so only an ordinary one hedges.
+        # Only a get that has not spread has spare owners left to ask.
         effects = [] if self.key_owners else super()._hedge(state, now)
         self.turn = self.silent_from if self.key_owners else min(self.turn, self.silent_from)
         return effects
@@ -189,7 +195,7 @@ class SloppyGet(GetOp):
             merged = records.fitting(merged)  # the first ones that fit into one message
         state.counters["sloppy_reads"] += len(merged)
         seals = seals_of(state, self.reads.keys, merged) if self.request.sealed else []
-        # The next owners of a moving key may lack it still, so they count as fallback members.
+        # While a key moves, its future owners may still lack it, so they count as fallback members.
         from_owners = [it for it in quorum.yes if it in self.key_owners]
         from_others = [it for it in quorum.yes if it not in self.key_owners]
         done = m.GetDone(

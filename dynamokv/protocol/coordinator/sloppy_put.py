@@ -1,18 +1,21 @@
 """A put at the level ``SLOPPY_QUORUM`` or ``ANY``, as in section 4.6 of the Dynamo paper.
 
-It is an ordinary put while the key's *owners*, the N members that store it, can reach the level. If
-they cannot, it *spreads*: it writes to the first N reachable members of the key's preference list,
-and counts them alike. Those that are no owners are *fallback members*, and store the record as a
-hint. A member that fails or is silent is passed over, and the next one takes its place.
+It is an ordinary put while enough of the key's *owners*, the N members that store it, can
+acknowledge it for the level. If too few can, the put *spreads*: it writes to the first N reachable
+members of the key's preference list, and counts the acknowledgement of each. The members among
+these that are not owners are *fallback members*, and store the record as a hint. A member that
+fails or is silent is passed over, and the next member of the list takes its place.
 
-The put runs in *rounds*, each with its own request id and quorum. Its stage is ``CREATE`` until the
-first one, and ``REPLICATE`` during each. Later rounds send the same records.
+The put runs in *rounds*, each with its own request id and quorum. Its stage is ``CREATE`` before
+the first round, and ``REPLICATE`` during each round. Later rounds send the same records.
 
-- ``_with_owners`` runs a round of the ordinary put, and ``_spread`` one among the first reachable
-  members. Owners that it leaves out get hints.
-- If a round is lost, or members are silent for about a second, the put spreads without them.
-- If too few others are left for that, it goes on waiting for silent members. After a lost round it
-  then ends as an ordinary put does: it fails, or pauses for owners that may be restarting.
+- ``_with_owners`` runs a round of the ordinary put, and ``_spread`` runs a round among the first
+  reachable members. Hints are kept for the owners that a round leaves out.
+- A round is *lost* if too many members fail it. After a lost round, or if members are silent for
+  about a second, the put spreads without the failed or silent members.
+- If too few other members are left to spread to, the put goes on waiting for the silent members. If
+  its round is lost, it ends as an ordinary put does: it fails, or pauses for owners that may be
+  restarting.
 
 If no owner can coordinate, a fallback member does (``_stand_in``). Three rules keep causality
 exact:
@@ -21,8 +24,8 @@ exact:
 2. It writes under a temporary *actor* id (its name in vector clocks), and gives that id up when it
    deletes a hint. Otherwise its next version would replace the version in the deleted hint,
    although the new writer has never seen that one.
-3. Tombstones that are newer than an undelivered hint are not collected, so the hint cannot bring a
-   deleted value back.
+3. Tombstones that are newer than an undelivered hint are not garbage-collected, so the hint cannot
+   bring a deleted value back.
 """
 
 from __future__ import annotations
@@ -83,15 +86,18 @@ class SloppyPut(PutOp):
 
     Attributes:
         writes: the keys and their new records.
-        quorum: the count of this round. Its ``owners`` are all members that are asked.
+        quorum: counts the acknowledgements of this round. ``quorum.owners`` lists all members that
+            are asked, including the fallback members.
         awaits_own_write: the reply has to wait for this node's own disk.
-        fallbacks: in an ordinary round, the unreachable owners and those that keep their hints.
+        fallbacks: in an ordinary round, the unreachable owners, and the fallback members that keep
+            hints for them.
         abstains: in an ordinary round, this node stores the records but does not count towards W.
         cause: the reason of a failure, as a flag that the caller's code can test.
         spreads: the present round counts the first reachable members, and not the owners.
-        hinted: the owners for which this node has stored a hint in such a round.
+        hinted: the owners for which this node has stored a hint in a round that spreads.
         passed_over: the members that have failed this put, and why.
-        silent_from: when those that have not answered the present round count as silent.
+        silent_from: the time from which members that have not answered the present round count as
+            silent.
     """
 
     spreads = False
@@ -152,7 +158,8 @@ class SloppyPut(PutOp):
             if why := self._why_owner_needed(state, key, token):
                 return self._end(FailedCode.NO_COPY, within_region(state.ring, request.level, why))
         made = map(partial(make_as_fallback, state, request), keys, request.values, tokens)
-        # ``given=None``: the put is never made again to replace siblings that an owner reports.
+        # An ordinary put without a context is repeated to replace the siblings that owners report.
+        # ``given=None`` turns that off.
         self.writes = WriteSet(keys, unless_too_large(state, keys, made), given=None)
         count_refusals(state, self.writes.errors)
         return self._spread(state) if self.writes.keys else self._refuse(state)
@@ -169,9 +176,10 @@ class SloppyPut(PutOp):
             return LONG_CONTEXT
         if not self.request.delete:
             return ""
-        # A delete must replace the value that the owners hold. It cannot if its writer has seen
-        # only hints. That is the case if all actors in its context are those of fallback members.
-        # The context includes the dot of the put that returned it (``own``).
+        # A delete must replace the value that the owners hold, which it cannot do if its writer has
+        # seen only hints. The writer has seen only hints if all actors in its context belong to
+        # fallback members. If a put has returned the context, that put's own version (``own``)
+        # counts as seen too.
         actors = [*seen, own.actor] if (own := own_dot(token)) else seen
         return UNSAFE_DELETE if all(it.startswith(FALLBACK_PREFIX) for it in actors) else ""
 
@@ -211,8 +219,8 @@ class SloppyPut(PutOp):
         write = self._message(state, self.writes.keys, self.writes.records)
         present = [it for it in other_owners if it not in away]
         effects = replicate(state, self.id, rows, write, present)
-        # Each fallback member keeps its copy for a different owner. The owners in this region get
-        # theirs first.
+        # Each fallback member keeps its copy as a hint for a different absent owner. There may be
+        # too few fallback members, so the owners in this region come first.
         away.sort(key=state.ring.abroad.__contains__)
         fallbacks = [it for it in quorum.owners if it not in (state.node_id, *other_owners)]
         return effects + [
@@ -221,12 +229,14 @@ class SloppyPut(PutOp):
         ]
 
     def _send_hint(self, state: NodeState, fallback: NodeId, hint: m.Hint) -> Send:
-        """The message that asks a fallback member to keep the records. A touch overrides it."""
+        """The message that asks a fallback member to keep the records. ``SloppyTouchWrite`` in
+        ``touch.py`` overrides this method."""
         return Send(fallback, hint)
 
     def _local_rows(self, state: NodeState, away: list[NodeId]) -> list[Row] | None:
-        """This node's own copy, and a hint for each owner that is away, so that whichever returns
-        first gets the write. ``None`` if there is no room for a copy."""
+        """The rows to store here: this node's own copy, and a hint for each owner that is away, so
+        that whichever owner returns first gets the write. ``None`` if this node is a fallback
+        member, and can store no hint."""
         owners = self.owner_sets[0]
         writes = self.writes
         hints = state.hints
@@ -250,7 +260,8 @@ class SloppyPut(PutOp):
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
         """Pass over the members that are silent, if others can take their places."""
         is_due = self.stage is REPLICATE and self.silent_from <= now < self.deadline
-        # Members are passed over only once the own write is durable, or is known to hang.
+        # Members are passed over only once this node's own write is durable, or its disk is known
+        # to hang.
         if is_due and (not self.awaits_own_write or state.node_id in state.peers.stalled):
             silent = dict.fromkeys(filter(self.waits_for, self.quorum.owners), SILENT)
             if self._pass_over(state, silent):
@@ -267,8 +278,8 @@ class SloppyPut(PutOp):
         """After each answer: reply if W is reached, and give the round up if it is out of reach."""
         waits_for_stall = self.awaits_own_write and state.node_id in state.peers.stalled
         if waits_for_stall and self.quorum.result is WON:
-            # The own disk hangs, so W other members will do. The own copy may still be read, and
-            # lacks the write, so the put counts as sloppy.
+            # This node's disk hangs, so the acknowledgements of W other members will do. This
+            # node's copy lacks the write and may still be read, so the put counts as sloppy.
             self.spreads = True
             self.awaits_own_write = False
             self.hinted = self.hinted or tuple(map(NodeId, self.fallbacks.hinted))
@@ -278,8 +289,9 @@ class SloppyPut(PutOp):
 
     def _lose(self, state: NodeState) -> list[Effect]:
         """The round has failed. Go on without its failed members, or else wait for them."""
-        # Hints for owners that are merely overloaded would add to their load later.
-        # Those that had no credit from the start (``short``) have their hints already.
+        # Do not spread if owners are merely overloaded: hints would add to their load later. The
+        # exception is a round that lacked flow-control credit for some owners from its start
+        # (``short``), because hints for those owners exist already.
         is_overload = self.quorum.has_failed_for(NotAsked.NO_CREDIT) and not self.quorum.short
         if not is_overload and state.health.writable and self._pass_over(state, {}):
             return self._spread(state)
@@ -291,9 +303,11 @@ class SloppyPut(PutOp):
         return (self.spreads and quorum.result is not LOST) or super()._may_succeed(state)
 
     def _pass_over(self, state: NodeState, silent: dict[NodeId, str]) -> bool:
-        """Give up on the failed members and on these, unless too few others would be left."""
+        """Add the failed and the ``silent`` members to ``passed_over``, unless too few other
+        members would be left. Returns whether they were added."""
         failed = {**self.passed_over, **self.quorum.failed, **silent}
-        # This node stores the write, even if it may have lost earlier ones.
+        # Never pass over this node. It stores the write even if it does not count towards the
+        # quorum because it may have lost earlier writes.
         failed.pop(state.node_id, None)
         owners, *moved_apart = state.ring.owner_sets(self.writes.keys)
         # Keys with different owners have no common preference list.
@@ -305,7 +319,8 @@ class SloppyPut(PutOp):
     def _reply(self, state: NodeState) -> list[Effect]:
         if not self.spreads:
             return super()._reply(state)
-        # No quorum read has to see a sloppy write, so the reply waits for no read lease.
+        # A normal write waits until the copies that members cache under read leases are invalid. No
+        # quorum read has to see a sloppy write, so this reply need not wait.
         self.done = True
         state.counters["sloppy_writes"] += len(self.writes.keys)
         return [answer(self.origin, self._receipt(self.writes))]

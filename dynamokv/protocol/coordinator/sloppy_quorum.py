@@ -1,14 +1,14 @@
 """The sloppy quorum and hinted handoff at a coordinator, as in section 4.6 of the Dynamo paper.
 
 If one of a key's N owners is unreachable, the next healthy member of the key's preference list
-stands in for it. This *fallback member* stores the record with a hint, and hands it to the owner
-when that returns. There are two ways to use fallback members:
+stands in for that owner. This *fallback member* stores the record with a hint, and hands the record
+to the owner when the owner returns. There are two ways to use fallback members:
 
 - ``Fallbacks`` serves a put that an owner coordinates, at every level. It pairs each unreachable
   owner with a fallback member, and the coordinator keeps a hint of its own too. These hints do not
   count towards W, because a read among the owners would not find them.
-- ``first_reachable`` serves gets and puts at the levels ``SLOPPY_QUORUM`` and ``ANY``, once the
-  owners cannot reach the level. It counts the first N reachable members alike, owners or not.
+- ``first_reachable`` serves gets and puts at the levels ``SLOPPY_QUORUM`` and ``ANY``, once too few
+  owners can answer. It counts the answers of the first N reachable members, owners or not.
 
 For example, the preference list is A, B, C, D, E, the owners are A, B and C, and B is down. Then
 ``Fallbacks`` lets D keep a hint for B, and ``first_reachable`` makes a quorum among A, C and D.
@@ -44,7 +44,8 @@ class Fallbacks:
 
     Attributes:
         unreachable: the owners that are not asked, and why.
-        owner_of: by fallback member, the owner that it stands in for. Some owners may have none.
+        owner_of: maps each fallback member to the owner that it stands in for. Some unreachable
+            owners may have no fallback member.
         hinted: the owners for which a hint is stored, here or at a fallback member.
     """
 
@@ -61,7 +62,8 @@ class Fallbacks:
         key: bytes,
         unreachable: dict[NodeId, NotAsked],
     ) -> Fallbacks:
-        """The next healthy members in the preference list of ``key``, one of the put's keys."""
+        """Pair the unreachable owners with the next healthy members in the preference list of
+        ``key``, which is one of the put's keys."""
         # An owner that was removed from the ring never returns, and so needs no hint.
         expected = {*filter(state.ring.is_member, unreachable)}
         # Keys with different owners have no common preference list.
@@ -115,12 +117,13 @@ def first_reachable(
     passed_over: Mapping[NodeId, str],
     extra: int = 0,
 ) -> Quorum:
-    """The sloppy quorum of a key with these owners: among the first N members of its preference
-    list that can be asked. ``passed_over`` has those that have failed the request, and why.
-    ``extra`` is how many further members are asked."""
+    """The sloppy quorum of a key with these owners. It is formed among the first N members of the
+    key's preference list that can be asked. ``passed_over`` has the members that have already
+    failed the request, each with the reason. ``extra`` is how many members are asked beyond N."""
     listed = state.preference_list(level, owners)
     replicas = replicas_of(owners)
-    # A member that has not answered on its new connection may be unable to reach this one.
+    # Leave out fallback members that have not yet answered on a new connection, because they may be
+    # unable to reach this node.
     unanswered = state.features.awaited.difference(replicas)
     stalled = state.peers.withdrawn - {state.node_id}
     unfit = {*passed_over, *unanswered, *stalled}
@@ -128,9 +131,11 @@ def first_reachable(
     # N is the number of owners in the list. It may be below the ring's ``n``, and is 0 in a region
     # that owns nothing.
     n = len({*owners}.intersection(listed))
-    if level == Consistency.ANY:  # Its list has the owners of all regions.
+    # The preference list for ``ANY`` has the owners of all regions.
+    if level == Consistency.ANY:
         n = min(n, state.ring.record.n)
-    # During a move, the old and the next owners together are more than N, and all are asked.
+    # While a key moves, its old and its future owners together are more than N, and all of them are
+    # asked.
     able_replicas = len({*replicas}.intersection(able))
     asked = able[: max(n, able_replicas) + extra] if n else []
     quorum = Quorum(asked, needed=replicas_needed(level, n), address_of=state.ring.address_of)
@@ -153,7 +158,8 @@ def too_few(state: NodeState, quorum: Quorum) -> str:
 
 
 def silent_at(state: NodeState, deadline: float, asked: Iterable[NodeId]) -> float:
-    """When members that are asked now count as silent. It leaves time to ask others twice."""
+    """The time from which the members that are asked now count as silent. The wait is normally at
+    most a third of the time left, so that other members can be asked twice more."""
     now = state.clock.monotonic()
     third_of_time_left = (deadline - now) / 3
     seconds = min(SILENT_SECONDS, max(third_of_time_left, state.settings.hedge_after))

@@ -4,16 +4,19 @@ The coordinator of a key listing or a backup (``scan.py``) merges the rows of a 
 and calls ``marked`` before it replies. For an atomic key, such a merge shows the latest proposal,
 which may be on one owner only and never take effect. So a row on which the owners differ gets a
 further, made-up sibling: the *mark*. The caller makes a Paxos read of each atomic key that is
-listed with siblings, and that read decides it (``api/listings/listing.py``). Stored siblings need
-the same read, because their ballots rank them, and a listing shows no ballots.
+listed with siblings, and that read settles the key's value (``api/listings/listing.py``). A key
+with real siblings needs the same read, because Paxos ballots decide which sibling counts, and a
+listing shows no ballots.
 
 Rules:
-    - A listing that deletes its keys makes no such read. So in a listing of keys, the mark is the
-      oldest sibling and has expired: it neither shows a deleted key nor hides a live one.
-    - For a backup, the mark is alive, so that the key is read. It has the present time, or the next
-      backup could take the row for unchanged after another proposal has won.
+    - A caller that lists keys only to delete them makes no Paxos read. So in a listing of keys, the
+      mark is the oldest sibling and has expired. It then neither makes a deleted key appear nor
+      hides a live key.
+    - For a backup, the mark has not expired, so that the key is listed and read. The mark carries
+      the present time. Otherwise the next backup could take the row for unchanged after another
+      proposal has won.
     - Owners do not count as differing if one has a tombstone, and another has no row. Otherwise the
-      caller's read could write a tombstone again that some owners have collected.
+      caller's read could write back a tombstone that some owners have already garbage-collected.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ from dynamokv.types import ACTOR_BYTES, Actor, NodeId
 from dynamokv.wire.messages import Scanned
 
 _NOBODY: Final = Actor(bytes(ACTOR_BYTES))
-"""The mark's writer in the vector clock. It sorts before all real ones."""
+"""The actor id of the mark in the vector clock. It sorts before the ids of all real writers."""
 
 
 def marked(

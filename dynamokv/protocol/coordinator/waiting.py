@@ -1,19 +1,19 @@
 """Backpressure at the coordinator: a request for large records waits until they fit into memory.
 
 Admission control counts the bytes of requests, but a small request can hold much memory. A put with
-a context keeps the key's siblings, and a round of Paxos keeps the old value. A thousand small
-updates of values of 1 MiB would hold a gigabyte.
+a context keeps the key's stored siblings in memory, and a round of Paxos keeps the old value. A
+thousand small updates of values of 1 MiB would hold a gigabyte.
 
-So ``LargeRecords``, a semaphore of bytes, bounds the stored records that requests hold. While its
-bound is reached, or some request waits for it, puts and rounds of Paxos start through
+So ``LargeRecords``, a semaphore of bytes, bounds the stored records that requests hold. While the
+bound is reached, or a request waits for the semaphore, puts and rounds of Paxos start through
 ``start_in_turn``. A request with small records starts at once. A request with large records is
 deferred: the runtime keeps it until its bytes are reserved. It is then routed again from the start,
 because the ring and this member may have changed meanwhile.
 
-One kind of small write waits too. Before a worker repeats a put whose answer was lost, it sends a
-*barrier*: a write whose acknowledgement proves that all earlier writes are durable. A peer's large
-write is merged in several steps. If a barrier ran between two of those steps, it would be
-acknowledged before that earlier write is durable.
+One kind of small write waits too. Before a worker process repeats a put whose answer was lost, it
+sends a *barrier*: a write whose acknowledgement proves that all earlier writes are durable. But a
+replica merges a peer's large write into its store in several steps. If a barrier ran between two of
+those steps, it would be acknowledged before the large write is durable.
 """
 
 from __future__ import annotations
@@ -48,12 +48,13 @@ def start_in_turn(
     large = state.load.large_records
     has_reservation = origin in large.turns  # It was deferred before, and now has its turn.
     is_background = origin.id < BACKGROUND_TICKETS  # the member's own, such as an eviction
-    # The table of pending requests refuses some requests if incoming messages queue up, but never
-    # one that ``is_paced``.
+    # While incoming messages queue up, the table of pending requests refuses some new requests. It
+    # never refuses a request whose ``is_paced`` is set.
     operation.is_paced = has_reservation or is_background
     if not operation.is_paced:
         keys = state.ring.locate_all(request.names)[0]
-        # A put without a context keeps no stored value. A round of Paxos keeps that of each key.
+        # Add up the stored records that the request will hold in memory. A put holds those of the
+        # keys that have a context, and a round of Paxos those of all its keys.
         is_put = type(request) is PutRequest
         kept = compress(keys, request.contexts) if is_put else dict.fromkeys(keys)
         size_bytes = sum([size_of(state.store.peek(key, head=True) or b"") for key in kept])
@@ -64,8 +65,9 @@ def start_in_turn(
 
 
 def refuse_barrier(state: NodeState, peer: bytes, write: Replicate) -> list[Effect]:
-    """Refuse a peer's barrier while an earlier write is only half merged (``merges`` counts those).
-    The worker then sends another barrier. Returns no effects for any other write."""
+    """Refuse a barrier that a peer replicates, if an earlier write is only half merged (``merges``
+    counts such writes). The worker then sends another barrier. Returns no effects for any other
+    write."""
     if not (state.load.large_records.merges and _is_barrier(write.keys)):
         return []
     return refuse(peer, write.id, RefusedReason.NOT_READY, "earlier writes wait for memory")
@@ -87,7 +89,8 @@ class _ForMemory(WaitCondition):
         self._origin = origin
         self._size_bytes = size_bytes
         self._on_turn = on_turn
-        large.add_waiting(1)  # New requests now queue too, and do not take this one's room.
+        # New requests with large records now queue too, and do not take this request's room.
+        large.add_waiting(1)
 
     def may_go(self) -> bool:
         is_barrier = self._size_bytes <= LARGE_RECORDS_BYTES

@@ -1,8 +1,8 @@
 """The first steps of every write at its coordinator: admit it, and replicate it.
 
-Writes of ordinary keys, of sets and of atomic (Paxos) keys all use these functions, on the fast
-path and on the general one. They differ only in how they make their records, and in whose answers
-count. A rule for all writes belongs here.
+Writes of ordinary keys, of sets and of atomic (Paxos) keys all use these functions. So does the
+*fast path*, the shortcut that the most common writes take. These writes differ only in how they
+make their records, and in whose answers count. A rule for all writes belongs here.
 
 A key's *owners* are the N members that store it. Once enough of them have stored a write,
 ``NodeState.acknowledge`` answers it.
@@ -35,7 +35,8 @@ def admit(
     """``None`` if this node may coordinate a write: it owns the key, its replica is healthy, and it
     has room. Otherwise, the effects that forward or refuse the request.
 
-    ``is_first``: no other owner goes before this one as the coordinator."""
+    ``is_first`` is false if another owner is preferred as the coordinator. The application's
+    request is then forwarded."""
     state = pending.state
     # Only the application's own requests are forwarded, so that none goes round in circles.
     if origin.peer == LOCAL:
@@ -43,9 +44,10 @@ def admit(
         unfit = state.health.why_not(eligibility.COORDINATE, partitions)
         if unfit or not is_first or not state.ring.owns(request.names[0]):
             return pending.forward(origin, request)
-    # A full member still takes writes that add no data, such as deletes. ``pass_on`` forwards the
-    # others if they are the application's, and refuses them if they are a peer's.
-    # ``memory_full`` is the refusal while the store is at its size limit, and else ``None``.
+    # ``memory_full`` is the refusal to give while the store is at its size limit, and else
+    # ``None``. A full member still takes writes that add no data, such as deletes. A write that
+    # adds data goes to ``pass_on``, which forwards it if it comes from the application, and refuses
+    # it if it comes from a peer.
     full = state.health.memory_full
     return pending.pass_on(origin, request, full) if full and grows(state, request) else None
 
@@ -62,6 +64,7 @@ def replicate(
         effects.append(_new_write(staged, _new_written(id), failed))
     for peer in peers:
         effects.append(_new_send(peer, message))
-    # Read leases add messages that share the write's frames: recalls of lent copies, and notices
-    # that earlier writes have ended. Without leases there are none.
+    # Read leases have messages that travel along with a write. Some recall the copies that other
+    # processes cache, and some announce that earlier writes have ended. Without leases there are no
+    # such messages.
     return effects + state.sent_with_write(peers)

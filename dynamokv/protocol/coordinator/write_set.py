@@ -3,27 +3,30 @@
 A *record* holds the versions of a key and their *context*, a version vector. Each version is named
 by a *dot*: its coordinator's id and logical time.
 
-A put without a context must replace all that was acknowledged before it began. Its coordinator may
-have missed such a write. An owner that has it then reports it as a sibling, and the put is
-*reissued*: its value gets a later dot, with a context that covers the missed write. Owners do not
-report a set that the key holds, so a reissue never replaces one.
+A put without a context must replace all writes that were acknowledged before it began. Its
+coordinator may have missed such a write. An owner that has the missed write then reports it as a
+sibling, and the put is *reissued*: its value gets a later dot, with a context that covers the
+missed write. If the missed value is a set (the data type), owners do not report it, so a reissue
+never replaces a set.
 
-An increment of a counter replaces no other writes, but it has to take the counter's expiry. A
-coordinator that has missed the counter's creation or its deletion gives it the wrong one. So owners
-report their whole record, and if the merge of those calls for another expiry, the increment is
-reissued with that expiry and the same total.
+An increment of a counter replaces no other writes, but it must expire when the counter does. A
+coordinator that has missed the counter's creation or deletion gives the increment a wrong expiry.
+So the owners report their whole records of the counter. If the merge of these records calls for
+another expiry, the increment is reissued with that expiry and the same total.
 
 The put uses a ``WriteSet`` in these steps:
 
 1. It sends the ``records``, and passes each owner's report to ``note_siblings``.
-2. At its quorum, it calls ``note_wrong_expiries``. If nothing is ``missed`` then, it replies.
+2. When it has its quorum, it calls ``note_wrong_expiries``. If ``missed`` is empty then, it
+   replies.
 3. Otherwise it calls ``take_finished`` (only for a batch of several calls), ``why_not_reissue`` and
    ``reissue``, and sends the records again.
 
-Before a further attempt for any other reason, such as new owners, it calls ``merge_locally``.
+If the put makes a further attempt for any other reason, such as a change of the owners, it first
+calls ``merge_locally``.
 
-A *token* is a context as the application holds it. A writer gives one, and gets a new one back. An
-increment gives the constant ``INCREMENT`` in its place.
+A *token* is a context in the form in which the application holds it. A writer passes a token with
+its put, and gets a new token back. An increment passes the constant ``INCREMENT`` as its token.
 """
 
 from __future__ import annotations
@@ -52,8 +55,8 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages import FailedCode, PutError, PutRequest
 
 SPLIT_BATCH: Final = FailedCode.NO_COPY
-"""The failure of a batch that is not applied, but whose keys may succeed one by one. It has no code
-of its own, because senders react to ``NO_COPY`` by sending each key alone."""
+"""The failure code for a batch that was not applied, but whose keys may succeed one by one. It is
+an alias of ``NO_COPY``, because senders already react to that code by sending each key alone."""
 
 
 class WriteSet:
@@ -69,9 +72,11 @@ class WriteSet:
         keys, records: what is replicated, without the keys that were refused.
         contexts, errors: for the reply, the new context and the error code of each requested key.
             ``errors`` is empty if no key was refused.
-        missed: by position in ``records``, the context of the writes that it has yet to replace.
+        missed: maps a position in ``records`` to the context of the missed writes, which the record
+            at that position has yet to replace.
         counters: by key, the merge of an increment's record with those that owners have reported.
-        parts: the positions of the records for each owner that does not get all.
+        parts: maps an owner to the positions of the records that it gets. An owner without an entry
+            gets all records.
     """
 
     def __init__(
@@ -79,7 +84,8 @@ class WriteSet:
     ) -> None:
         self.keys = keys
         self._given = given
-        self._positions: Sequence[int] = range(len(keys))  # of the records, in the request
+        # For each record, the position of its key in the request.
+        self._positions: Sequence[int] = range(len(keys))
         self.records = list[bytes]()
         self.contexts = list[bytes]()
         for version in made:
@@ -90,9 +96,10 @@ class WriteSet:
             self.errors = [it if isinstance(it, PutError) else 0 for it in made]
         may_repeat_a_key = given and given[1:]  # only with several tokens
         if self.errors or not made or may_repeat_a_key:
-            # Drop the keys without a record, and the repetitions of a key. Its last record includes
-            # the earlier ones. It takes the place of the first, as in the fast path's message, to
-            # which the answers refer.
+            # Drop the keys that have no record. If a key is repeated, keep only its last record,
+            # which includes the earlier ones. That record goes to the position of the key's first
+            # record. The fast path orders its message in the same way, and the owners' answers may
+            # refer to that message.
             last = {keys[at]: at for at, one in enumerate(made) if type(one) is NewVersion}
             self._keep(last.values())
         self.missed: dict[int, Context] = {}
@@ -135,14 +142,16 @@ class WriteSet:
             # ``merge_valid`` skips the check for timestamps from the future. This node's own record
             # could fail it, if the clock has been set back.
             joined = state.store.merge_valid(key, record, records.context_of(record))
-            # ``joined`` is the new record, unless the merge adds nothing or the record is below the
-            # horizon. Then the stored record is written again if it is not durable yet, so that the
+            # ``joined`` is the new record, unless the merge adds nothing or the record is older
+            # than the *horizon*, the time up to which tombstones may have been collected. In these
+            # cases, the stored record is written again if it is not durable yet, so that the
             # acknowledgement waits for it.
             merged = joined if isinstance(joined, bytes) else state.store.unsynced(key)
             rows += [(key, merged)] if merged is not None else []
             if abstained:
-                # Repair may have restored lost writes since. Note them as missed, just as if
-                # another owner had reported them as siblings. ``missed_by`` makes such a report.
+                # Repair may have restored the lost writes since the last attempt. Note them as
+                # missed, just as if another owner had reported them as siblings. ``missed_by``
+                # makes such a report.
                 held = merged or state.store.peek(key) or record
                 missed = state.store.missed_by(key, record, held, state.clock.wall_ms())
                 self._note(at, held if self._token(at) == INCREMENT else missed)
@@ -158,7 +167,8 @@ class WriteSet:
             self._note(at, context)
 
     def _note(self, at: int, siblings: bytes) -> None:
-        """``siblings`` is their encoded context, or for an increment the whole record."""
+        """Note an owner's report on the record at the position ``at``. ``siblings`` is the encoded
+        context of the siblings, or for an increment the owner's whole record."""
         if not siblings or self._given is None:
             return
         if (token := self._token(at)) == INCREMENT:
@@ -174,7 +184,7 @@ class WriteSet:
         return self._given[self._positions[at]] if self._given else b""
 
     def note_wrong_expiries(self, state: NodeState, request: PutRequest) -> None:
-        """Note as ``missed`` the increments to which the owners' reports give another expiry."""
+        """Add an increment to ``missed`` if the owners' reports show that its expiry is wrong."""
         for at, key in enumerate(self.keys):
             if key in self.counters:
                 merged = records.decode(self.counters[key])
@@ -188,8 +198,9 @@ class WriteSet:
         """Move the keys that have missed nothing to a write set with a reply of its own. So the
         calls that share this batch need not wait for the reissue of another call's key.
 
-        Both replies have an entry for every key. A key that the other reply answers has the code
-        ``ELSEWHERE``, which tells the runtime that this reply does not end that key's call.
+        Both write sets send a reply with an entry for every key of the batch. In each reply, the
+        keys of the other write set have the code ``ELSEWHERE``, which tells the runtime that their
+        calls are not ended by this reply.
         """
         finished = copy(self)
         missed = self.missed
@@ -205,10 +216,10 @@ class WriteSet:
         return finished
 
     def why_not_reissue(self, state: NodeState) -> str | None:
-        """Why this node must not make the later versions; ``None`` if it may."""
+        """Why this node must not reissue the put; ``None`` if it may."""
         if not state.health.writable:
-            # The version would be lost here. This node's next one would then replace it at the
-            # other owners, though no writer has seen it.
+            # The reissued version would not be stored here. This node's next version of the key
+            # would then replace it at the other owners, though no writer has seen it.
             return "the coordinator's disk refuses writes"
         keys = [self.keys[at] for at in self.missed]
         unfit = state.health.why_not(eligibility.COUNT, map(partition_of, keys))
@@ -237,7 +248,7 @@ class WriteSet:
                 self.records[at], self.contexts[position] = make_again(state, key, first, missed)
             rows.append((key, self.records[at]))
         state.counters["puts_made_again"] += len(rows)
-        # Once is enough: from here on, only concurrent writes can be siblings.
+        # One reissue is enough: any sibling that is reported from here on is a concurrent write.
         self.missed = {}
         self.counters = {}
         self._given = None
